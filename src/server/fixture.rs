@@ -32,12 +32,12 @@ use crate::server::open_files::OpenFileBudget;
 use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_catalog_tasks;
 use crate::server::{ServerError, identity};
-use crate::sim::Host;
+use crate::sim::SimHost;
 
 /// What an agent runs on.
 pub(crate) struct FixtureOptions {
     pub(crate) config: Config,
-    pub(crate) host: Host,
+    pub(crate) host: SimHost,
     /// The disk of a server; an agent that is none has no need of it.
     pub(crate) disk: Option<SimDisk>,
     pub(crate) seed: u64,

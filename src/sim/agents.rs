@@ -15,44 +15,44 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
-use crate::sim::network::Host;
-use crate::sim::servers::{Servers, agent_config, make_folder};
+use crate::sim::network::SimHost;
+use crate::sim::servers::{SimServers, agent_config, create_temp_dir};
 
 /// Agents `a1`, `a2`, …; clones are the same ones.
 #[derive(Clone)]
-pub(super) struct Agents {
-    servers: Servers,
+pub(super) struct SimAgents {
+    servers: SimServers,
     count: u8,
-    state: Arc<Mutex<AgentsState>>,
+    state: Arc<Mutex<SimAgentsState>>,
 }
 
-struct AgentsState {
+struct SimAgentsState {
     started: BTreeMap<u8, StartedAgent>,
     tasks: JoinSet<()>,
     /// The third number of an agent's address, if it was moved.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
     /// Where agents keep what they hold and whom they know.
-    folder: TempDir,
+    dir: TempDir,
 }
 
 /// An agent that runs, or is about to.
 struct StartedAgent {
     process: SimProcess,
-    host: Host,
+    host: SimHost,
     ended: CancellationToken,
     /// Nothing, until it has started.
-    agent: Option<Agent>,
+    agent: Option<SimAgent>,
 }
 
 /// An agent that runs.
 #[derive(Clone)]
-pub(super) struct Agent {
+pub(super) struct SimAgent {
     pub(super) running: FixtureAgent,
-    pub(super) held: CatalogCache,
+    pub(super) cache: CatalogCache,
     /// The server that its calls go to.
     pub(super) route: ServerRoute,
-    pub(super) servers: Arc<dyn Proposer>,
+    pub(super) proposer: Arc<dyn Proposer>,
     pub(super) process: SimProcess,
     /// Cancelled once it is told to end in order.
     stopping: CancellationToken,
@@ -60,22 +60,22 @@ pub(super) struct Agent {
     ended: CancellationToken,
 }
 
-impl Agent {
+impl SimAgent {
     /// Has the agent do something for a client. Nothing, where it ends meanwhile.
     pub(super) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
 
-impl Agents {
+impl SimAgents {
     /// So many agents, none of which runs yet.
-    pub(super) fn new(servers: &Servers, count: u8, seed: u64) -> Self {
-        let state = AgentsState {
+    pub(super) fn new(servers: &SimServers, count: u8, seed: u64) -> Self {
+        let state = SimAgentsState {
             started: BTreeMap::new(),
             tasks: JoinSet::new(),
             subnets: BTreeMap::new(),
             rng: Rng::with_seed(seed),
-            folder: make_folder(),
+            dir: create_temp_dir(),
         };
         Self { servers: servers.clone(), count, state: Arc::new(Mutex::new(state)) }
     }
@@ -89,7 +89,7 @@ impl Agents {
     }
 
     /// An agent, if it runs.
-    pub(super) fn agent(&self, number: u8) -> Option<Agent> {
+    pub(super) fn agent(&self, number: u8) -> Option<SimAgent> {
         lock(&self.state).started.get(&number)?.agent.clone()
     }
 
@@ -99,14 +99,15 @@ impl Agents {
         if state.started.contains_key(&number) {
             return;
         }
-        let node = node_of(number);
-        let process = SimProcess::new(node.as_str(), state.rng.u64(..), self.servers.beginning);
-        let (host, ended) = (self.servers.net.host(state.ip(number)), CancellationToken::new());
-        let data_dir = state.folder.path().join(node.as_str());
+        let node = agent_node_name(number);
+        let process = SimProcess::new(node.as_str(), state.rng.u64(..), self.servers.start_time);
+        let (host, ended) =
+            (self.servers.net.attach_host(state.ip(number)), CancellationToken::new());
+        let data_dir = state.dir.path().join(node.as_str());
         fs_err::create_dir_all(&data_dir).unwrap();
         let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
         config.data_dir = Some(data_dir);
-        config.dns_primary.zones = self.servers.primary().zones;
+        config.dns_primary.zones = self.servers.primary_config().zones;
         config.join.retry_join = self.servers.seeds();
         let seed = state.rng.u64(..);
         let machine = FixtureOptions { config, host: host.clone(), disk: None, seed };
@@ -115,20 +116,20 @@ impl Agents {
         state.started.insert(number, StartedAgent { process, host, ended, agent: None });
         state.tasks.spawn(async move {
             if let Some(running) = until.run_until_cancelled(starting).await {
-                agents.add(number, running.unwrap());
+                agents.mark_running(number, running.unwrap());
             }
         });
     }
 
-    fn add(&self, number: u8, running: FixtureAgent) {
+    fn mark_running(&self, number: u8, running: FixtureAgent) {
         let mut state = lock(&self.state);
         let Some(started) = state.started.get_mut(&number) else { return };
-        let (held, route) =
-            running.remote_catalog().map(|(held, route)| (held.clone(), route.clone())).unwrap();
-        started.agent = Some(Agent {
-            held,
+        let (cache, route) =
+            running.remote_catalog().map(|(cache, route)| (cache.clone(), route.clone())).unwrap();
+        started.agent = Some(SimAgent {
+            cache,
             route,
-            servers: running.proposer(),
+            proposer: running.proposer(),
             running,
             process: started.process.clone(),
             stopping: CancellationToken::new(),
@@ -175,13 +176,13 @@ impl Agents {
     pub(super) fn relocate(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
-            self.servers.net.vacate(state.ip(number));
+            self.servers.net.remove_host(state.ip(number));
             *state.subnets.entry(number).or_default() += 1;
         }
     }
 }
 
-impl AgentsState {
+impl SimAgentsState {
     fn ip(&self, number: u8) -> IpAddr {
         let subnet = self.subnets.get(&number).copied().unwrap_or_default();
         IpAddr::from([10, 1, subnet, number])
@@ -189,6 +190,6 @@ impl AgentsState {
 }
 
 /// The node of an agent.
-pub(super) fn node_of(number: u8) -> NodeName {
+pub(super) fn agent_node_name(number: u8) -> NodeName {
     NodeName::new(&format!("a{number}")).unwrap()
 }

@@ -16,12 +16,12 @@ use lictor_state::cluster::{ProposeError, Proposer as _, ReadConsistency};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::sim::history::{ClientOperation, HistoryMoment, OperationResult};
-use crate::sim::servers::{Server, Servers};
+use crate::sim::history::{ClientOperation, HistoryTimestamp, OperationResult};
+use crate::sim::servers::{SimServer, SimServers};
 
 /// What a client can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RequestKind {
+pub(super) enum KvRequestKind {
     /// Writes a key that others write too.
     Set,
     /// The same, if the key is as the server shows it.
@@ -37,22 +37,22 @@ pub(super) enum RequestKind {
 }
 
 /// All of them, with their words.
-pub(super) const REQUEST_KINDS: [(&str, RequestKind); 6] = [
-    ("set", RequestKind::Set),
-    ("cas", RequestKind::Cas),
-    ("put", RequestKind::Put),
-    ("consistent", RequestKind::Consistent),
-    ("default", RequestKind::Default),
-    ("stale", RequestKind::Stale),
+pub(super) const REQUEST_KINDS: [(&str, KvRequestKind); 6] = [
+    ("set", KvRequestKind::Set),
+    ("cas", KvRequestKind::Cas),
+    ("put", KvRequestKind::Put),
+    ("consistent", KvRequestKind::Consistent),
+    ("default", KvRequestKind::Default),
+    ("stale", KvRequestKind::Stale),
 ];
 
-impl RequestKind {
+impl KvRequestKind {
     pub(super) fn is_write(self) -> bool {
         matches!(self, Self::Set | Self::Cas | Self::Put)
     }
 }
 
-impl FromStr for RequestKind {
+impl FromStr for KvRequestKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -61,7 +61,7 @@ impl FromStr for RequestKind {
     }
 }
 
-impl fmt::Display for RequestKind {
+impl fmt::Display for KvRequestKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let found = REQUEST_KINDS.iter().find(|(_, kind)| kind == self);
         out.write_str(found.map_or("", |(word, _)| word))
@@ -70,54 +70,54 @@ impl fmt::Display for RequestKind {
 
 /// Where all clients note what they do; clones are the same one.
 #[derive(Clone)]
-pub(super) struct Recorder {
-    record: Arc<Mutex<OperationRecord>>,
+pub(super) struct HistoryRecorder {
+    state: Arc<Mutex<RecorderState>>,
     started: Instant,
 }
 
 #[derive(Default)]
-struct OperationRecord {
-    moments: u64,
-    values: u64,
+struct RecorderState {
+    event_count: u64,
+    value_count: u64,
     /// How many keys were made that only one client writes.
-    own_keys: u32,
+    unique_keys: u32,
     operations: Vec<ClientOperation>,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     pub(super) fn new() -> Self {
-        Self { record: Arc::default(), started: Instant::now() }
+        Self { state: Arc::default(), started: Instant::now() }
     }
 
-    pub(super) fn now(&self) -> HistoryMoment {
-        let mut record = lock(&self.record);
-        record.moments += 1;
-        HistoryMoment { number: record.moments, time: self.started.elapsed() }
+    pub(super) fn now(&self) -> HistoryTimestamp {
+        let mut state = lock(&self.state);
+        state.event_count += 1;
+        HistoryTimestamp { sequence: state.event_count, time: self.started.elapsed() }
     }
 
-    pub(super) fn take(&self) -> Vec<ClientOperation> {
-        std::mem::take(&mut lock(&self.record).operations)
+    pub(super) fn take_operations(&self) -> Vec<ClientOperation> {
+        std::mem::take(&mut lock(&self.state).operations)
     }
 
     /// All keys that somebody may have written.
     pub(super) fn keys(&self) -> Vec<u32> {
-        let own_keys = lock(&self.record).own_keys;
-        (0..SHARED_KEYS).chain(SHARED_KEYS..SHARED_KEYS + own_keys).collect()
+        let unique_keys = lock(&self.state).unique_keys;
+        (0..SHARED_KEYS).chain(SHARED_KEYS..SHARED_KEYS + unique_keys).collect()
     }
 }
 
 /// One client. It does one thing after the other.
-pub(super) struct SimClient {
+pub(super) struct KvClient {
     pub(super) number: u8,
-    pub(super) servers: Servers,
-    pub(super) recorder: Recorder,
-    pub(super) kinds: Vec<RequestKind>,
+    pub(super) servers: SimServers,
+    pub(super) recorder: HistoryRecorder,
+    pub(super) kinds: Vec<KvRequestKind>,
     pub(super) rng: Rng,
 }
 
-impl SimClient {
+impl KvClient {
     /// Works until it is told to stop, and its last operation has an answer.
-    pub(super) async fn work(mut self, stop: CancellationToken) {
+    pub(super) async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
             let running = self.servers.running();
@@ -127,39 +127,41 @@ impl SimClient {
                 continue;
             };
             let (kind, key) = (*kind, self.choose_key(*kind));
-            self.act(number, kind, key).await;
+            self.execute(number, kind, key).await;
         }
     }
 
-    fn choose_key(&mut self, kind: RequestKind) -> u32 {
-        let mut record = lock(&self.recorder.record);
-        if kind == RequestKind::Put {
-            record.own_keys += 1;
-            return SHARED_KEYS + record.own_keys - 1;
+    fn choose_key(&mut self, kind: KvRequestKind) -> u32 {
+        let mut state = lock(&self.recorder.state);
+        if kind == KvRequestKind::Put {
+            state.unique_keys += 1;
+            return SHARED_KEYS + state.unique_keys - 1;
         }
-        if kind.is_write() || record.own_keys == 0 || self.rng.bool() {
+        if kind.is_write() || state.unique_keys == 0 || self.rng.bool() {
             return self.rng.u32(0..SHARED_KEYS);
         }
         // One of the newest: those have the most to lose.
-        SHARED_KEYS + record.own_keys - 1 - self.rng.u32(0..record.own_keys.min(10))
+        SHARED_KEYS + state.unique_keys - 1 - self.rng.u32(0..state.unique_keys.min(10))
     }
 
     /// Does something through a server, and record it. Returns whether the server did it.
-    pub(super) async fn act(&mut self, number: u8, kind: RequestKind, key: u32) -> bool {
+    pub(super) async fn execute(&mut self, number: u8, kind: KvRequestKind, key: u32) -> bool {
         let Some(server) = self.servers.server(number) else { return false };
         let value = {
-            let mut record = lock(&self.recorder.record);
-            record.values += 1;
-            record.values
+            let mut state = lock(&self.recorder.state);
+            state.value_count += 1;
+            state.value_count
         };
-        let expected = (kind == RequestKind::Cas).then(|| version_in(&server.reader.load(), key).0);
-        let begun = self.recorder.now();
+        let expected =
+            (kind == KvRequestKind::Cas).then(|| version_and_value(&server.reader.load(), key).0);
+        let started = self.recorder.now();
         let result = if kind.is_write() {
             let bytes = vec![b'x'; self.rng.usize(0..VALUE_BYTES_MAX)];
-            let set = KvSet { key: to_key(key), value: bytes.into(), flags: value, cas: expected };
-            write(&server, set).await
+            let set =
+                KvSet { key: key_name(key), value: bytes.into(), flags: value, cas: expected };
+            write_key(&server, set).await
         } else {
-            match read(&server, kind, key).await {
+            match read_key(&server, kind, key).await {
                 Some(result) => result,
                 None => return false,
             }
@@ -169,7 +171,7 @@ impl SimClient {
             client: self.number,
             server: number,
             server_started: server.started.saturating_duration_since(self.recorder.started),
-            begun,
+            started,
             ended,
             kind,
             key,
@@ -177,53 +179,53 @@ impl SimClient {
             value,
             result,
         };
-        lock(&self.recorder.record).operations.push(operation);
+        lock(&self.recorder.state).operations.push(operation);
         matches!(result, OperationResult::Written(_) | OperationResult::Read { .. })
     }
 }
 
-async fn write(server: &Server, set: KvSet) -> OperationResult {
+async fn write_key(server: &SimServer, set: KvSet) -> OperationResult {
     let proposed = server.node.propose(&Principal::Agent, Command::KvSet(set));
     match server.call(proposed).await {
         Some(Ok(Reply::Done(version))) => OperationResult::Written(version),
-        Some(Ok(Reply::CasMismatch)) => OperationResult::Mismatch,
+        Some(Ok(Reply::CasMismatch)) => OperationResult::CasMismatch,
         Some(Ok(reply)) => unreachable!("a key cannot be written: {reply:?}"),
         Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
-        Some(Err(_)) => OperationResult::NotMade,
+        Some(Err(_)) => OperationResult::NotApplied,
     }
 }
 
 /// Reads a key; nothing where the server does not answer or cannot.
-async fn read(server: &Server, kind: RequestKind, key: u32) -> Option<OperationResult> {
+async fn read_key(server: &SimServer, kind: KvRequestKind, key: u32) -> Option<OperationResult> {
     let consistency = match kind {
-        RequestKind::Consistent => ReadConsistency::Linearizable,
-        RequestKind::Default => ReadConsistency::Lease,
+        KvRequestKind::Consistent => ReadConsistency::Linearizable,
+        KvRequestKind::Default => ReadConsistency::Lease,
         _ => ReadConsistency::Stale,
     };
     let read = async {
         server.node.read_barrier(consistency).await.ok()?;
         let view = server.reader.load();
         let index = view.is_ready().then(|| view.revision())?;
-        let (version, value) = version_in(&view, key);
+        let (version, value) = version_and_value(&view, key);
         Some(OperationResult::Read { index, version, value })
     };
     server.call(read).await?
 }
 
 /// The version of a key and its value.
-fn version_in(view: &View, key: u32) -> (Revision, u64) {
-    let pair = view.kv_pair(to_key(key).as_bytes());
+fn version_and_value(view: &View, key: u32) -> (Revision, u64) {
+    let pair = view.kv_pair(key_name(key).as_bytes());
     pair.map_or((Revision(0), 0), |pair| (pair.modify_revision, pair.flags))
 }
 
-fn to_key(number: u32) -> KvKey {
+fn key_name(number: u32) -> KvKey {
     KvKey::new(format!("k{number}")).unwrap()
 }
 
 /// The number of the client that looks whether everything is in order.
-pub(super) const CHECKER: u8 = 0;
+pub(super) const CHECKER_CLIENT: u8 = 0;
 
 /// How many keys all clients write.
 const SHARED_KEYS: u32 = 3;

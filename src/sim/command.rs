@@ -20,12 +20,12 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::sim::generate::generate;
+use crate::sim::generate::generate_script;
 use crate::sim::history::OperationResult;
 use crate::sim::panics;
-use crate::sim::script::Script;
+use crate::sim::script::SimScript;
 use crate::sim::shrink::shrink;
-use crate::sim::world::{RunFindings, run};
+use crate::sim::simulation::{RunReport, run};
 
 /// What is printed for `--help`.
 const HELP: &str = "\
@@ -47,33 +47,33 @@ Optimised it is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim -- --
 /// A text that tells what went wrong, and how to repeat it.
 pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
     match arguments {
-        [] => run_seeds(0..SEEDS),
+        [] => run_seeds(0..DEFAULT_SEED_COUNT),
         ["--seeds", seeds] => {
             let (first, end) = seeds.split_once("..").unwrap_or(("0", seeds));
-            run_seeds(parse(first)?..parse(end)?)
+            run_seeds(parse_number(first)?..parse_number(end)?)
         }
         ["--seed", seed] => {
-            let script = generate(parse(seed)?);
-            let show = |result| format!("{script}\n{result}");
-            run_script(&script).map(show).map_err(show)
+            let script = generate_script(parse_number(seed)?);
+            let with_script = |result| format!("{script}\n{result}");
+            run_script(&script).map(with_script).map_err(with_script)
         }
         ["--help"] => Ok(HELP.to_owned()),
         [file, "--log"] => {
             let log = tracing_subscriber::fmt::layer().with_ansi(false).with_timer(ProcessClock);
-            let ours = Targets::new().with_target("lictor", tracing::Level::DEBUG);
-            tracing_subscriber::registry().with(log).with(ours).init();
+            let filter = Targets::new().with_target("lictor", tracing::Level::DEBUG);
+            tracing_subscriber::registry().with(log).with(filter).init();
             run_command(&[file])
         }
         [file] if !file.starts_with('-') => {
-            let text = fs::read_to_string(file).map_err(|fault| fault.to_string())?;
-            let script: Script = text.parse().map_err(|fault| format!("{file}: {fault}"))?;
+            let text = fs::read_to_string(file).map_err(|error| error.to_string())?;
+            let script: SimScript = text.parse().map_err(|error| format!("{file}: {error}"))?;
             run_script(&script)
         }
         _ => Err(HELP.to_owned()),
     }
 }
 
-fn parse(number: &str) -> Result<u64, String> {
+fn parse_number(number: &str) -> Result<u64, String> {
     number.parse().map_err(|_| format!("`{number}` is no number"))
 }
 
@@ -89,97 +89,97 @@ impl FormatTime for ProcessClock {
 
 /// What many runs had in common.
 #[derive(Default)]
-struct Totals {
+struct RunTotals {
     runs: u64,
     steps: usize,
     operations: usize,
     acknowledged: usize,
     agents: usize,
     agent_answers: usize,
-    names: usize,
+    claimed_names: usize,
     dns_answers: usize,
     terms: u64,
-    time: Duration,
+    virtual_time: Duration,
 }
 
-impl Totals {
-    fn add(&mut self, script: &Script, findings: &RunFindings) {
+impl RunTotals {
+    fn add(&mut self, script: &SimScript, report: &RunReport) {
         let written = |result: &OperationResult| matches!(result, OperationResult::Written(_));
-        let results = findings.history.iter().map(|operation| &operation.result);
+        let results = report.history.iter().map(|operation| &operation.result);
         self.runs += 1;
         self.steps += script.steps.len();
-        self.operations += findings.history.len();
+        self.operations += report.history.len();
         self.acknowledged += results.filter(|result| written(result)).count();
         self.agents += usize::from(script.agents);
-        self.agent_answers += findings.agent_history.answers.len();
-        self.names += findings.claims.0.len();
-        self.dns_answers += findings.dns_answers;
-        self.terms += findings.terms;
-        self.time += findings.time;
+        self.agent_answers += report.agent_history.reads.len();
+        self.claimed_names += report.claims.0.len();
+        self.dns_answers += report.dns_answers;
+        self.terms += report.terms;
+        self.virtual_time += report.virtual_time;
     }
 
-    fn show(&self, took: Duration) -> String {
-        let Self { runs, steps, operations, acknowledged, terms, time, .. } = self;
-        let whole = |time: Duration| GoDuration(Duration::from_secs(time.as_secs()));
+    fn summary(&self, elapsed: Duration) -> String {
+        let Self { runs, steps, operations, acknowledged, terms, virtual_time: time, .. } = self;
+        let whole_seconds = |time: Duration| GoDuration(Duration::from_secs(time.as_secs()));
         let mut text = format!(
             "{runs} runs with {steps} faults: {operations} operations, {acknowledged} writes acknowledged, {terms} \
              elections, {} in {}",
-            whole(*time),
-            whole(took)
+            whole_seconds(*time),
+            whole_seconds(elapsed)
         );
         let _ = write!(text, "; {} DNS answers checked", self.dns_answers);
         if 0 < self.agents {
             let _ = write!(text, "; {} agents gave {} answers", self.agents, self.agent_answers);
         }
-        if 0 < self.names {
-            let _ = write!(text, "; updates claimed {} names", self.names);
+        if 0 < self.claimed_names {
+            let _ = write!(text, "; updates claimed {} names", self.claimed_names);
         }
         text + "\n"
     }
 }
 
 /// Runs a script. Any panic fails it, even one from which the server recovers.
-pub(super) fn examine(script: &Script) -> RunFindings {
-    let (findings, panics) = panics::record(|| catch_panic(|| run(script)));
-    let mut findings = findings.unwrap_or_default();
-    findings.wrong.extend(panics);
-    findings
+pub(super) fn run_catching_panics(script: &SimScript) -> RunReport {
+    let (report, panics) = panics::capture(|| catch_panic(|| run(script)));
+    let mut report = report.unwrap_or_default();
+    report.violations.extend(panics);
+    report
 }
 
-fn run_script(script: &Script) -> Result<String, String> {
-    let begun = Instant::now();
-    let findings = examine(script);
-    let mut totals = Totals::default();
-    totals.add(script, &findings);
-    let mut text = findings.show();
-    text += &totals.show(begun.elapsed());
-    if findings.wrong.is_empty() {
+fn run_script(script: &SimScript) -> Result<String, String> {
+    let started = Instant::now();
+    let report = run_catching_panics(script);
+    let mut totals = RunTotals::default();
+    totals.add(script, &report);
+    let mut text = report.format_history();
+    text += &totals.summary(started.elapsed());
+    if report.violations.is_empty() {
         return Ok(text);
     }
-    Err(format!("{text}\n{}\n", findings.wrong.join("\n")))
+    Err(format!("{text}\n{}\n", report.violations.join("\n")))
 }
 
 /// Runs seeds on all processors, up to the first one that fails.
 fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
-    let (totals, failed) = (Mutex::new(Totals::default()), Mutex::new(Ok(())));
+    let (totals, failed) = (Mutex::new(RunTotals::default()), Mutex::new(Ok(())));
     let work = || {
         while !has_failed.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seeds.end <= seed {
                 return;
             }
-            let script = generate(seed);
-            let findings = examine(&script);
-            if !findings.wrong.is_empty() && !has_failed.swap(true, Ordering::Relaxed) {
-                *lock(&failed) = Err(explain(&script, &findings));
+            let script = generate_script(seed);
+            let report = run_catching_panics(&script);
+            if !report.violations.is_empty() && !has_failed.swap(true, Ordering::Relaxed) {
+                *lock(&failed) = Err(describe_failure(&script, &report));
             }
             let mut totals = lock(&totals);
-            totals.add(&script, &findings);
+            totals.add(&script, &report);
             if totals.runs % PROGRESS_EVERY == 0 {
                 // Progress is for people, and nobody misses it where there is no terminal.
-                let _ = write!(std::io::stderr(), "{}", totals.show(begun.elapsed()));
+                let _ = write!(std::io::stderr(), "{}", totals.summary(started.elapsed()));
             }
         }
     };
@@ -188,18 +188,18 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
             threads.spawn(work);
         }
     });
-    let totals = lock(&totals).show(begun.elapsed());
+    let totals = lock(&totals).summary(started.elapsed());
     let failed = std::mem::replace(&mut *lock(&failed), Ok(()));
-    failed.map(|()| totals.clone()).map_err(|fault| format!("{totals}\n{fault}"))
+    failed.map(|()| totals.clone()).map_err(|error| format!("{totals}\n{error}"))
 }
 
 /// What went wrong, and a short script that repeats it.
-fn explain(script: &Script, findings: &RunFindings) -> String {
-    let shortest = shrink(script, |script| !examine(script).wrong.is_empty());
-    let wrong = findings.wrong.join("\n");
-    let again = examine(&shortest).wrong.join("\n");
+fn describe_failure(script: &SimScript, report: &RunReport) -> String {
+    let shortest = shrink(script, |script| !run_catching_panics(script).violations.is_empty());
+    let violations = report.violations.join("\n");
+    let shrunk_violations = run_catching_panics(&shortest).violations.join("\n");
     format!(
-        "seed {} fails:\n{wrong}\n\nThis script fails too; `cargo sim -- FILE` runs it:\n\n{shortest}\n{again}\n",
+        "seed {} fails:\n{violations}\n\nThis script fails too; `cargo sim -- FILE` runs it:\n\n{shortest}\n{shrunk_violations}\n",
         script.seed
     )
 }
@@ -208,4 +208,4 @@ fn explain(script: &Script, findings: &RunFindings) -> String {
 const PROGRESS_EVERY: u64 = 250;
 
 /// How many seeds are run with all other tests: 15 s of two processors.
-const SEEDS: u64 = 25;
+const DEFAULT_SEED_COUNT: u64 = 25;

@@ -23,23 +23,23 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::sim::agents::{Agent, Agents, node_of};
-use crate::sim::script::{Action, Name};
-use crate::sim::servers::{Server, Servers};
-use crate::sim::world::leader;
+use crate::sim::agents::{SimAgent, SimAgents, agent_node_name};
+use crate::sim::script::{NodeSelector, ScriptAction};
+use crate::sim::servers::{SimServer, SimServers};
+use crate::sim::simulation::current_leader;
 
 /// Clones are the same monitor.
 #[derive(Clone)]
 pub(super) struct DnsMonitor {
-    servers: Servers,
-    agents: Agents,
+    servers: SimServers,
+    agents: SimAgents,
     state: Arc<Mutex<MonitorState>>,
 }
 
 #[derive(Default)]
 struct MonitorState {
     /// By machine and service: for how many rounds one process has had the service.
-    rounds_known: BTreeMap<(String, String), u32>,
+    rounds_cached: BTreeMap<(String, String), u32>,
     /// Services whose instance may be unhealthy.
     disturbed: BTreeSet<String>,
     report: DnsReport,
@@ -56,18 +56,18 @@ pub(super) struct DnsReport {
 
 /// One process of a server or a client agent.
 enum MonitoredProcess {
-    Server(Server),
-    Client(Agent),
+    Server(SimServer),
+    Client(SimAgent),
 }
 
 impl DnsMonitor {
-    pub(super) fn new(servers: &Servers, agents: &Agents) -> Self {
+    pub(super) fn new(servers: &SimServers, agents: &SimAgents) -> Self {
         Self { servers: servers.clone(), agents: agents.clone(), state: Arc::default() }
     }
 
     /// Registers the services that are always healthy. `fixed` is the last, so an agent that has it has the others.
     pub(super) async fn register_services(&self) {
-        for name in (0..COLD_SERVICES).map(cold).chain([FIXED.to_owned()]) {
+        for name in (0..COLD_SERVICES).map(cold_service).chain([FIXED_SERVICE.to_owned()]) {
             let service = json!({"id": name, "name": name});
             let machine = json!({"address": "10.3.0.1"});
             self.register(
@@ -80,25 +80,31 @@ impl DnsMonitor {
     /// Repeats a registration until it succeeds.
     async fn register(&self, command: Value) {
         loop {
-            if let Some(server) = leader(&self.servers).and_then(|it| self.servers.server(it)) {
+            if let Some(server) =
+                current_leader(&self.servers).and_then(|it| self.servers.server(it))
+            {
                 let command = serde_json::from_value(command.clone()).unwrap();
                 let reply = server.call(server.node.propose(&Principal::Agent, command)).await;
                 if matches!(reply, Some(Ok(Reply::Done(_)))) {
                     return;
                 }
             }
-            sleep(ROUND).await;
+            sleep(ROUND_INTERVAL).await;
         }
     }
 
     /// Notes a step of the script before it takes effect.
-    pub(super) fn note(&self, action: &Action) {
+    pub(super) fn observe_action(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
-            Action::Split(_) | Action::Off(_) => true,
-            Action::Change(_, names) => names.contains(&Name::Agent(*number)),
+            ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
+            ScriptAction::NodeAction(_, selectors) => {
+                selectors.contains(&NodeSelector::Agent(*number))
+            }
             _ => false,
         };
-        lock(&self.state).disturbed.extend(self.agents.numbers().filter(is_disturbed).map(hosted));
+        lock(&self.state)
+            .disturbed
+            .extend(self.agents.numbers().filter(is_disturbed).map(hosted_service));
     }
 
     pub(super) fn take_report(&self) -> DnsReport {
@@ -110,8 +116,9 @@ impl DnsMonitor {
         let mut registrations = JoinSet::new();
         for number in self.agents.numbers() {
             // Refused until the leader has registered the node.
-            let service = json!({"id": hosted(number), "name": hosted(number)});
-            let command = json!({"op": "register", "node": node_of(number), "service": service});
+            let service = json!({"id": hosted_service(number), "name": hosted_service(number)});
+            let command =
+                json!({"op": "register", "node": agent_node_name(number), "service": service});
             let monitor = self.clone();
             registrations.spawn(async move { monitor.register(command).await });
         }
@@ -122,10 +129,10 @@ impl DnsMonitor {
             }
             for (machine, target) in self.targets() {
                 if monitored.insert(machine.clone()) {
-                    tasks.spawn(self.clone().monitor(machine, target));
+                    tasks.spawn(self.clone().monitor_process(machine, target));
                 }
             }
-            sleep(START_POLL).await;
+            sleep(START_POLL_INTERVAL).await;
         }
     }
 
@@ -142,46 +149,46 @@ impl DnsMonitor {
     }
 
     /// Queries one process until it ends, and returns `machine`.
-    async fn monitor(self, machine: String, target: MonitoredProcess) -> String {
-        let is_kept = |(owner, _): &(String, String), rounds: &mut u32| {
+    async fn monitor_process(self, machine: String, target: MonitoredProcess) -> String {
+        let is_retained = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
         };
-        lock(&self.state).rounds_known.retain(is_kept);
+        lock(&self.state).rounds_cached.retain(is_retained);
         loop {
-            let elapsed = self.servers.beginning.elapsed();
-            let cold = cold(elapsed.as_secs() % COLD_SERVICES);
-            let hosted = self.agents.numbers().map(hosted);
-            for service in [FIXED.to_owned(), cold].into_iter().chain(hosted) {
-                let is_owed = self.is_owed(&machine, &service);
-                let begun = Instant::now();
+            let elapsed = self.servers.start_time.elapsed();
+            let cold = cold_service(elapsed.as_secs() % COLD_SERVICES);
+            let hosted = self.agents.numbers().map(hosted_service);
+            for service in [FIXED_SERVICE.to_owned(), cold].into_iter().chain(hosted) {
+                let must_answer = self.must_answer(&machine, &service);
+                let started = Instant::now();
                 let Some(result) = target.query(&service).await else { return machine };
-                self.record((&machine, &service), is_owed, begun, result);
+                self.record_result((&machine, &service), must_answer, started, result);
             }
             self.end_round(&machine, &target);
-            sleep(ROUND).await;
+            sleep(ROUND_INTERVAL).await;
         }
     }
 
-    fn is_owed(&self, machine: &str, service: &str) -> bool {
-        lock(&self.state).rounds_known.contains_key(&(machine.to_owned(), service.to_owned()))
+    fn must_answer(&self, machine: &str, service: &str) -> bool {
+        lock(&self.state).rounds_cached.contains_key(&(machine.to_owned(), service.to_owned()))
     }
 
-    fn record(
+    fn record_result(
         &self,
         (machine, service): (&str, &str),
-        is_owed: bool,
-        begun: Instant,
+        must_answer: bool,
+        started: Instant,
         result: Result<(), String>,
     ) {
         let state = &mut *lock(&self.state);
-        let is_owed = is_owed && !state.disturbed.contains(service);
-        state.report.checked += usize::from(is_owed);
+        let must_answer = must_answer && !state.disturbed.contains(service);
+        state.report.checked += usize::from(must_answer);
         match result {
             Ok(()) => drop(
-                state.rounds_known.entry((machine.to_owned(), service.to_owned())).or_default(),
+                state.rounds_cached.entry((machine.to_owned(), service.to_owned())).or_default(),
             ),
-            Err(reply) if is_owed && state.report.failures.len() < FAILURES_MAX => {
-                let at = GoDuration(begun - self.servers.beginning);
+            Err(reply) if must_answer && state.report.failures.len() < FAILURES_MAX => {
+                let at = GoDuration(started - self.servers.start_time);
                 let text = format!(
                     "at {at}, the DNS of {machine} returns {reply} for the healthy service {service}"
                 );
@@ -193,16 +200,16 @@ impl DnsMonitor {
 
     fn end_round(&self, machine: &str, target: &MonitoredProcess) {
         let has_all = match target {
-            MonitoredProcess::Server(_) => self.is_owed(machine, FIXED),
+            MonitoredProcess::Server(_) => self.must_answer(machine, FIXED_SERVICE),
             MonitoredProcess::Client(agent) => {
-                agent.held.prefetch_state() == PrefetchState::Complete
+                agent.cache.prefetch_state() == PrefetchState::Complete
             }
         };
-        let known = &mut lock(&self.state).rounds_known;
-        for service in (0..COLD_SERVICES).map(cold).filter(|_| has_all) {
-            known.entry((machine.to_owned(), service)).or_default();
+        let rounds_cached = &mut lock(&self.state).rounds_cached;
+        for service in (0..COLD_SERVICES).map(cold_service).filter(|_| has_all) {
+            rounds_cached.entry((machine.to_owned(), service)).or_default();
         }
-        known
+        rounds_cached
             .iter_mut()
             .filter(|((owner, _), _)| owner == machine)
             .for_each(|(_, rounds)| *rounds += 1);
@@ -229,27 +236,27 @@ impl MonitoredProcess {
     }
 }
 
-fn cold(number: u64) -> String {
+fn cold_service(number: u64) -> String {
     format!("cold-{number}")
 }
 
-fn hosted(agent: u8) -> String {
+fn hosted_service(agent: u8) -> String {
     format!("on-a{agent}")
 }
 
-const FIXED: &str = "fixed";
+const FIXED_SERVICE: &str = "fixed";
 
 /// One more is queried in each second of a run.
 const COLD_SERVICES: u64 = 12;
 
 /// The pause between two rounds of queries to one process.
-const ROUND: Duration = Duration::from_millis(200);
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After this many rounds, a process has written a service to its disk.
 const ROUNDS_UNTIL_DURABLE: u32 = 5;
 
 /// How soon a new process gets its first query.
-const START_POLL: Duration = Duration::from_millis(50);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Failures that one run reports.
 const FAILURES_MAX: usize = 5;

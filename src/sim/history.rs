@@ -6,7 +6,7 @@ use std::time::Duration;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 
-use crate::sim::client::RequestKind;
+use crate::sim::client::KvRequestKind;
 
 /// Something that a client did through a server, from its beginning to its end.
 #[derive(Clone, Debug)]
@@ -15,11 +15,11 @@ pub(super) struct ClientOperation {
     pub(super) server: u8,
     /// When that server was started.
     pub(super) server_started: Duration,
-    pub(super) begun: HistoryMoment,
-    pub(super) ended: HistoryMoment,
-    pub(super) kind: RequestKind,
+    pub(super) started: HistoryTimestamp,
+    pub(super) ended: HistoryTimestamp,
+    pub(super) kind: KvRequestKind,
     pub(super) key: u32,
-    /// The version that a [`RequestKind::Cas`] expects.
+    /// The version that a [`KvRequestKind::Cas`] expects.
     pub(super) expected: Revision,
     /// What a write puts under the key: no other write has this number.
     pub(super) value: u64,
@@ -28,8 +28,8 @@ pub(super) struct ClientOperation {
 
 /// A place in the order of all beginnings and ends, and its time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HistoryMoment {
-    pub(super) number: u64,
+pub(super) struct HistoryTimestamp {
+    pub(super) sequence: u64,
     pub(super) time: Duration,
 }
 
@@ -39,9 +39,9 @@ pub(super) enum OperationResult {
     /// A write was made; it is the key's version from now on.
     Written(Revision),
     /// A write was refused: the key had another version than was expected.
-    Mismatch,
+    CasMismatch,
     /// The client was told that the write was not made.
-    NotMade,
+    NotApplied,
     /// The write may have been made, or may still be made.
     Unknown,
     /// A read saw the catalog at `index`, and there the value that a write put under the key. A key that nobody has
@@ -51,19 +51,19 @@ pub(super) enum OperationResult {
 
 impl fmt::Display for ClientOperation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, server, begun, ended, kind, key, expected, value, result, .. } = self;
-        let (from, to) = (GoDuration(begun.time), GoDuration(ended.time));
+        let Self { client, server, started, ended, kind, key, expected, value, result, .. } = self;
+        let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
         write!(out, "{from} to {to}, c{client} at n{server}: {kind} k{key}")?;
         if kind.is_write() {
             write!(out, "={value}")?;
         }
-        if *kind == RequestKind::Cas {
+        if *kind == KvRequestKind::Cas {
             write!(out, ", expecting version {expected},")?;
         }
         match result {
             OperationResult::Written(version) => write!(out, " has version {version}"),
-            OperationResult::Mismatch => write!(out, " was refused"),
-            OperationResult::NotMade => write!(out, " was not made"),
+            OperationResult::CasMismatch => write!(out, " was refused"),
+            OperationResult::NotApplied => write!(out, " was not made"),
             OperationResult::Unknown => write!(out, " has no answer"),
             OperationResult::Read { index, version, value } => {
                 write!(out, " at {index} is {value}, version {version}")
@@ -73,14 +73,14 @@ impl fmt::Display for ClientOperation {
 }
 
 /// The times from which on no write was acknowledged soon enough.
-pub(super) fn missing_writes(
+pub(super) fn find_missing_writes(
     history: &[ClientOperation],
     expected: &[(Duration, Duration)],
 ) -> Vec<String> {
     let is_missing = |(at, within): &&(Duration, Duration)| {
         !history.iter().any(|operation| {
             matches!(operation.result, OperationResult::Written(_))
-                && *at <= operation.begun.time
+                && *at <= operation.started.time
                 && operation.ended.time <= *at + *within
         })
     };

@@ -8,7 +8,7 @@
 //!
 //! `cargo sim -- --help` says how to use it. What happens in a run is described in [`script`], what is checked in
 //! [`oracle`], of client agents in [`agent_history`], of dynamic zones in [`updater`], of DNS during
-//! the faults in [`dns_monitor`], and in [`wholeness`] that all is as before some seconds after the last fault.
+//! the faults in [`dns_monitor`], and in [`convergence`] that all is as before some seconds after the last fault.
 
 mod network;
 
@@ -18,15 +18,15 @@ mod agents;
 
 mod script;
 
-mod world;
+mod simulation;
 
-mod wholeness;
+mod convergence;
 
 mod faults;
 
 mod client;
 
-mod registrar;
+mod instance_workload;
 
 mod updater;
 
@@ -50,5 +50,5 @@ mod command;
 
 mod tests;
 
-pub(crate) use self::network::Host;
-pub(crate) use self::servers::Servers;
+pub(crate) use self::network::SimHost;
+pub(crate) use self::servers::SimServers;

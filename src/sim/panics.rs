@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Once;
 
 /// Runs `work`, and returns the message and location of each panic on this thread meanwhile. A run has one thread.
-pub(super) fn record<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
+pub(super) fn capture<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
     HOOK.call_once(|| {
         let previous = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
@@ -24,14 +24,14 @@ pub(super) fn record<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
 static HOOK: Once = Once::new();
 
 thread_local! {
-    /// `None` outside of [`record`].
+    /// `None` outside of [`capture`].
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 #[test]
-fn a_panic_that_the_runtime_catches_is_recorded() {
+fn panic_caught_by_the_runtime_is_captured() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (is_caught, panics) = record(|| {
+    let (is_caught, panics) = capture(|| {
         runtime
             .block_on(async {
                 tokio::task::JoinSet::from_iter([async { panic!("a bug") }]).join_next().await

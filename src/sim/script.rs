@@ -17,7 +17,7 @@
 //! of this run. With `forgetful`, logs soon forget what is applied, so that servers which were away are sent whole states.
 //! With `updates`, two clients compete for the names of a dynamic zone.
 //!
-//! Each other line is a [`Step`], in the order of their times, which begin when there is a first leader.
+//! Each other line is a [`ScriptStep`], in the order of their times, which begin when there is a first leader.
 //! Servers are `n1`, `n2`, …; `leader` is the one that leads at that time, and `f1`, `f2`, … are those after it. Agents
 //! are `a1`, `a2`, …; they can be started, stopped, killed, moved, paused, muted and deafened, and can have UDP blocked.
 
@@ -27,51 +27,51 @@ use std::time::Duration;
 
 use lictor_base::model::time::{GoDuration, parse_duration};
 
-use crate::sim::client::RequestKind;
+use crate::sim::client::KvRequestKind;
 
 /// A run of the simulation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Script {
+pub(super) struct SimScript {
     pub(super) servers: u8,
     pub(super) clients: u8,
     /// What the clients do; everything, if it is empty.
-    pub(super) kinds: Vec<RequestKind>,
+    pub(super) request_kinds: Vec<KvRequestKind>,
     /// Agents that are no servers.
     pub(super) agents: u8,
     pub(super) seed: u64,
     /// Whether logs soon forget what is applied.
-    pub(super) is_forgetful: bool,
+    pub(super) purges_logs_early: bool,
     /// Whether clients update a dynamic zone.
     pub(super) has_updates: bool,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<ScriptStep>,
 }
 
 /// Something that happens at a time after the first leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct ScriptStep {
     pub(super) at: Duration,
-    pub(super) action: Action,
+    pub(super) action: ScriptAction,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum ScriptAction {
     /// `split n1 n2 | n2 n3 a1`: servers and agents reach each other only if they stand in the same group.
-    Split(Vec<Vec<Name>>),
+    Partition(Vec<Vec<NodeSelector>>),
     /// `heal`: all reach each other.
     Heal,
     /// `off 7s`: nobody reaches anybody for this time, after which all is as before.
-    Off(Duration),
+    Outage(Duration),
     /// `delay 50ms`: messages take up to this time.
     Delay(Duration),
     /// `expect write 5s`: a write that begins from now on is acknowledged within this time.
-    Expect(Duration),
+    ExpectWrite(Duration),
     /// `kill n1 n2`: each of the servers changes.
-    Change(Change, Vec<Name>),
+    NodeAction(NodeAction, Vec<NodeSelector>),
 }
 
 /// What can happen to one server or agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum NodeAction {
     /// Runs, with what is on its disk. A new one belongs to no cluster.
     Start,
     /// An agent ends in order, and keeps what it holds.
@@ -81,21 +81,21 @@ pub(super) enum Change {
     /// The machine starts anew, and has another address.
     Move,
     /// Has lost its disk. It must not run.
-    Wipe,
+    WipeDisk,
     /// Cannot write to its disk until it is started again.
-    Fail,
+    FailDisk,
     /// `slow n1 200ms`: a sync takes up to this time.
-    Slow(Duration),
+    SlowDisk(Duration),
     /// `hang n1 75s`: no write to its log completes for this time.
-    Hang(Duration),
+    HangDisk(Duration),
     /// `pause n1 2s`: the process does nothing for this time.
     Pause(Duration),
     /// `clock n1 1h`: its clock is this much ahead.
-    Clock(Duration),
+    SkewClock(Duration),
     /// Its messages to others are lost.
-    Mute,
+    DropOutbound,
     /// Messages of others to it are lost.
-    Deafen,
+    DropInbound,
     /// `block-udp n1 a1`: datagrams to it are lost until the next `heal` or `split`. Streams still work.
     BlockUdp,
     /// Belongs to the cluster, without a vote. A server of the same name does so no more.
@@ -105,14 +105,14 @@ pub(super) enum Change {
     /// Belongs to the cluster no more.
     Remove,
     /// Leads, if the leader can hand over.
-    Lead,
+    TransferLeadership,
 }
 
 /// Which servers or agents something happens to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Name {
+pub(super) enum NodeSelector {
     /// `n1`.
-    Number(u8),
+    Server(u8),
     Leader,
     /// `f1` is the one with the next higher number than the leader, or `n1`.
     Follower(u8),
@@ -122,76 +122,77 @@ pub(super) enum Name {
 }
 
 /// The words of the changes that need no time.
-const PLAIN: &[(&str, Change)] = &[
-    ("start", Change::Start),
-    ("stop", Change::Stop),
-    ("kill", Change::Kill),
-    ("move", Change::Move),
-    ("wipe", Change::Wipe),
-    ("fail", Change::Fail),
-    ("mute", Change::Mute),
-    ("deafen", Change::Deafen),
-    ("block-udp", Change::BlockUdp),
-    ("add", Change::Add),
-    ("promote", Change::Promote),
-    ("demote", Change::Demote),
-    ("remove", Change::Remove),
-    ("lead", Change::Lead),
+const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
+    ("start", NodeAction::Start),
+    ("stop", NodeAction::Stop),
+    ("kill", NodeAction::Kill),
+    ("move", NodeAction::Move),
+    ("wipe", NodeAction::WipeDisk),
+    ("fail", NodeAction::FailDisk),
+    ("mute", NodeAction::DropOutbound),
+    ("deafen", NodeAction::DropInbound),
+    ("block-udp", NodeAction::BlockUdp),
+    ("add", NodeAction::Add),
+    ("promote", NodeAction::Promote),
+    ("demote", NodeAction::Demote),
+    ("remove", NodeAction::Remove),
+    ("lead", NodeAction::TransferLeadership),
 ];
 
 /// A change that needs a time.
-type TimedChange = (&'static str, fn(Duration) -> Change);
+type TimedAction = (&'static str, fn(Duration) -> NodeAction);
 
 /// The words of the changes that need one.
-const TIMED: &[TimedChange] = &[
-    ("slow", Change::Slow),
-    ("hang", Change::Hang),
-    ("pause", Change::Pause),
-    ("clock", Change::Clock),
+const TIMED_ACTIONS: &[TimedAction] = &[
+    ("slow", NodeAction::SlowDisk),
+    ("hang", NodeAction::HangDisk),
+    ("pause", NodeAction::Pause),
+    ("clock", NodeAction::SkewClock),
 ];
 
-impl FromStr for Script {
+impl FromStr for SimScript {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut script = Self {
             servers: 3,
             clients: 4,
-            kinds: Vec::new(),
+            request_kinds: Vec::new(),
             agents: 0,
             seed: 0,
-            is_forgetful: false,
+            purges_logs_early: false,
             has_updates: false,
             steps: Vec::new(),
         };
         for (number, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default().trim();
-            let read = if line.is_empty() { Ok(()) } else { script.read_line(line) };
-            read.map_err(|fault| format!("line {}: `{line}`: {fault}", number + 1))?;
+            let result = if line.is_empty() { Ok(()) } else { script.parse_line(line) };
+            result.map_err(|error| format!("line {}: `{line}`: {error}", number + 1))?;
         }
         Ok(script)
     }
 }
 
-impl Script {
-    fn read_line(&mut self, line: &str) -> Result<(), String> {
+impl SimScript {
+    fn parse_line(&mut self, line: &str) -> Result<(), String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match *words.as_slice() {
             ["servers", count] => self.servers = parse_count(count)?,
-            ["clients", count, ref kinds @ ..] => {
+            ["clients", count, ref request_kinds @ ..] => {
                 self.clients = parse_count(count)?;
-                self.kinds = kinds.iter().map(|kind| kind.parse()).collect::<Result<_, _>>()?;
+                self.request_kinds =
+                    request_kinds.iter().map(|kind| kind.parse()).collect::<Result<_, _>>()?;
             }
             ["agents", count] => self.agents = parse_count(count)?,
             ["seed", seed] => self.seed = seed.parse().map_err(|_| "this is no seed")?,
-            ["forgetful"] => self.is_forgetful = true,
+            ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
             [at, ref action @ ..] => {
                 let at = parse_time(at)?;
                 if self.steps.last().is_some_and(|last| at < last.at) {
                     return Err("the line before this one has a later time".to_owned());
                 }
-                self.steps.push(Step { at, action: parse_action(action)? });
+                self.steps.push(ScriptStep { at, action: parse_action(action)? });
             }
             [] => {}
         }
@@ -199,62 +200,62 @@ impl Script {
     }
 }
 
-fn parse_action(words: &[&str]) -> Result<Action, String> {
+fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
     let (verb, rest) = words.split_first().ok_or("nothing happens then")?;
     match (*verb, rest) {
         ("split", groups) => {
-            let groups = groups.split(|word| *word == "|").map(parse_names);
-            Ok(Action::Split(groups.collect::<Result<_, _>>()?))
+            let groups = groups.split(|word| *word == "|").map(parse_selectors);
+            Ok(ScriptAction::Partition(groups.collect::<Result<_, _>>()?))
         }
-        ("heal", []) => Ok(Action::Heal),
-        ("off", [time]) => Ok(Action::Off(parse_time(time)?)),
-        ("delay", [time]) => Ok(Action::Delay(parse_time(time)?)),
-        ("expect", ["write", time]) => Ok(Action::Expect(parse_time(time)?)),
-        (verb, names) => {
-            if let Some((_, change)) = PLAIN.iter().find(|(word, _)| *word == verb) {
-                return change_of(*change, names);
+        ("heal", []) => Ok(ScriptAction::Heal),
+        ("off", [time]) => Ok(ScriptAction::Outage(parse_time(time)?)),
+        ("delay", [time]) => Ok(ScriptAction::Delay(parse_time(time)?)),
+        ("expect", ["write", time]) => Ok(ScriptAction::ExpectWrite(parse_time(time)?)),
+        (verb, selectors) => {
+            if let Some((_, node_action)) = PLAIN_ACTIONS.iter().find(|(word, _)| *word == verb) {
+                return parse_node_action(*node_action, selectors);
             }
-            let timed = TIMED.iter().find(|(word, _)| *word == verb);
-            let (_, change) = timed.ok_or("there is no such action")?;
-            let (time, names) = names.split_last().ok_or("a server is missing")?;
-            change_of(change(parse_time(time)?), names)
+            let timed = TIMED_ACTIONS.iter().find(|(word, _)| *word == verb);
+            let (_, node_action) = timed.ok_or("there is no such action")?;
+            let (time, selectors) = selectors.split_last().ok_or("a server is missing")?;
+            parse_node_action(node_action(parse_time(time)?), selectors)
         }
     }
 }
 
-fn change_of(change: Change, names: &[&str]) -> Result<Action, String> {
-    let names = parse_names(names)?;
-    let is_agent = |name: &Name| matches!(name, Name::Agent(_));
-    match change {
-        Change::Start
-        | Change::Kill
-        | Change::Move
-        | Change::Pause(_)
-        | Change::Mute
-        | Change::Deafen
-        | Change::BlockUdp => {}
-        Change::Stop if names.iter().all(is_agent) => {}
-        Change::Stop => return Err("only agents can be stopped".to_owned()),
-        _ if names.iter().any(is_agent) => return Err("only servers can do that".to_owned()),
+fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<ScriptAction, String> {
+    let selectors = parse_selectors(selectors)?;
+    let is_agent = |selector: &NodeSelector| matches!(selector, NodeSelector::Agent(_));
+    match node_action {
+        NodeAction::Start
+        | NodeAction::Kill
+        | NodeAction::Move
+        | NodeAction::Pause(_)
+        | NodeAction::DropOutbound
+        | NodeAction::DropInbound
+        | NodeAction::BlockUdp => {}
+        NodeAction::Stop if selectors.iter().all(is_agent) => {}
+        NodeAction::Stop => return Err("only agents can be stopped".to_owned()),
+        _ if selectors.iter().any(is_agent) => return Err("only servers can do that".to_owned()),
         _ => {}
     }
-    Ok(Action::Change(change, names))
+    Ok(ScriptAction::NodeAction(node_action, selectors))
 }
 
-fn parse_names(words: &[&str]) -> Result<Vec<Name>, String> {
+fn parse_selectors(words: &[&str]) -> Result<Vec<NodeSelector>, String> {
     if words.is_empty() {
         return Err("a server is missing".to_owned());
     }
     let parse = |word: &&str| match *word {
-        "leader" => Ok(Name::Leader),
-        "all" => Ok(Name::All),
+        "leader" => Ok(NodeSelector::Leader),
+        "all" => Ok(NodeSelector::All),
         word => {
             let number = word.get(1..).and_then(|number| number.parse().ok());
             match (word.chars().next(), number.filter(|number| (1..=SERVERS_MAX).contains(number)))
             {
-                (Some('n'), Some(number)) => Ok(Name::Number(number)),
-                (Some('f'), Some(number)) => Ok(Name::Follower(number)),
-                (Some('a'), Some(number)) => Ok(Name::Agent(number)),
+                (Some('n'), Some(number)) => Ok(NodeSelector::Server(number)),
+                (Some('f'), Some(number)) => Ok(NodeSelector::Follower(number)),
+                (Some('a'), Some(number)) => Ok(NodeSelector::Agent(number)),
                 _ => Err(format!("`{word}` is no server")),
             }
         }
@@ -263,7 +264,7 @@ fn parse_names(words: &[&str]) -> Result<Vec<Name>, String> {
 }
 
 fn parse_time(text: &str) -> Result<Duration, String> {
-    parse_duration(text).map_err(|fault| fault.to_string())
+    parse_duration(text).map_err(|error| error.to_string())
 }
 
 fn parse_count(text: &str) -> Result<u8, String> {
@@ -271,16 +272,25 @@ fn parse_count(text: &str) -> Result<u8, String> {
     count.ok_or_else(|| format!("this must be a number from 1 to {SERVERS_MAX}"))
 }
 
-impl fmt::Display for Script {
+impl fmt::Display for SimScript {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { servers, clients, kinds, agents, seed, is_forgetful, has_updates, steps } = self;
+        let Self {
+            servers,
+            clients,
+            request_kinds,
+            agents,
+            seed,
+            purges_logs_early,
+            has_updates,
+            steps,
+        } = self;
         write!(out, "servers {servers}\nclients {clients}")?;
-        kinds.iter().try_for_each(|kind| write!(out, " {kind}"))?;
+        request_kinds.iter().try_for_each(|kind| write!(out, " {kind}"))?;
         if 0 < *agents {
             write!(out, "\nagents {agents}")?;
         }
         writeln!(out, "\nseed {seed}")?;
-        if *is_forgetful {
+        if *purges_logs_early {
             writeln!(out, "forgetful")?;
         }
         if *has_updates {
@@ -290,48 +300,51 @@ impl fmt::Display for Script {
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for ScriptStep {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} ", GoDuration(self.at))?;
         match &self.action {
-            Action::Heal => write!(out, "heal"),
-            Action::Off(time) => write!(out, "off {}", GoDuration(*time)),
-            Action::Delay(time) => write!(out, "delay {}", GoDuration(*time)),
-            Action::Expect(time) => write!(out, "expect write {}", GoDuration(*time)),
-            Action::Split(groups) => {
-                let groups: Vec<_> = groups.iter().map(|names| show_names(names)).collect();
+            ScriptAction::Heal => write!(out, "heal"),
+            ScriptAction::Outage(time) => write!(out, "off {}", GoDuration(*time)),
+            ScriptAction::Delay(time) => write!(out, "delay {}", GoDuration(*time)),
+            ScriptAction::ExpectWrite(time) => write!(out, "expect write {}", GoDuration(*time)),
+            ScriptAction::Partition(groups) => {
+                let groups: Vec<_> =
+                    groups.iter().map(|selectors| format_selectors(selectors)).collect();
                 write!(out, "split{}", groups.join(" |"))
             }
-            Action::Change(change, names) => {
-                let names = show_names(names);
-                if let Some((word, _)) = PLAIN.iter().find(|(_, plain)| plain == change) {
-                    return write!(out, "{word}{names}");
+            ScriptAction::NodeAction(node_action, selectors) => {
+                let selectors = format_selectors(selectors);
+                if let Some((word, _)) =
+                    PLAIN_ACTIONS.iter().find(|(_, plain)| plain == node_action)
+                {
+                    return write!(out, "{word}{selectors}");
                 }
-                let (Change::Slow(time)
-                | Change::Hang(time)
-                | Change::Pause(time)
-                | Change::Clock(time)) = change
+                let (NodeAction::SlowDisk(time)
+                | NodeAction::HangDisk(time)
+                | NodeAction::Pause(time)
+                | NodeAction::SkewClock(time)) = node_action
                 else {
-                    unreachable!("{change:?} has no word")
+                    unreachable!("{node_action:?} has no word")
                 };
-                let timed = TIMED.iter().find(|(_, timed)| timed(*time) == *change);
+                let timed = TIMED_ACTIONS.iter().find(|(_, timed)| timed(*time) == *node_action);
                 let (word, _) = timed.unwrap();
-                write!(out, "{word}{names} {}", GoDuration(*time))
+                write!(out, "{word}{selectors} {}", GoDuration(*time))
             }
         }
     }
 }
 
 /// The names, each behind a space.
-fn show_names(names: &[Name]) -> String {
-    let show = |name: &Name| match name {
-        Name::Number(number) => format!(" n{number}"),
-        Name::Leader => " leader".to_owned(),
-        Name::Follower(number) => format!(" f{number}"),
-        Name::All => " all".to_owned(),
-        Name::Agent(number) => format!(" a{number}"),
+fn format_selectors(selectors: &[NodeSelector]) -> String {
+    let format_one = |selector: &NodeSelector| match selector {
+        NodeSelector::Server(number) => format!(" n{number}"),
+        NodeSelector::Leader => " leader".to_owned(),
+        NodeSelector::Follower(number) => format!(" f{number}"),
+        NodeSelector::All => " all".to_owned(),
+        NodeSelector::Agent(number) => format!(" a{number}"),
     };
-    names.iter().map(show).collect()
+    selectors.iter().map(format_one).collect()
 }
 
 /// How many servers and clients there may be.

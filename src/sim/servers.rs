@@ -26,25 +26,25 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
-use crate::sim::network::{Host, Network};
+use crate::sim::network::{SimHost, SimNetwork};
 
 /// Servers `n1`, `n2`, … and the network between them; clones are the same ones.
 #[derive(Clone)]
-pub(crate) struct Servers {
-    pub(crate) net: Network,
+pub(crate) struct SimServers {
+    pub(crate) net: SimNetwork,
     /// When the simulation began.
-    pub(super) beginning: Instant,
-    state: Arc<Mutex<ServersState>>,
+    pub(super) start_time: Instant,
+    state: Arc<Mutex<SimServersState>>,
 }
 
-struct ServersState {
+struct SimServersState {
     /// How many servers wait for each other, to found a cluster. Without any, the servers have no pool, and do only what
     /// they are told.
-    founders: u8,
+    bootstrap_expect: u8,
     /// Further servers that bootstrap together, and join only the host `seed`.
     replacements: Option<RangeInclusive<u8>>,
     /// Whether logs forget what is applied, so that servers which were away are sent the whole state.
-    is_forgetful: bool,
+    purges_logs_early: bool,
     /// The dynamic zones and keys of all servers and agents.
     primary: PrimaryConfig,
     started: BTreeMap<u8, StartedServer>,
@@ -52,7 +52,7 @@ struct ServersState {
     /// How many data dirs there were.
     data_dirs: u64,
     /// Where the data dirs are.
-    folder: TempDir,
+    dir: TempDir,
     /// The third number of a server's address, if it was moved.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
@@ -61,14 +61,14 @@ struct ServersState {
 /// A server that runs, or is about to.
 struct StartedServer {
     process: SimProcess,
-    host: Host,
+    host: SimHost,
     ended: CancellationToken,
     /// Nothing, until the server has started.
-    server: Option<Server>,
+    server: Option<SimServer>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Server {
+pub(crate) struct SimServer {
     pub(crate) agent: FixtureAgent,
     pub(crate) node: RaftNode,
     pub(crate) reader: ViewReader,
@@ -78,83 +78,86 @@ pub(crate) struct Server {
     pub(crate) ended: CancellationToken,
 }
 
-impl Server {
+impl SimServer {
     /// Has the server do something for a client. Nothing, where it is killed meanwhile.
     pub(crate) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
 
-impl Default for Servers {
+impl Default for SimServers {
     fn default() -> Self {
         Self::new(0, 0)
     }
 }
 
-impl Servers {
+impl SimServers {
     /// Servers of which so many found a cluster by themselves. Without any, the test has to see to it.
-    pub(crate) fn new(seed: u64, founders: u8) -> Self {
+    pub(crate) fn new(seed: u64, bootstrap_expect: u8) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let net = Network::new(rng.u64(..));
-        let state = ServersState {
-            founders,
+        let net = SimNetwork::new(rng.u64(..));
+        let state = SimServersState {
+            bootstrap_expect,
             replacements: None,
-            is_forgetful: false,
+            purges_logs_early: false,
             primary: PrimaryConfig::default(),
             started: BTreeMap::new(),
             disks: BTreeMap::new(),
             data_dirs: 0,
-            folder: make_folder(),
+            dir: create_temp_dir(),
             subnets: BTreeMap::new(),
             rng,
         };
-        (1..=founders).for_each(|number| net.name(name(number).to_string(), state.ip(number)));
-        Self { net, beginning: Instant::now(), state: Arc::new(Mutex::new(state)) }
+        (1..=bootstrap_expect).for_each(|number| {
+            net.set_hostname(server_node_name(number).to_string(), state.ip(number))
+        });
+        Self { net, start_time: Instant::now(), state: Arc::new(Mutex::new(state)) }
     }
 
     /// Has the logs of servers that are new from now on forget what is applied, so that whole states are sent.
-    pub(crate) fn forget_soon(&self) {
-        lock(&self.state).is_forgetful = true;
+    pub(crate) fn purge_logs_early(&self) {
+        lock(&self.state).purges_logs_early = true;
     }
 
     /// Gives these servers the `bootstrap_expect` of the first ones, and `seed` as their `retry_join`.
-    pub(super) fn replace_founders(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
-        self.net.name("seed".to_owned(), seed);
+    pub(super) fn configure_replacements(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
+        self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
     }
 
     /// Gives servers and agents that start from now on these zones and keys.
-    pub(super) fn serve(&self, primary: PrimaryConfig) {
+    pub(super) fn set_primary_config(&self, primary: PrimaryConfig) {
         lock(&self.state).primary = primary;
     }
 
-    pub(super) fn primary(&self) -> PrimaryConfig {
+    pub(super) fn primary_config(&self) -> PrimaryConfig {
         lock(&self.state).primary.clone()
     }
 
     /// Starts so many servers, which found a cluster together, and waits until one leads.
-    pub(crate) async fn founded(count: u8) -> Self {
+    pub(crate) async fn start_cluster(count: u8) -> Self {
         let servers = Self::default();
         for number in 1..=count {
             servers.start(number).await;
         }
-        servers.found(&(1..=count).collect::<Vec<_>>()).await;
-        servers.leader().await;
+        servers.bootstrap(&(1..=count).collect::<Vec<_>>()).await;
+        servers.wait_for_leader().await;
         servers
     }
 
     /// Has these servers found a cluster together.
-    pub(crate) async fn found(&self, numbers: &[u8]) {
+    pub(crate) async fn bootstrap(&self, numbers: &[u8]) {
         let peers: Vec<_> = numbers.iter().filter_map(|number| self.peer(*number)).collect();
         for number in numbers {
-            let Server { node, process, .. } = self.server(*number).unwrap();
+            let SimServer { node, process, .. } = self.server(*number).unwrap();
             process.run(node.bootstrap_cluster(peers.clone())).await.unwrap();
         }
     }
 
     /// Starts a server, with what is on its disk, unless it runs. It may be killed before this returns.
     pub(crate) async fn start(&self, number: u8) {
-        let process = SimProcess::new(name(number).as_str(), self.draw(), self.beginning);
+        let process =
+            SimProcess::new(server_node_name(number).as_str(), self.random_seed(), self.start_time);
         let ended = CancellationToken::new();
         let machine = {
             let state = &mut *lock(&self.state);
@@ -163,12 +166,12 @@ impl Servers {
             }
             let disk = state.disks.entry(number).or_insert_with(|| {
                 state.data_dirs += 1;
-                let data_dir = state.folder.path().join(state.data_dirs.to_string());
-                SimDisk::new(state.data_dirs, &data_dir, state.rng.u64(..), state.is_forgetful)
+                let data_dir = state.dir.path().join(state.data_dirs.to_string());
+                SimDisk::new(state.data_dirs, &data_dir, state.rng.u64(..), state.purges_logs_early)
             });
             let disk = disk.clone();
             let config = state.config(number, disk.id);
-            let host = self.net.host(state.ip(number));
+            let host = self.net.attach_host(state.ip(number));
             let (process, ended) = (process.clone(), ended.clone());
             let started = StartedServer { process, host: host.clone(), ended, server: None };
             state.started.insert(number, started);
@@ -178,7 +181,7 @@ impl Servers {
         let Some(agent) = ended.run_until_cancelled(starting).await else { return };
         let agent = agent.unwrap();
         let (node, reader) = (agent.raft().unwrap().clone(), agent.reader());
-        let server = Server { agent, node, reader, process, started: Instant::now(), ended };
+        let server = SimServer { agent, node, reader, process, started: Instant::now(), ended };
         if let Some(started) = lock(&self.state).started.get_mut(&number)
             && !server.ended.is_cancelled()
         {
@@ -199,7 +202,7 @@ impl Servers {
     }
 
     /// Empties the disk of a server, unless it runs.
-    pub(crate) fn wipe(&self, number: u8) {
+    pub(crate) fn wipe_disk(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
             state.disks.remove(&number);
@@ -210,9 +213,9 @@ impl Servers {
     pub(crate) fn relocate(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
-            self.net.vacate(state.ip(number));
+            self.net.remove_host(state.ip(number));
             *state.subnets.entry(number).or_default() += 1;
-            self.net.name(name(number).to_string(), state.ip(number));
+            self.net.set_hostname(server_node_name(number).to_string(), state.ip(number));
         }
     }
 
@@ -224,15 +227,15 @@ impl Servers {
     /// Cuts all links between a server and the others.
     pub(crate) fn isolate(&self, number: u8) {
         for other in self.running().into_iter().filter(|other| *other != number) {
-            self.net.cut(self.ip(number), self.ip(other));
-            self.net.cut(self.ip(other), self.ip(number));
+            self.net.cut_link(self.ip(number), self.ip(other));
+            self.net.cut_link(self.ip(other), self.ip(number));
         }
     }
 
     /// Joins two servers again.
-    pub(crate) fn connect(&self, number: u8, other: u8) {
-        self.net.connect(self.ip(number), self.ip(other));
-        self.net.connect(self.ip(other), self.ip(number));
+    pub(crate) fn reconnect(&self, number: u8, other: u8) {
+        self.net.restore_link(self.ip(number), self.ip(other));
+        self.net.restore_link(self.ip(other), self.ip(number));
     }
 
     /// The servers that run.
@@ -243,7 +246,7 @@ impl Servers {
     }
 
     /// A server, if it runs.
-    pub(crate) fn server(&self, number: u8) -> Option<Server> {
+    pub(crate) fn server(&self, number: u8) -> Option<SimServer> {
         lock(&self.state).started.get(&number)?.server.clone()
     }
 
@@ -259,13 +262,13 @@ impl Servers {
     pub(crate) fn peer(&self, number: u8) -> Option<RaftPeer> {
         let id = self.disk(number)?.id;
         let address = SocketAddr::new(self.ip(number), RPC_PORT);
-        Some(RaftPeer { id, node: name(number), address, is_voter: true })
+        Some(RaftPeer { id, node: server_node_name(number), address, is_voter: true })
     }
 
     /// Waits until a server leads that a majority answers, and returns its number.
-    pub(crate) async fn leader(&self) -> u8 {
-        let leads = |number: &u8| self.node(*number).leader_contact().has_lease;
-        self.wait_for("a leader", || self.running().into_iter().find(leads)).await
+    pub(crate) async fn wait_for_leader(&self) -> u8 {
+        let has_lease = |number: &u8| self.node(*number).leader_contact().has_lease;
+        self.wait_for("a leader", || self.running().into_iter().find(has_lease)).await
     }
 
     /// Waits until `find` finds something.
@@ -282,7 +285,7 @@ impl Servers {
     }
 
     /// Writes a key through a server.
-    pub(crate) async fn set(&self, number: u8, key: &str) -> Result<Reply, ProposeError> {
+    pub(crate) async fn set_key(&self, number: u8, key: &str) -> Result<Reply, ProposeError> {
         let (key, value) = (KvKey::new(key).unwrap(), "value".to_owned().into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         self.node(number).propose(&Principal::Agent, set).await
@@ -295,9 +298,9 @@ impl Servers {
     }
 
     /// Waits until a server shows a key.
-    pub(crate) async fn shows(&self, number: u8, key: &str) {
-        let shown = || self.reader(number).load().kv_pair(key).map(|_| ());
-        self.wait_for(&format!("{key} at n{number}"), shown).await;
+    pub(crate) async fn wait_for_key(&self, number: u8, key: &str) {
+        let is_visible = || self.reader(number).load().kv_pair(key).map(|_| ());
+        self.wait_for(&format!("{key} at n{number}"), is_visible).await;
     }
 
     /// Where the machine of a server is.
@@ -310,7 +313,7 @@ impl Servers {
         lock(&self.state).seeds()
     }
 
-    fn draw(&self) -> u64 {
+    fn random_seed(&self) -> u64 {
         lock(&self.state).rng.u64(..)
     }
 
@@ -321,30 +324,32 @@ impl Servers {
     }
 }
 
-impl ServersState {
+impl SimServersState {
     fn ip(&self, number: u8) -> IpAddr {
         let subnet = self.subnets.get(&number).copied().unwrap_or_default();
         IpAddr::from([10, 0, subnet, number])
     }
 
     fn seeds(&self) -> Vec<SeedAddress> {
-        let hosts = (1..=self.founders).map(|number| name(number).to_string());
+        let hosts = (1..=self.bootstrap_expect).map(|number| server_node_name(number).to_string());
         hosts.map(|host| SeedAddress { host, port: None }).collect()
     }
 
     /// What an operator writes for a server.
     fn config(&self, number: u8, disk: u64) -> Config {
-        let mut config =
-            agent_config(name(number), format!("{disk:08}-0000-4000-8000-000000000000"));
+        let mut config = agent_config(
+            server_node_name(number),
+            format!("{disk:08}-0000-4000-8000-000000000000"),
+        );
         (config.server, config.dns_primary) = (true, self.primary.clone());
-        config.data_dir = Some(self.folder.path().join(disk.to_string()));
+        config.data_dir = Some(self.dir.path().join(disk.to_string()));
         config.join.retry_join = self.seeds();
-        if self.founders == 0 {
+        if self.bootstrap_expect == 0 {
             config.ports.serf_lan = None;
-        } else if number <= self.founders {
-            config.bootstrap_expect = self.founders.into();
+        } else if number <= self.bootstrap_expect {
+            config.bootstrap_expect = self.bootstrap_expect.into();
         } else if self.replacements.as_ref().is_some_and(|it| it.contains(&number)) {
-            config.bootstrap_expect = self.founders.into();
+            config.bootstrap_expect = self.bootstrap_expect.into();
             config.join.retry_join = vec![SeedAddress { host: "seed".to_owned(), port: None }];
         }
         config
@@ -352,7 +357,7 @@ impl ServersState {
 }
 
 /// A folder for data dirs, in memory where the system has one there: a run waits for thousands of syncs.
-pub(super) fn make_folder() -> TempDir {
+pub(super) fn create_temp_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
@@ -365,7 +370,7 @@ pub(super) fn agent_config(node: NodeName, id: String) -> Config {
     config
 }
 
-fn name(number: u8) -> NodeName {
+fn server_node_name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number}")).unwrap()
 }
 

@@ -20,43 +20,44 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::fixture::{FixtureAgent, sign_request};
-use crate::sim::agents::Agents;
-use crate::sim::servers::Servers;
+use crate::sim::agents::SimAgents;
+use crate::sim::servers::SimServers;
 
 /// One of the clients.
-pub(super) struct Updater {
+pub(super) struct UpdateClient {
     pub(super) address: Ipv4Addr,
-    pub(super) servers: Servers,
-    pub(super) agents: Agents,
-    pub(super) claims: Arc<Mutex<Claims>>,
+    pub(super) servers: SimServers,
+    pub(super) agents: SimAgents,
+    pub(super) claims: Arc<Mutex<NameClaims>>,
     pub(super) rng: Rng,
 }
 
 /// By the number of a name, and the address of a client: whether that client was told that it has the name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Claims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
+pub(super) struct NameClaims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
 
-impl Updater {
+impl UpdateClient {
     /// The zone, and the key of the clients.
-    pub(super) fn settings() -> PrimaryConfig {
-        let (keys, zones) = ([(KEY.to_owned(), key())].into(), [ZONE.to_owned()].into());
+    pub(super) fn primary_config() -> PrimaryConfig {
+        let (keys, zones) = ([(KEY_NAME.to_owned(), tsig_key())].into(), [ZONE.to_owned()].into());
         PrimaryConfig { keys, zones, ..PrimaryConfig::default() }
     }
 
-    pub(super) async fn work(mut self, stop: CancellationToken) {
+    pub(super) async fn run(mut self, stop: CancellationToken) {
         let work = async {
             for number in 0..=u16::MAX {
-                let has_won = self.insist(&claim(number, self.address)).await;
+                let has_won =
+                    self.send_until_decided(&build_claim_update(number, self.address)).await;
                 lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
             }
         };
         stop.run_until_cancelled(work).await;
     }
 
-    async fn insist(&mut self, message: &[u8]) -> bool {
+    async fn send_until_decided(&mut self, message: &[u8]) -> bool {
         loop {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
-            let reply = timeout(PATIENCE, self.send(message.to_vec())).await.ok().flatten();
+            let reply = timeout(REPLY_TIMEOUT, self.send(message.to_vec())).await.ok().flatten();
             let code = reply.map(|reply| ResponseCode::from_low(reply[3]));
             // The network loses some replies of its own.
             match code.filter(|_| 0 < self.rng.u8(0..8)) {
@@ -79,15 +80,15 @@ impl Updater {
     }
 }
 
-impl Claims {
+impl NameClaims {
     /// The first name of which an agent says something else than the clients were told.
     pub(super) async fn find_difference(&self, agent: &FixtureAgent) -> Option<String> {
         for (number, claims) in &self.0 {
-            let name = name_of(*number).to_string();
+            let name = claim_name(*number).to_string();
             let reply = Message::from_vec(&agent.query_dns(&name, "A").await.unwrap()).unwrap();
             let owners: Vec<_> = reply.answers.iter().filter_map(|it| it.data.ip_addr()).collect();
-            let is_right = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
-            if !claims.iter().all(is_right) {
+            let is_consistent = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
+            if !claims.iter().all(is_consistent) {
                 return Some(format!("{name} is {owners:?}, and clients were told {claims:?}"));
             }
         }
@@ -96,22 +97,22 @@ impl Claims {
 }
 
 /// RFC 2136 §2.4.5, §2.5.1. It is signed at the start, since no run is as long as a signature lasts.
-fn claim(number: u16, address: Ipv4Addr) -> Vec<u8> {
+fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
     (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
     message.add_query(Query::query(ZONE.parse().unwrap(), RecordType::SOA));
-    let mut is_free = Record::update0(name_of(number), 0, RecordType::ANY);
+    let mut is_free = Record::update0(claim_name(number), 0, RecordType::ANY);
     is_free.dns_class = DNSClass::NONE;
     message.add_answer(is_free);
-    message.add_authority(Record::from_rdata(name_of(number), 60, RData::A(address.into())));
-    sign_request(message.to_vec().unwrap(), KEY, &key(), SIM_START_TIME).unwrap()
+    message.add_authority(Record::from_rdata(claim_name(number), 60, RData::A(address.into())));
+    sign_request(message.to_vec().unwrap(), KEY_NAME, &tsig_key(), SIM_START_TIME).unwrap()
 }
 
-fn name_of(number: u16) -> Name {
+fn claim_name(number: u16) -> Name {
     format!("n{number}.{ZONE}").parse().unwrap()
 }
 
-fn key() -> TsigKeyConfig {
+fn tsig_key() -> TsigKeyConfig {
     TsigKeyConfig {
         algorithm: TSIG_ALGORITHMS[1],
         secret: TsigSecret(vec![7; 32]),
@@ -123,10 +124,10 @@ fn key() -> TsigKeyConfig {
 
 const ZONE: &str = "dyn.test.";
 
-const KEY: &str = "key.";
+const KEY_NAME: &str = "key.";
 
 /// How long a client waits for a reply.
-const PATIENCE: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long it waits at most before it sends a message, in milliseconds.
 const PAUSE_MS_MAX: u64 = 200;

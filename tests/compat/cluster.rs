@@ -3,24 +3,24 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::program::require;
-use crate::transcript::repository;
+use crate::program::require_program;
+use crate::transcript::repository_root;
 
 #[test]
-fn the_checker_finds_what_is_wrong_with_small_histories() {
+fn history_checker_detects_violations() {
     run_python("tests/cluster", &["test_history.py"]);
 }
 
 /// Runs Python in a folder of the repository, which has to succeed.
-pub(crate) fn run_python(folder: &str, words: &[&str]) {
-    run_python_at(require("python3", "python3"), folder, words);
+pub(crate) fn run_python(dir: &str, args: &[&str]) {
+    run_python_with(require_program("python3", "python3"), dir, args);
 }
 
 /// The same with another Python than that of the PATH.
-pub(crate) fn run_python_at(python: PathBuf, folder: &str, words: &[&str]) {
+pub(crate) fn run_python_with(python: PathBuf, dir: &str, args: &[&str]) {
     let mut command = Command::new(python);
-    command.current_dir(repository().join(folder)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));
-    let output = command.args(words).output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
+    command.current_dir(repository_root().join(dir)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));
+    let output = command.args(args).output().unwrap();
+    let combined_output = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&combined_output));
 }

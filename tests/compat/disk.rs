@@ -9,26 +9,26 @@ use std::thread;
 use fs_err as fs;
 use nix::sys::signal::Signal;
 
-use crate::harness::{Agent, Connection, wait_until};
-use crate::sample_data::{assert_reads_go_on, prepare};
+use crate::harness::{HttpConnection, TestAgent, wait_until};
+use crate::sample_data::{assert_sample_data_readable, store_sample_data};
 
 /// Takes all the room of a disk but so many bytes.
-fn fill(filler: &Path, left: u64) {
+fn fill_disk(filler: &Path, free_bytes: u64) {
     let mut file = fs::File::create(filler).unwrap();
     while file.write_all(&vec![1; 1 << 20]).is_ok() {}
     let length = file.metadata().unwrap().len();
-    file.set_len(length.saturating_sub(left)).unwrap();
+    file.set_len(length.saturating_sub(free_bytes)).unwrap();
 }
 
 /// What fails depends on how much room is left: a write to the journal, or a thread of the database some time later.
 #[test]
-fn a_disk_that_fills_up_under_writes_is_used_again_once_there_is_room() {
+fn disk_filled_under_writes_recovers_once_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let root = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
+    let unshare_flags = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
     let mount = "mount -t tmpfs -o size=640m none \"$0\" && exec \"$@\"";
     let disk = dir.path().to_str().unwrap();
-    let agent = Agent::server(&dir.path().join("data"))
-        .under(["unshare", root, "sh", "-c", mount, disk])
+    let agent = TestAgent::server(&dir.path().join("data"))
+        .with_wrapper(["unshare", unshare_flags, "sh", "-c", mount, disk])
         .start();
     // Only the agent sees the disk; its root leads there.
     let filler = PathBuf::from(format!("/proc/{}/root{disk}/filler", agent.pid()));
@@ -37,15 +37,15 @@ fn a_disk_that_fills_up_under_writes_is_used_again_once_there_is_room() {
         String::from_utf8(health).unwrap().contains("\"DiskFull\":true")
     };
     let value = "x".repeat(100_000);
-    for left in [0, 3_000_000, 5_000_000] {
+    for free_bytes in [0, 3_000_000, 5_000_000] {
         let acknowledged = Mutex::new(Vec::new());
         thread::scope(|scope| {
             for writer in 0..3 {
                 let (acknowledged, value, address) = (&acknowledged, &value, agent.http);
                 scope.spawn(move || {
-                    let mut connection = Connection::open(address).unwrap();
+                    let mut connection = HttpConnection::open(address).unwrap();
                     for number in 0.. {
-                        let key = format!("/v1/kv/{left}/{writer}/{}", number % 20);
+                        let key = format!("/v1/kv/{free_bytes}/{writer}/{}", number % 20);
                         if connection.exchange("PUT", &key, value).unwrap().status != 200 {
                             break;
                         }
@@ -54,33 +54,33 @@ fn a_disk_that_fills_up_under_writes_is_used_again_once_there_is_room() {
                 });
             }
             wait_until("100 writes are acknowledged", || 100 <= acknowledged.lock().unwrap().len());
-            fill(&filler, left);
+            fill_disk(&filler, free_bytes);
         });
-        assert!(is_full(), "{left}");
+        assert!(is_full(), "{free_bytes}");
         fs::remove_file(&filler).unwrap();
         wait_until("writes are accepted again", || {
             agent.http("PUT", "/v1/kv/after", b"x").0 == 200
         });
-        assert!(!is_full(), "{left}");
+        assert!(!is_full(), "{free_bytes}");
         for key in acknowledged.into_inner().unwrap() {
-            assert_eq!(agent.must("GET", &format!("{key}?raw"), "").len(), value.len(), "{key}");
+            assert_eq!(agent.http_ok("GET", &format!("{key}?raw"), "").len(), value.len(), "{key}");
         }
     }
 }
 
 /// Limits how long a file of a process may get: writes beyond fail as those to a broken disk do.
-fn limit_files(agent: &Agent, bytes: &str) {
+fn limit_file_size(agent: &TestAgent, bytes: &str) {
     let (pid, limit) = (agent.pid().to_string(), format!("--fsize={bytes}:"));
     let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
     assert!(status.expect("prlimit of util-linux is there").success());
 }
 
 #[test]
-fn a_disk_that_refuses_a_write_ends_writing_and_nothing_else() {
+fn write_error_stops_writes_but_not_reads() {
     let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::server(dir.path()).start();
-    prepare(&agent);
-    limit_files(&agent, "1024");
+    let agent = TestAgent::server(dir.path()).start();
+    store_sample_data(&agent);
+    limit_file_size(&agent, "1024");
     let refused = "this server does not accept writes: a write to the log failed: \
                    File too large (os error 27); reads go on, writes only after a restart";
     let unconfirmed =
@@ -89,36 +89,36 @@ fn a_disk_that_refuses_a_write_ends_writing_and_nothing_else() {
     // The agent itself may have met the disk first.
     let body = String::from_utf8_lossy(&body);
     assert!(status == 500 && (body == unconfirmed || body == refused), "{status} {body}");
-    for room in ["1024", "unlimited"] {
+    for size_limit in ["1024", "unlimited"] {
         // A disk that has come back is not trusted: nobody knows what is on it.
-        limit_files(&agent, room);
+        limit_file_size(&agent, size_limit);
         for _ in 0..3 {
             let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
             assert_eq!((status, &*String::from_utf8_lossy(&body)), (500, refused));
         }
-        assert_reads_go_on(&agent);
+        assert_sample_data_readable(&agent);
     }
     agent.signal(Signal::SIGTERM);
     let (status, output) = agent.wait();
     assert_eq!(status.code(), Some(0), "{output}");
-    let agent = Agent::server(dir.path()).start();
-    assert_reads_go_on(&agent);
-    agent.must("PUT", "/v1/kv/kept", "after");
+    let agent = TestAgent::server(dir.path()).start();
+    assert_sample_data_readable(&agent);
+    agent.http_ok("PUT", "/v1/kv/kept", "after");
 }
 
 #[test]
-fn a_full_disk_refuses_writes_until_there_is_room() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let root = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
+    let unshare_flags = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
     let mount = "mount -t tmpfs -o size=400m none \"$0\" && exec \"$@\"";
     let disk = dir.path().to_str().unwrap();
-    let agent = Agent::server(&dir.path().join("data"))
-        .under(["unshare", root, "sh", "-c", mount, disk])
+    let agent = TestAgent::server(&dir.path().join("data"))
+        .with_wrapper(["unshare", unshare_flags, "sh", "-c", mount, disk])
         .start();
-    prepare(&agent);
+    store_sample_data(&agent);
     // Only the agent sees the disk; its root leads there.
-    let inside = format!("/proc/{}/root{disk}/filler", agent.pid());
-    fs::write(&inside, vec![1; 180 * 1024 * 1024]).unwrap();
+    let filler = format!("/proc/{}/root{disk}/filler", agent.pid());
+    fs::write(&filler, vec![1; 180 * 1024 * 1024]).unwrap();
     let write = || {
         let (status, body) = agent.http("PUT", "/v1/kv/more", b"x");
         (status, String::from_utf8(body).unwrap())
@@ -127,8 +127,8 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     wait_until("writes are refused", || write().0 == 500);
     let (_, text) = write();
     assert!(text.starts_with("this server does not accept writes: disk is full: "), "{text}");
-    assert_reads_go_on(&agent);
-    fs::remove_file(&inside).unwrap();
+    assert_sample_data_readable(&agent);
+    fs::remove_file(&filler).unwrap();
     wait_until("writes are accepted again", || write().0 == 200);
-    assert_reads_go_on(&agent);
+    assert_sample_data_readable(&agent);
 }

@@ -63,7 +63,7 @@ mod clients;
 
 mod resolver;
 
-mod quotes;
+mod snippets;
 
 mod cluster;
 
@@ -90,111 +90,113 @@ mod operations;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use harness::{Agent, Builder};
+use harness::{AgentBuilder, TestAgent};
 use ports::free_address;
-use program::{Program, Running, require};
-use transcript::{console_blocks, repository, run_file};
+use program::{ExternalProgram, RunningProgram, require_program};
+use transcript::{console_blocks, repository_root, run_transcript_file};
 
 #[test]
 fn unbound_answers_from_the_agent() {
-    hold_behind(&program::UNBOUND);
+    check_resolver_transcripts(&program::UNBOUND);
 }
 
 #[test]
 fn dnsmasq_answers_from_the_agent() {
-    hold_behind(&program::DNSMASQ);
+    check_resolver_transcripts(&program::DNSMASQ);
 }
 
 #[test]
 fn named_answers_from_the_agent() {
-    hold_behind(&program::NAMED);
+    check_resolver_transcripts(&program::NAMED);
 }
 
 #[test]
 fn haproxy_keeps_all_instances_of_a_service() {
-    require("python3", "python3");
-    hold("haproxy", |case| {
-        let agent = agent(case, NOBODY).start();
-        let running = Running::launch(&program::HAPROXY, case, NOBODY, agent.dns);
-        run(case, &agent, &[("stats", &running.file("stats").display().to_string())])
+    require_program("python3", "python3");
+    check_transcripts("haproxy", |case| {
+        let agent = agent_for_case(case, UNUSED_ADDRESS).start();
+        let running = RunningProgram::spawn(&program::HAPROXY, case, UNUSED_ADDRESS, agent.dns);
+        run_case(case, &agent, &[("stats", &running.file_path("stats").display().to_string())])
     });
 }
 
 #[test]
-fn dig_and_drill_understand_the_agent() {
-    require("drill", "ldnsutils");
-    hold("dig", |case| {
-        let agent = agent(case, NOBODY).start();
-        run(case, &agent, &[("server", &words_for_dig(agent.dns))])
+fn dig_and_drill_parse_agent_responses() {
+    require_program("drill", "ldnsutils");
+    check_transcripts("dig", |case| {
+        let agent = agent_for_case(case, UNUSED_ADDRESS).start();
+        run_case(case, &agent, &[("server", &dig_server_args(agent.dns))])
     });
 }
 
 #[test]
 fn tar_and_curl_exchange_files_with_the_agent() {
-    require("tar", "tar");
-    hold("files", |case| run(case, &agent(case, NOBODY).start(), &[]));
+    require_program("tar", "tar");
+    check_transcripts("files", |case| {
+        run_case(case, &agent_for_case(case, UNUSED_ADDRESS).start(), &[])
+    });
 }
 
 #[test]
-fn the_c_library_finds_services_by_their_names() {
-    require("ip", "iproute2");
-    hold("libc", |case| {
-        let resolv_conf = repository().join("tests/compat/libc/resolv.conf");
+fn libc_resolves_services() {
+    require_program("ip", "iproute2");
+    check_transcripts("libc", |case| {
+        let resolv_conf = repository_root().join("tests/compat/libc/resolv.conf");
         let script = format!(
             "ip link set lo up && mount --bind '{}' /etc/resolv.conf && exec \"$0\" \"$@\"",
             resolv_conf.display()
         );
-        let agent = agent(case, NOBODY).args(["-dns-port", "53"]);
-        let agent = agent.under(own_network(&script)).start();
-        run(case, &agent, &[("inside", &inside(&agent))])
+        let agent = agent_for_case(case, UNUSED_ADDRESS).args(["-dns-port", "53"]);
+        let agent = agent.with_wrapper(unshare_command(&script)).start();
+        run_case(case, &agent, &[("inside", &nsenter_command(&agent))])
     });
 }
 
 #[test]
-fn systemd_resolved_passes_our_domain_on() {
-    require("ip", "iproute2");
-    require("setpriv", "util-linux");
-    let (root, folder) = (resolved_root(), repository().join("tests/compat/resolved"));
-    let quoted = [folder.join("program.sh"), root, folder].map(|it| format!("'{}'", it.display()));
+fn systemd_resolved_forwards_consul_domain() {
+    require_program("ip", "iproute2");
+    require_program("setpriv", "util-linux");
+    let (root, dir) = (systemd_resolved_root(), repository_root().join("tests/compat/resolved"));
+    let quoted = [dir.join("program.sh"), root, dir].map(|it| format!("'{}'", it.display()));
     let script = format!("exec sh {} \"$0\" \"$@\"", quoted.join(" "));
-    hold("resolved", |case| {
-        let agent = agent(case, NOBODY).args(["-dns-port", "8600"]);
-        let agent = agent.under(own_network(&script)).start();
-        run(case, &agent, &[("inside", &inside(&agent))])
+    check_transcripts("resolved", |case| {
+        let agent = agent_for_case(case, UNUSED_ADDRESS).args(["-dns-port", "8600"]);
+        let agent = agent.with_wrapper(unshare_command(&script)).start();
+        run_case(case, &agent, &[("inside", &nsenter_command(&agent))])
     });
 }
 
 /// Runs all transcripts of a program.
-fn hold_behind(program: &Program) {
-    require(program.name, program.package);
-    hold(program.name, |case| {
+fn check_resolver_transcripts(program: &ExternalProgram) {
+    require_program(program.name, program.package);
+    check_transcripts(program.name, |case| {
         // Chosen first, so that the agent may ask the program too.
         let dns = free_address();
-        let agent = agent(case, dns).start();
-        let running = Running::start(program, case, dns, agent.dns);
-        let log = running.log().display().to_string();
-        let (address, words) = (running.dns.to_string(), words_for_dig(running.dns));
-        run(case, &agent, &[("LICTOR_DNS_ADDR", &address), ("server", &words), ("log", &log)])
+        let agent = agent_for_case(case, dns).start();
+        let running = RunningProgram::start(program, case, dns, agent.dns);
+        let log = running.log_path().display().to_string();
+        let (address, args) = (running.dns.to_string(), dig_server_args(running.dns));
+        run_case(case, &agent, &[("LICTOR_DNS_ADDR", &address), ("server", &args), ("log", &log)])
     });
 }
 
 /// Runs all transcripts of a folder; panics with all that differs.
-fn hold(folder: &str, run: impl Fn(&Path) -> Result<(), String>) {
-    require("dig", "bind9-dnsutils");
-    require("curl", "curl");
-    let folder = repository().join("tests/compat").join(folder);
-    let entries = fs_err::read_dir(&folder).unwrap();
+fn check_transcripts(dir: &str, run: impl Fn(&Path) -> Result<(), String>) {
+    require_program("dig", "bind9-dnsutils");
+    require_program("curl", "curl");
+    let dir = repository_root().join("tests/compat").join(dir);
+    let entries = fs_err::read_dir(&dir).unwrap();
     let mut cases: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     cases.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     cases.sort();
-    assert!(!cases.is_empty(), "no transcript in {}", folder.display());
-    let faults: Vec<String> = cases.iter().filter_map(|case| run(case).err()).collect();
-    assert!(faults.is_empty(), "\n{}\n(UPDATE_EXPECT=1 rewrites them)", faults.join("\n"));
+    assert!(!cases.is_empty(), "no transcript in {}", dir.display());
+    let errors: Vec<String> = cases.iter().filter_map(|case| run(case).err()).collect();
+    assert!(errors.is_empty(), "\n{}\n(UPDATE_EXPECT=1 rewrites them)", errors.join("\n"));
 }
 
 /// An agent with the example services and the case's configuration.
-fn agent(case: &Path, program: SocketAddr) -> Builder {
-    let agent = Agent::dev().args(["-config-dir", "zones/example"]);
+fn agent_for_case(case: &Path, program: SocketAddr) -> AgentBuilder {
+    let agent = TestAgent::dev().args(["-config-dir", "zones/example"]);
     let config = case.with_extension("hcl");
     if !config.exists() {
         return agent;
@@ -204,48 +206,48 @@ fn agent(case: &Path, program: SocketAddr) -> Builder {
 }
 
 /// Runs a transcript with an agent and what else it finds in its environment.
-fn run(case: &Path, agent: &Agent, env: &[(&str, &str)]) -> Result<(), String> {
-    let path = path();
-    let (http, dns) = (agent.http.to_string(), words_for_dig(agent.dns));
+fn run_case(case: &Path, agent: &TestAgent, env: &[(&str, &str)]) -> Result<(), String> {
+    let path = search_path();
+    let (http, dns) = (agent.http.to_string(), dig_server_args(agent.dns));
     let common = [("PATH", path.as_str()), ("CONSUL_HTTP_ADDR", &http), ("agent", &dns)];
-    run_file(case, &[&common, env].concat())
+    run_transcript_file(case, &[&common, env].concat())
 }
 
 /// Where commands are looked for: our own ones, then the machine's.
-fn path() -> String {
+fn search_path() -> String {
     let binary = Path::new(env!("CARGO_BIN_EXE_lictor")).parent().unwrap().display();
-    let tools = repository().join("tests/compat/tools");
+    let tools = repository_root().join("tests/compat/tools");
     let path = std::env::var("PATH").unwrap_or_default();
     format!("{}:{binary}:{path}:/usr/sbin", tools.display())
 }
 
 /// An address as `dig` wants it.
-fn words_for_dig(address: SocketAddr) -> String {
+fn dig_server_args(address: SocketAddr) -> String {
     format!("@{} -p {}", address.ip(), address.port())
 }
 
 /// What starts a program in a network and mounts of its own, by a script that becomes its arguments.
-fn own_network(script: &str) -> Vec<String> {
+fn unshare_command(script: &str) -> Vec<String> {
     let map: &[&str] = if is_root() { &[] } else { &["--map-root-user"] };
-    let words = [&["unshare"][..], map, &["--net", "--mount", "sh", "-c", script]].concat();
-    words.into_iter().map(str::to_owned).collect()
+    let args = [&["unshare"][..], map, &["--net", "--mount", "sh", "-c", script]].concat();
+    args.into_iter().map(str::to_owned).collect()
 }
 
 /// What runs a command in an agent's network.
-fn inside(agent: &Agent) -> String {
+fn nsenter_command(agent: &TestAgent) -> String {
     let pid = agent.pid().to_string();
-    [&["nsenter", "--target", &pid][..], namespaces()].concat().join(" ")
+    [&["nsenter", "--target", &pid][..], nsenter_flags()].concat().join(" ")
 }
 
 /// Below which folder systemd-resolved stands: installed, or unpacked.
-fn resolved_root() -> PathBuf {
-    let roots = [PathBuf::from("/"), repository().join("target/resolved")];
+fn systemd_resolved_root() -> PathBuf {
+    let roots = [PathBuf::from("/"), repository_root().join("target/resolved")];
     let found = roots.into_iter().find(|root| root.join("lib/systemd/systemd-resolved").is_file());
     found.expect("`systemd-resolved` is not here: .ci/run unpacks Debian's package of that name")
 }
 
-/// The namespaces of [`own_network`], as `nsenter` calls them. Without root, there is a user's namespace too.
-fn namespaces() -> &'static [&'static str] {
+/// The namespaces of [`unshare_command`], as `nsenter` calls them. Without root, there is a user's namespace too.
+fn nsenter_flags() -> &'static [&'static str] {
     if is_root() {
         &["--net", "--mount"]
     } else {
@@ -258,15 +260,15 @@ fn is_root() -> bool {
 }
 
 /// Where no program is: nothing listens on port 1 (tcpmux).
-const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+const UNUSED_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 #[test]
-fn a_program_that_answers_otherwise_is_found() {
-    let agent = agent(Path::new("none.txt"), NOBODY).start();
-    let (path, words) = (path(), words_for_dig(agent.dns));
-    let env = [("PATH", path.as_str()), ("server", &words)];
+fn transcript_mismatch_is_reported() {
+    let agent = agent_for_case(Path::new("none.txt"), UNUSED_ADDRESS).start();
+    let (path, args) = (search_path(), dig_server_args(agent.dns));
+    let env = [("PATH", path.as_str()), ("server", &args)];
     let text = "```console\n$ dig $server +short primary.web.service.consul\n10.0.0.99\n```\n";
-    let (_, fault) = console_blocks(text)[0].run(repository(), &env);
-    assert!(fault.contains("expected, exit 0:\n    10.0.0.99\n"), "{fault}");
-    assert!(fault.contains("got, exit 0:\n    10.0.0.11\n"), "{fault}");
+    let (_, error) = console_blocks(text)[0].run(repository_root(), &env);
+    assert!(error.contains("expected, exit 0:\n    10.0.0.99\n"), "{error}");
+    assert!(error.contains("got, exit 0:\n    10.0.0.11\n"), "{error}");
 }

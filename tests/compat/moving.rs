@@ -3,16 +3,16 @@
 use crate::cluster::run_python;
 
 #[test]
-fn snapshots_pass_between_consul_and_lictor() {
+fn snapshots_transfer_between_consul_and_lictor() {
     run_python("tests/moving", &["-m", "unittest", "test_snapshots"]);
 }
 
 #[test]
-fn the_manual_moves_a_site_and_back() {
+fn documented_migration_and_rollback_work() {
     run_python("tests/moving", &["-m", "unittest", "test_switch"]);
 }
 
 #[test]
-fn copies_outlive_failures_of_their_source() {
+fn replicated_data_survives_source_failures() {
     run_python("tests/moving", &["-m", "unittest", "test_follow"]);
 }

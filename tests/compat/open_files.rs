@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use lictor_dns::responder::{QueryOptions, build_query, text};
 
-use crate::harness::Agent;
-use crate::sample_data::{answers, prepare};
+use crate::harness::TestAgent;
+use crate::sample_data::{sample_answer_count, store_sample_data};
 
 #[test]
-fn without_file_descriptors_others_are_served_and_who_comes_waits() {
-    let agent = Agent::dev().start();
-    prepare(&agent);
+fn fd_exhaustion_delays_only_new_connections() {
+    let agent = TestAgent::dev().start();
+    store_sample_data(&agent);
     // The files that are open stay so; none is added to them.
-    let limit_files = |count: &str| {
+    let limit_open_files = |count: &str| {
         let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
         let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
         assert!(status.expect("prlimit of util-linux is there").success());
@@ -23,18 +23,18 @@ fn without_file_descriptors_others_are_served_and_who_comes_waits() {
     let mut early = connect(agent.dns);
     send_query(&mut early);
     assert_answer(&mut early);
-    limit_files("1");
+    limit_open_files("1");
     let mut late = connect(agent.dns);
     send_query(&mut late);
     agent.wait_for_line("DNS connections cannot be accepted");
     send_query(&mut early);
     assert_answer(&mut early);
-    limit_files("256");
+    limit_open_files("256");
     assert_answer(&mut late);
     let mut fresh = connect(agent.dns);
     send_query(&mut fresh);
     assert_answer(&mut fresh);
-    assert_eq!(answers(&agent), 1, "over UDP");
+    assert_eq!(sample_answer_count(&agent), 1, "over UDP");
 }
 
 fn connect(address: SocketAddr) -> TcpStream {

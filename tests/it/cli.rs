@@ -7,61 +7,64 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::Agent;
-use crate::transcript::run_file;
+use crate::harness::TestAgent;
+use crate::transcript::run_transcript_file;
 
-fn hold(path: &Path, env: &[(&str, &str)]) {
-    run_file(path, env)
-        .unwrap_or_else(|faults| panic!("{faults}\n(UPDATE_EXPECT=1 rewrites them)"));
+fn check_transcript(path: &Path, env: &[(&str, &str)]) {
+    run_transcript_file(path, env)
+        .unwrap_or_else(|errors| panic!("{errors}\n(UPDATE_EXPECT=1 rewrites them)"));
 }
 
-fn hold_at(path: &Path, settings: &str, env: &[(&str, &str)]) {
-    let agent = Agent::dev().args(["-hcl", settings]).start();
+fn check_transcript_with_agent(path: &Path, settings: &str, env: &[(&str, &str)]) {
+    let agent = TestAgent::dev().args(["-hcl", settings]).start();
     let (http, dns) = (agent.http.to_string(), agent.dns.to_string());
-    hold(path, &[env, &[("CONSUL_HTTP_ADDR", &http), ("LICTOR_DNS_ADDR", &dns)]].concat());
+    check_transcript(
+        path,
+        &[env, &[("CONSUL_HTTP_ADDR", &http), ("LICTOR_DNS_ADDR", &dns)]].concat(),
+    );
 }
 
 mod without_an_agent {
-    each_file! { "tests/cli", "txt", |path| super::hold(path, &[("CONSUL_HTTP_ADDR", super::NOBODY)]),
+    each_file! { "tests/cli", "txt", |path| super::check_transcript(path, &[("CONSUL_HTTP_ADDR", super::UNUSED_ADDRESS)]),
         completion dev flags keygen refused refused_agents tls unreachable usage validate version
     }
 }
 
 mod with_an_agent {
-    each_file! { "tests/cli/agent", "txt", |path| super::hold_at(path, "disable_remote_exec = false", &[]),
+    each_file! { "tests/cli/agent", "txt", |path| super::check_transcript_with_agent(path, "disable_remote_exec = false", &[]),
         catalog cluster compare dig drain event exec explain files join kv lock maint monitor operator rtt
         snapshot status text watch
     }
 }
 
 mod with_tokens {
-    use super::MANAGEMENT;
+    use super::MANAGEMENT_TOKEN;
 
-    fn hold(path: &std::path::Path) {
+    fn check_transcript(path: &std::path::Path) {
         let acls = format!(
-            "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{MANAGEMENT}\" }} }}"
+            "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{MANAGEMENT_TOKEN}\" }} }}"
         );
-        super::hold_at(path, &acls, &[("CONSUL_HTTP_TOKEN", MANAGEMENT)]);
+        super::check_transcript_with_agent(path, &acls, &[("CONSUL_HTTP_TOKEN", MANAGEMENT_TOKEN)]);
     }
 
-    each_file! { "tests/cli/acl", "txt", hold,
+    each_file! { "tests/cli/acl", "txt", check_transcript,
         acl login
     }
 }
 
 #[test]
-fn an_agent_that_is_told_to_leave_ends() {
-    let agent = Agent::dev().start();
+fn leave_command_stops_the_agent() {
+    let agent = TestAgent::dev().start();
     let address = agent.http.to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
-    let told = command.args(["leave", "-http-addr", &address]).output().expect("it starts");
-    assert_eq!(String::from_utf8_lossy(&told.stdout), "Graceful leave complete\n");
+    let leave = command.args(["leave", "-http-addr", &address]).output().expect("it starts");
+    assert_eq!(String::from_utf8_lossy(&leave.stdout), "Graceful leave complete\n");
     let (status, output) = agent.wait();
-    assert_eq!((told.status.code(), status.code()), (Some(0), Some(0)), "{output}");
+    assert_eq!((leave.status.code(), status.code()), (Some(0), Some(0)), "{output}");
 }
 
 /// A token that may do everything.
-const MANAGEMENT: &str = "11111111-1111-1111-1111-111111111111";
+const MANAGEMENT_TOKEN: &str = "11111111-1111-1111-1111-111111111111";
 
 /// Nothing listens on port 1 (tcpmux).
-const NOBODY: &str = "127.0.0.1:1";
+const UNUSED_ADDRESS: &str = "127.0.0.1:1";

@@ -8,32 +8,32 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::Value;
 
-use crate::dev_cluster::{Cluster, Server};
-use crate::harness::{Connection, SetOnDrop, exchange, wait_until};
+use crate::dev_cluster::{DevAgent, DevCluster};
+use crate::harness::{HttpConnection, SetOnDrop, http_exchange, wait_until};
 
 /// The keys that a server shows by itself; none while it cannot.
-pub(crate) fn keys(server: &Server) -> BTreeSet<String> {
-    let (status, _, body) = exchange(server.http, "GET", "/v1/kv/?keys&stale", b"");
+pub(crate) fn stale_keys(server: &DevAgent) -> BTreeSet<String> {
+    let (status, _, body) = http_exchange(server.http, "GET", "/v1/kv/?keys&stale", b"");
     if status == 200 { serde_json::from_slice(&body).unwrap() } else { BTreeSet::new() }
 }
 
 #[test]
-fn a_killed_leader_costs_no_acknowledged_write() {
-    let cluster = Cluster::of(&["-servers=3"]);
-    let servers = cluster.servers();
+fn leader_kill_loses_no_acknowledged_write() {
+    let cluster = DevCluster::start(&["-servers=3"]);
+    let servers = cluster.agents();
     let leader = servers.iter().find(|server| server.is_leader).unwrap();
     let other = servers.iter().find(|server| !server.is_leader).unwrap();
-    let (count, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (count, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
     let wait_for_writes = |more: usize| {
         let enough = count.load(Ordering::Acquire) + more;
         wait_until("more writes are acknowledged", || enough <= count.load(Ordering::Acquire));
     };
     let acknowledged = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            let mut connection = Connection::open(other.http).unwrap();
+            let mut connection = HttpConnection::open(other.http).unwrap();
             let mut acknowledged = BTreeSet::new();
             for number in 0.. {
-                if is_over.load(Ordering::Acquire) {
+                if is_done.load(Ordering::Acquire) {
                     break;
                 }
                 let key = format!("k{number}");
@@ -46,28 +46,29 @@ fn a_killed_leader_costs_no_acknowledged_write() {
             }
             acknowledged
         });
-        let _stop_writer = SetOnDrop(&is_over);
+        let _stop_writer = SetOnDrop(&is_done);
         wait_for_writes(50);
-        cluster.dev(&["stop", "-kill", &leader.name]);
+        cluster.run_dev(&["stop", "-kill", &leader.name]);
         wait_for_writes(50);
-        cluster.dev(&["start", &leader.name]);
+        cluster.run_dev(&["start", &leader.name]);
         wait_for_writes(50);
-        is_over.store(true, Ordering::Release);
+        is_done.store(true, Ordering::Release);
         writer.join().unwrap()
     });
     for server in &servers {
         // The one that was killed copies what it missed.
         wait_until(&format!("{} has every acknowledged key", server.name), || {
-            acknowledged.is_subset(&keys(server))
+            acknowledged.is_subset(&stale_keys(server))
         });
     }
 }
 
 #[test]
-fn strangers_on_the_ports_between_servers_harm_nobody() {
-    let cluster = Cluster::of(&["-servers=3"]);
-    let servers = cluster.servers();
-    let (_, _, body) = exchange(servers[0].http, "GET", "/v1/operator/raft/configuration", b"");
+fn garbage_on_rpc_port_is_harmless() {
+    let cluster = DevCluster::start(&["-servers=3"]);
+    let servers = cluster.agents();
+    let (_, _, body) =
+        http_exchange(servers[0].http, "GET", "/v1/operator/raft/configuration", b"");
     let peers: Value = serde_json::from_slice(&body).unwrap();
     let announces_4_gib = [b"\xFFlictor>\x01\x01\x03\0".as_slice(), &[0; 18], &[0xFF; 64]].concat();
     for peer in peers["Servers"].as_array().unwrap() {
@@ -80,58 +81,58 @@ fn strangers_on_the_ports_between_servers_harm_nobody() {
         }
     }
     for server in &servers {
-        let (status, head, _) = exchange(server.http, "PUT", "/v1/kv/after", b"x");
+        let (status, head, _) = http_exchange(server.http, "PUT", "/v1/kv/after", b"x");
         assert_eq!(status, 200, "{head}");
     }
 }
 
 #[test]
-fn an_agent_that_starts_without_its_servers_tells_what_it_knew() {
-    let cluster = Cluster::of(&["-servers=1", "-clients=1"]);
-    let [server, client] = &cluster.servers()[..] else { panic!("two agents") };
+fn client_agent_without_servers_serves_persisted_cache() {
+    let cluster = DevCluster::start(&["-servers=1", "-clients=1"]);
+    let [server, client] = &cluster.agents()[..] else { panic!("two agents") };
     let register = |service: &str| {
         let service = serde_json::json!({"Service": service});
         let node = serde_json::json!({"Node": "n1", "Address": "10.0.0.9", "Service": service});
         let body = node.to_string();
         let (status, head, _) =
-            exchange(server.http, "PUT", "/v1/catalog/register", body.as_bytes());
+            http_exchange(server.http, "PUT", "/v1/catalog/register", body.as_bytes());
         assert_eq!(status, 200, "{head}");
     };
     register("web");
     let found = "IN A 10.0.0.9";
     assert!(dig(client, "web.service.consul").contains(found));
-    let folder = cluster.folder.path().join(&client.name);
-    let is_kept = |file: &str| {
-        let bytes = fs_err::read(folder.join(file)).unwrap_or_default();
+    let dir = cluster.dir.path().join(&client.name);
+    let is_persisted = |file: &str| {
+        let bytes = fs_err::read(dir.join(file)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).contains("10.0.0.9")
     };
     wait_until("the client agent has persisted the service", || {
-        is_kept("held") || is_kept("held.log")
+        is_persisted("held") || is_persisted("held.log")
     });
-    cluster.dev(&["stop", "-kill", &server.name]);
-    cluster.dev(&["stop", "-kill", &client.name]);
-    cluster.dev(&["start", &client.name]);
-    let held = dig(client, "web.service.consul");
-    assert!(held.contains(found), "{held}");
+    cluster.run_dev(&["stop", "-kill", &server.name]);
+    cluster.run_dev(&["stop", "-kill", &client.name]);
+    cluster.run_dev(&["start", &client.name]);
+    let cached = dig(client, "web.service.consul");
+    assert!(cached.contains(found), "{cached}");
     let unknown = dig(client, "db.service.consul");
     assert!(unknown.contains("SERVFAIL") && unknown.contains("no server says it"), "{unknown}");
-    cluster.dev(&["start", &server.name]);
+    cluster.run_dev(&["start", &server.name]);
     register("db");
     wait_until("the client agent resolves the new service", || {
         dig(client, "db.service.consul").contains(found)
     });
-    let (status, head, _) = exchange(client.http, "PUT", "/v1/kv/after", b"x");
+    let (status, head, _) = http_exchange(client.http, "PUT", "/v1/kv/after", b"x");
     assert_eq!(status, 200, "{head}");
 }
 
 #[test]
-fn server_that_died_a_moment_ago_can_be_removed() {
-    let cluster = Cluster::of(&["-servers=1", "-clients=1"]);
-    let [server, client] = &cluster.servers()[..] else { panic!("two agents") };
-    cluster.dev(&["stop", "-kill", &client.name]);
+fn just_failed_member_can_be_force_removed() {
+    let cluster = DevCluster::start(&["-servers=1", "-clients=1"]);
+    let [server, client] = &cluster.agents()[..] else { panic!("two agents") };
+    cluster.run_dev(&["stop", "-kill", &client.name]);
     let path = format!("/v1/agent/force-leave/{}", client.name);
-    assert_eq!(exchange(server.http, "PUT", &path, b"").0, 200);
-    let (_, _, members) = exchange(server.http, "GET", "/v1/agent/members", b"");
+    assert_eq!(http_exchange(server.http, "PUT", &path, b"").0, 200);
+    let (_, _, members) = http_exchange(server.http, "GET", "/v1/agent/members", b"");
     let members: Value = serde_json::from_slice(&members).unwrap();
     let members = members.as_array().unwrap();
     let removed = members.iter().find(|member| member["Name"] == client.name.as_str()).unwrap();
@@ -140,158 +141,161 @@ fn server_that_died_a_moment_ago_can_be_removed() {
 
 #[test]
 fn every_agent_answers_for_every_datacenter() {
-    let cluster = Cluster::of(&["-servers=1", "-clients=1", "-datacenters=2"]);
-    let [first, client, other, _] = &cluster.servers()[..] else { panic!("four agents") };
+    let cluster = DevCluster::start(&["-servers=1", "-clients=1", "-datacenters=2"]);
+    let [first, client, other, _] = &cluster.agents()[..] else { panic!("four agents") };
     let web = r#"{"Node": "n1", "Address": "10.0.0.9", "Service": {"Service": "web", "Port": 80}}"#;
     let query = r#"{"Name": "web", "Service": {"Service": "web", "Failover": {"NearestN": 1}}}"#;
-    let must = |server: &Server, method: &str, path: &str, body: &str| {
-        let (status, head, body) = exchange(server.http, method, path, body.as_bytes());
+    let http_ok = |server: &DevAgent, method: &str, path: &str, body: &str| {
+        let (status, head, body) = http_exchange(server.http, method, path, body.as_bytes());
         assert_eq!(status, 200, "{method} {path}: {head}");
         String::from_utf8(body).unwrap()
     };
     // They find each other within moments.
     wait_until("both datacenters are known", || {
-        must(first, "GET", "/v1/catalog/datacenters", "") == r#"["dc1","dc2"]"#
+        http_ok(first, "GET", "/v1/catalog/datacenters", "") == r#"["dc1","dc2"]"#
     });
-    must(other, "PUT", "/v1/catalog/register", web);
-    must(first, "POST", "/v1/query", query);
+    http_ok(other, "PUT", "/v1/catalog/register", web);
+    http_ok(first, "POST", "/v1/query", query);
     for agent in [first, client] {
-        must(agent, "PUT", &format!("/v1/event/fire/of-{}?dc=dc2", agent.name), "");
+        http_ok(agent, "PUT", &format!("/v1/event/fire/of-{}?dc=dc2", agent.name), "");
         let event = format!("of-{}", agent.name);
         wait_until("the event arrives in dc2", || {
-            must(other, "GET", "/v1/event/list", "").contains(&event)
+            http_ok(other, "GET", "/v1/event/list", "").contains(&event)
         });
-        must(agent, "PUT", "/v1/kv/from?dc=dc2", &agent.name);
-        assert_eq!(must(other, "GET", "/v1/kv/from?raw", ""), agent.name);
+        http_ok(agent, "PUT", "/v1/kv/from?dc=dc2", &agent.name);
+        assert_eq!(http_ok(other, "GET", "/v1/kv/from?raw", ""), agent.name);
         for name in ["web.service.dc2.consul", "web.query.consul"] {
             let answer = dig(agent, name);
             assert!(answer.contains("IN A 10.0.0.9"), "{name} at {}: {answer}", agent.name);
         }
         let found: Value =
-            serde_json::from_str(&must(agent, "GET", "/v1/query/web/execute", "")).unwrap();
+            serde_json::from_str(&http_ok(agent, "GET", "/v1/query/web/execute", "")).unwrap();
         assert_eq!((&found["Datacenter"], &found["Failovers"]), (&"dc2".into(), &1.into()));
         assert_eq!(found["Nodes"][0]["Node"]["Node"], "n1");
         let unknown = dig(agent, "web.service.dc3.consul");
         assert!(unknown.contains("status NXDOMAIN"), "{unknown}");
-        let (status, _, body) = exchange(agent.http, "GET", "/v1/kv/from?dc=dc3", b"");
+        let (status, _, body) = http_exchange(agent.http, "GET", "/v1/kv/from?dc=dc3", b"");
         assert_eq!((status, &*body), (500, b"No path to datacenter".as_slice()));
     }
     // Its name is known, and nobody says that a service of it does not exist.
-    cluster.dev(&["stop", "-kill", &other.name]);
-    let away = dig(first, "web.service.dc2.consul");
-    assert!(away.contains("status SERVFAIL"), "{away}");
-    must(first, "GET", "/v1/kv/?keys", "");
+    cluster.run_dev(&["stop", "-kill", &other.name]);
+    let unreachable = dig(first, "web.service.dc2.consul");
+    assert!(unreachable.contains("status SERVFAIL"), "{unreachable}");
+    http_ok(first, "GET", "/v1/kv/?keys", "");
 }
 
 #[test]
-fn a_token_of_the_primary_datacenter_counts_in_all() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, management) =
-        (folder.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
+fn global_token_is_valid_in_all_datacenters() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, management) = (dir.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
     let config = format!(
         "primary_datacenter = \"dc1\" acl {{ enabled = true \
          tokens {{ initial_management = \"{management}\" }} }}"
     );
     fs_err::write(&file, config).unwrap();
     let file = format!("-config-file={}", file.display());
-    let cluster = Cluster::of(&["-servers=1", "-clients=1", "-datacenters=2", "--", &file]);
-    let [first, _, other, client] = &cluster.servers()[..] else { panic!("four agents") };
-    let ask = |server: &Server, method: &str, path: &str, token: &str, body: &str| {
-        let sign = if path.contains('?') { '&' } else { '?' };
-        let path = format!("{path}{sign}token={token}");
-        let (status, _, body) = exchange(server.http, method, &path, body.as_bytes());
+    let cluster = DevCluster::start(&["-servers=1", "-clients=1", "-datacenters=2", "--", &file]);
+    let [first, _, other, client] = &cluster.agents()[..] else { panic!("four agents") };
+    let request = |server: &DevAgent, method: &str, path: &str, token: &str, body: &str| {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = format!("{path}{separator}token={token}");
+        let (status, _, body) = http_exchange(server.http, method, &path, body.as_bytes());
         (status, String::from_utf8(body).unwrap())
     };
     wait_until("dc2 reaches dc1", || {
-        ask(other, "GET", "/v1/kv/?keys&dc=dc1", management, "").0 != 500
+        request(other, "GET", "/v1/kv/?keys&dc=dc1", management, "").0 != 500
     });
     let rules = r#"key "b" { policy = "deny" }"#;
     let policy = &serde_json::json!({ "Name": "keys", "Rules": rules }).to_string();
-    assert_eq!(ask(first, "PUT", "/v1/acl/policy", management, policy).0, 200);
+    assert_eq!(request(first, "PUT", "/v1/acl/policy", management, policy).0, 200);
     let create = |is_local: bool| {
         let token = format!(r#"{{"Local": {is_local}, "Policies": [{{"Name": "keys"}}]}}"#);
-        let (status, created) = ask(first, "PUT", "/v1/acl/token", management, &token);
+        let (status, created) = request(first, "PUT", "/v1/acl/token", management, &token);
         assert_eq!(status, 200, "{created}");
         let created: Value = serde_json::from_str(&created).unwrap();
         ["AccessorID", "SecretID"].map(|key| created[key].as_str().unwrap().to_owned())
     };
     let ([accessor, global], [_, local]) = (create(false), create(true));
     for agent in [other, client] {
-        assert_eq!(ask(agent, "PUT", "/v1/kv/a", &global, "x").0, 200, "{}", agent.name);
-        assert_eq!(ask(agent, "PUT", "/v1/kv/b", &global, "x").0, 403, "{}", agent.name);
+        assert_eq!(request(agent, "PUT", "/v1/kv/a", &global, "x").0, 200, "{}", agent.name);
+        assert_eq!(request(agent, "PUT", "/v1/kv/b", &global, "x").0, 403, "{}", agent.name);
         // Each agent answers these by itself; who shows no token may do what the default lets him.
-        let (status, _, _) = exchange(agent.http, "GET", "/v1/agent/self", b"");
+        let (status, _, _) = http_exchange(agent.http, "GET", "/v1/agent/self", b"");
         assert_eq!(status, 200, "{}", agent.name);
-        assert_eq!(ask(agent, "GET", "/v1/agent/self", &global, "").0, 200, "{}", agent.name);
+        assert_eq!(request(agent, "GET", "/v1/agent/self", &global, "").0, 200, "{}", agent.name);
         let web = format!(r#"{{"Name": "web", "ID": "{}"}}"#, agent.name);
-        assert_eq!(ask(agent, "PUT", "/v1/agent/service/register", &global, &web).0, 200);
+        assert_eq!(request(agent, "PUT", "/v1/agent/service/register", &global, &web).0, 200);
         wait_until("the service is in the catalog", || {
-            ask(agent, "GET", "/v1/catalog/service/web", &global, "").1.contains(&agent.name)
+            request(agent, "GET", "/v1/catalog/service/web", &global, "").1.contains(&agent.name)
         });
-        let (status, own) = ask(agent, "GET", "/v1/acl/token/self", &global, "");
-        assert!(status == 200 && own.contains(&accessor), "{own}");
-        for strange in [&*local, "22222222-2222-2222-2222-222222222222"] {
+        let (status, token_self) = request(agent, "GET", "/v1/acl/token/self", &global, "");
+        assert!(status == 200 && token_self.contains(&accessor), "{token_self}");
+        for unknown_token in [&*local, "22222222-2222-2222-2222-222222222222"] {
             let refused = (403, "ACL not found".to_owned());
             for path in ["/v1/kv/a", "/v1/agent/self"] {
-                assert_eq!(ask(agent, "GET", path, strange, ""), refused, "{}", agent.name);
+                assert_eq!(
+                    request(agent, "GET", path, unknown_token, ""),
+                    refused,
+                    "{}",
+                    agent.name
+                );
             }
         }
     }
     let path = format!("/v1/acl/token/{accessor}");
-    assert_eq!(ask(first, "DELETE", &path, management, "").0, 200);
+    assert_eq!(request(first, "DELETE", &path, management, "").0, 200);
     for agent in [other, client] {
         for path in ["/v1/kv/a", "/v1/agent/self"] {
             wait_until("the deleted token is refused", || {
-                ask(agent, "GET", path, &global, "").0 == 403
+                request(agent, "GET", path, &global, "").0 == 403
             });
         }
     }
 }
 
 #[test]
-fn a_service_with_a_token_is_told_by_an_agent_that_has_none() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, management) =
-        (folder.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
+fn service_syncs_with_its_token_without_agent_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, management) = (dir.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
     let config = format!(
         "acl {{ enabled = true default_policy = \"deny\" \
          tokens {{ initial_management = \"{management}\" }} }}"
     );
     fs_err::write(&file, config).unwrap();
     let file = format!("-config-file={}", file.display());
-    let cluster = Cluster::of(&["-servers=1", "-clients=1", "--", &file]);
-    let client = &cluster.servers()[1];
-    let ask = |method: &str, path: &str, body: &str| {
+    let cluster = DevCluster::start(&["-servers=1", "-clients=1", "--", &file]);
+    let client = &cluster.agents()[1];
+    let request = |method: &str, path: &str, body: &str| {
         let path = format!("{path}?token={management}");
-        let (status, _, body) = exchange(client.http, method, &path, body.as_bytes());
+        let (status, _, body) = http_exchange(client.http, method, &path, body.as_bytes());
         assert_eq!(status, 200, "{method} {path}");
         String::from_utf8(body).unwrap()
     };
-    ask("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
+    request("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
     wait_until("the service is in the catalog", || {
-        ask("GET", "/v1/catalog/service/web", "").contains(&client.name)
+        request("GET", "/v1/catalog/service/web", "").contains(&client.name)
     });
 }
 
 /// The answer of an agent to a question for addresses.
-fn dig(server: &Server, name: &str) -> String {
+fn dig(server: &DevAgent, name: &str) -> String {
     let address = format!("-dns-addr={}", server.dns);
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     String::from_utf8(command.args(["dig", &address, name]).output().unwrap().stdout).unwrap()
 }
 
 #[test]
-fn a_secure_cluster_changes_its_key_and_serves_who_has_a_token() {
-    let cluster = Cluster::of(&["-secure", "-servers=1", "-clients=1"]);
-    let agents = cluster.servers();
-    let secure = cluster.folder.path().join("secure");
+fn secure_cluster_rotates_gossip_key_and_requires_token() {
+    let cluster = DevCluster::start(&["-secure", "-servers=1", "-clients=1"]);
+    let agents = cluster.agents();
+    let secure = cluster.dir.path().join("secure");
     let token = fs_err::read_to_string(secure.join("token")).unwrap();
-    let lictor = |words: &[&str]| {
+    let lictor = |args: &[&str]| {
         let address = format!("-http-addr={}", agents[1].http);
         let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
-        let command = command.args(words).env_clear().env("CONSUL_HTTP_ADDR", &address[11..]);
+        let command = command.args(args).env_clear().env("CONSUL_HTTP_ADDR", &address[11..]);
         let output = command.env("CONSUL_HTTP_TOKEN", &token).output().unwrap();
-        assert!(output.status.success(), "{words:?}: {output:?}");
+        assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
     let keys = || -> Vec<String> {
@@ -306,6 +310,6 @@ fn a_secure_cluster_changes_its_key_and_serves_who_has_a_token() {
         lictor(&["kv", "put", "a", flag]);
     }
     assert_eq!(keys(), [new.trim()]);
-    let (status, _, _) = exchange(agents[0].http, "GET", "/v1/kv/a", b"");
+    let (status, _, _) = http_exchange(agents[0].http, "GET", "/v1/kv/a", b"");
     assert_eq!(status, 403, "without a token");
 }

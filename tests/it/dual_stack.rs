@@ -7,7 +7,7 @@ use std::time::Duration;
 use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::Value;
 
-use crate::harness::{Agent, Builder, http};
+use crate::harness::{AgentBuilder, TestAgent, http_request};
 use crate::ports::free_address;
 
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -18,15 +18,23 @@ const IPV6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 fn wildcard_accepts_both_families_on_every_listener() {
     for wildcard in ["0.0.0.0", "[::]"] {
         let ports = "ports { dns_tls = 0 dns_quic = 0 }";
-        let agent = listening_on(wildcard).args(["-serf-wan-port", "0", "-hcl", ports]).start();
-        let (own, wan) = (member(&agent, ""), member(&agent, "?wan=1"));
+        let agent =
+            agent_listening_on(wildcard).args(["-serf-wan-port", "0", "-hcl", ports]).start();
+        let (local, wan) = (first_member(&agent, ""), first_member(&agent, "?wan=1"));
         let number = |value: &Value| value.to_string().trim_matches('"').parse::<u16>().unwrap();
         let (rpc, lan, wan) =
-            (number(&own["Tags"]["port"]), number(&own["Port"]), number(&wan["Port"]));
+            (number(&local["Tags"]["port"]), number(&local["Port"]), number(&wan["Port"]));
         let (tls, quic) = (logged_port(&agent, "network=tls"), logged_port(&agent, "network=quic"));
-        for ip in loopbacks() {
-            assert_eq!(http((ip, agent.http.port()).into(), "GET", "/v1/agent/self", b"").0, 200);
-            assert_eq!(statuses((ip, agent.dns.port()).into()), ["NOERROR"; 2], "{wildcard}, {ip}");
+        for ip in loopback_addresses() {
+            assert_eq!(
+                http_request((ip, agent.http.port()).into(), "GET", "/v1/agent/self", b"").0,
+                200
+            );
+            assert_eq!(
+                udp_and_tcp_rcodes((ip, agent.dns.port()).into()),
+                ["NOERROR"; 2],
+                "{wildcard}, {ip}"
+            );
             for port in [tls, rpc, lan, wan] {
                 assert!(TcpStream::connect((ip, port)).is_ok(), "{wildcard}: TCP {ip} {port}");
             }
@@ -43,71 +51,79 @@ fn wildcard_accepts_both_families_on_every_listener() {
 }
 
 #[test]
-fn access_lists_see_the_address_of_the_client_in_its_own_family() {
+fn access_lists_match_client_in_its_address_family() {
     let lists = r#"dns_config { deny_clients = ["127.0.0.0/8"] }
         http_config { allow_write_http_from = ["127.0.0.0/8"] }"#;
-    let agent = listening_on("[::]").args(["-hcl", lists]).start();
-    for ip in loopbacks() {
+    let agent = agent_listening_on("[::]").args(["-hcl", lists]).start();
+    for ip in loopback_addresses() {
         let (status, code) = if ip.is_ipv4() { ("REFUSED", 200) } else { ("NOERROR", 403) };
-        assert_eq!(statuses((ip, agent.dns.port()).into()), [status; 2], "{ip}");
-        assert_eq!(http((ip, agent.http.port()).into(), "PUT", "/v1/kv/a", b"b").0, code, "{ip}");
+        assert_eq!(udp_and_tcp_rcodes((ip, agent.dns.port()).into()), [status; 2], "{ip}");
+        assert_eq!(
+            http_request((ip, agent.http.port()).into(), "PUT", "/v1/kv/a", b"b").0,
+            code,
+            "{ip}"
+        );
     }
 }
 
 #[test]
-fn agents_form_a_cluster_over_ipv6_with_the_default_bind_address() {
-    if !loopbacks().contains(&IPV6) {
+fn agents_cluster_over_ipv6_with_default_bind_address() {
+    if !loopback_addresses().contains(&IPV6) {
         return;
     }
     let advertised = ["-bind", "0.0.0.0", "-advertise", "::1"];
-    let server = Agent::dev().args(advertised).start();
-    let seed = format!("[::1]:{}", member(&server, "")["Port"]);
-    let client = Agent::dev().args(advertised);
+    let server = TestAgent::dev().args(advertised).start();
+    let seed = format!("[::1]:{}", first_member(&server, "")["Port"]);
+    let client = TestAgent::dev().args(advertised);
     let client = client.args(["-server=false", "-node", "c1", "-retry-join", &seed]).start();
-    client.must("PUT", "/v1/kv/a", "b");
-    assert_eq!(server.must("GET", "/v1/kv/a?raw", ""), "b");
+    client.http_ok("PUT", "/v1/kv/a", "b");
+    assert_eq!(server.http_ok("GET", "/v1/kv/a?raw", ""), "b");
 }
 
 #[test]
 fn dual_stack_off_binds_only_the_configured_family() {
-    let agent = listening_on("0.0.0.0").args(["-hcl", "dual_stack = false"]).start();
+    let agent = agent_listening_on("0.0.0.0").args(["-hcl", "dual_stack = false"]).start();
     for line in ["==> ready:", "Cluster Bind"].map(|text| agent.wait_for_line(text)) {
         assert!(line.contains("0.0.0.0:") && !line.contains("[::]"), "{line}");
     }
 }
 
 #[test]
-fn agent_starts_if_the_port_is_taken_in_the_implied_family() {
+fn agent_starts_if_port_is_in_use_in_implied_family() {
     let port = free_address().port();
     let Ok(_taken) = TcpListener::bind((IPV6, port)) else { return };
-    let agent = listening_on("0.0.0.0").args(["-dns-port", &port.to_string()]).start();
+    let agent = agent_listening_on("0.0.0.0").args(["-dns-port", &port.to_string()]).start();
     agent.wait_for_line(&format!("; listening only on 0.0.0.0:{port}"));
-    assert_eq!(statuses((IPV4, port).into()), ["NOERROR"; 2]);
+    assert_eq!(udp_and_tcp_rcodes((IPV4, port).into()), ["NOERROR"; 2]);
 }
 
-fn listening_on(wildcard: &str) -> Builder {
-    Agent::dev().args(["-client", wildcard, "-bind", wildcard, "-advertise", "127.0.0.1"])
+fn agent_listening_on(wildcard: &str) -> AgentBuilder {
+    TestAgent::dev().args(["-client", wildcard, "-bind", wildcard, "-advertise", "127.0.0.1"])
 }
 
 /// The loopback addresses that this machine has.
-fn loopbacks() -> Vec<IpAddr> {
+fn loopback_addresses() -> Vec<IpAddr> {
     [IPV4, IPV6].into_iter().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok()).collect()
 }
 
-fn member(agent: &Agent, query: &str) -> Value {
-    let (_, body) =
-        http((IPV4, agent.http.port()).into(), "GET", &format!("/v1/agent/members{query}"), b"");
+fn first_member(agent: &TestAgent, query: &str) -> Value {
+    let (_, body) = http_request(
+        (IPV4, agent.http.port()).into(),
+        "GET",
+        &format!("/v1/agent/members{query}"),
+        b"",
+    );
     serde_json::from_slice::<Value>(&body).unwrap()[0].take()
 }
 
-fn logged_port(agent: &Agent, text: &str) -> u16 {
+fn logged_port(agent: &TestAgent, text: &str) -> u16 {
     let line = agent.wait_for_line(text);
     let address = line.split_whitespace().find_map(|word| word.strip_prefix("address="));
     address.unwrap().parse::<SocketAddr>().unwrap().port()
 }
 
 /// The response codes of one query over UDP and one over TCP.
-fn statuses(server: SocketAddr) -> [String; 2] {
+fn udp_and_tcp_rcodes(server: SocketAddr) -> [String; 2] {
     let query = build_query("consul", "SOA", &QueryOptions::default(), 1).unwrap();
     let socket = UdpSocket::bind((server.ip(), 0)).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();

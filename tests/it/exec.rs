@@ -7,27 +7,27 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Agent, wait_until};
+use crate::harness::{TestAgent, wait_until};
 
-const ALLOWED: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
+const ENABLE_EXEC_ARGS: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
 
 /// `lictor exec` through an agent.
-fn exec(agent: &Agent, words: &[&str]) -> Command {
+fn exec_command(agent: &TestAgent, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
-    command.args(["exec", "-http-addr", &agent.http.to_string()]).args(words);
+    command.args(["exec", "-http-addr", &agent.http.to_string()]).args(args);
     command
 }
 
 #[test]
-fn programs_run_on_agents_that_allow_it_and_end_with_the_command() {
-    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let [first, second, third] = folders.each_ref().map(tempfile::TempDir::path);
-    let server = Agent::server(first).args(ALLOWED).start();
-    let client = |node, folder: &Path| server.joined_by(node, folder).args(["-server=false"]);
-    let _allows = client("c1", second).args(ALLOWED).start();
-    let refuses = client("c2", third).start();
+fn exec_runs_only_where_enabled_and_stops_with_the_cli() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [first, second, third] = dirs.each_ref().map(tempfile::TempDir::path);
+    let server = TestAgent::server(first).args(ENABLE_EXEC_ARGS).start();
+    let client = |node, dir: &Path| server.peer_server(node, dir).args(["-server=false"]);
+    let _enabled = client("c1", second).args(ENABLE_EXEC_ARGS).start();
+    let disabled = client("c2", third).start();
 
-    let done = exec(&refuses, &["-wait=2s", "echo done"]).output().unwrap();
+    let done = exec_command(&disabled, &["-wait=2s", "echo done"]).output().unwrap();
     let printed = String::from_utf8(done.stdout).unwrap();
     let mut lines: Vec<&str> = printed.lines().collect();
     lines.sort_unstable();
@@ -39,9 +39,9 @@ fn programs_run_on_agents_that_allow_it_and_end_with_the_command() {
         "==> n1: finished with exit code 0",
     ];
     assert_eq!(lines, expected);
-    refuses.wait_for_line("ignored a remote job");
+    disabled.wait_for_line("ignored a remote job");
 
-    let mut long = exec(&refuses, &["-wait=1s", "-node=c1", "echo $$; exec sleep 300"]);
+    let mut long = exec_command(&disabled, &["-wait=1s", "-node=c1", "echo $$; exec sleep 300"]);
     let mut long = long.stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(long.stdout.take().unwrap()).read_line(&mut line).unwrap();

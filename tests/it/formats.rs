@@ -7,11 +7,11 @@ use flate2::read::GzDecoder;
 use fs_err as fs;
 use serde_json::Value;
 
-use crate::harness::{Agent, exchange};
+use crate::harness::{TestAgent, http_exchange};
 
 /// Paths and answers of a version.
-fn answers(folder: &Path) -> Vec<(String, Value)> {
-    let text = fs::read_to_string(folder.join("answers.txt")).unwrap();
+fn recorded_responses(dir: &Path) -> Vec<(String, Value)> {
+    let text = fs::read_to_string(dir.join("answers.txt")).unwrap();
     let mut lines = text.lines();
     std::iter::from_fn(|| {
         let path = lines.next()?.strip_prefix("GET ").unwrap().to_owned();
@@ -20,24 +20,24 @@ fn answers(folder: &Path) -> Vec<(String, Value)> {
     .collect()
 }
 
-fn formats() -> Vec<PathBuf> {
+fn format_dirs() -> Vec<PathBuf> {
     let formats = fs::read_dir("tests/formats").unwrap();
     formats.map(|entry| entry.unwrap().path()).collect()
 }
 
-fn get(agent: &Agent, path: &str) -> Value {
-    serde_json::from_str(&agent.must("GET", path, "")).unwrap()
+fn get_json(agent: &TestAgent, path: &str) -> Value {
+    serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap()
 }
 
 #[test]
-fn data_dirs_of_earlier_versions_open_whole() {
-    for format in formats() {
-        let folder = tempfile::tempdir().unwrap();
+fn data_dirs_of_earlier_versions_open_intact() {
+    for format in format_dirs() {
+        let dir = tempfile::tempdir().unwrap();
         let packed = fs::File::open(format.join("data.tar.gz")).unwrap();
-        tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path()).unwrap();
-        let agent = Agent::server(&folder.path().join("data")).start();
-        for (path, expected) in answers(&format) {
-            assert_eq!(get(&agent, &path), expected, "{}: {path}", format.display());
+        tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
+        let agent = TestAgent::server(&dir.path().join("data")).start();
+        for (path, expected) in recorded_responses(&format) {
+            assert_eq!(get_json(&agent, &path), expected, "{}: {path}", format.display());
         }
     }
 }
@@ -47,13 +47,13 @@ fn snapshots_of_earlier_versions_are_restored() {
     // The second has the same content in Consul's format.
     let format = Path::new("tests/formats/1");
     for file in ["state.snap", "records.snap"] {
-        let agent = Agent::dev().start();
+        let agent = TestAgent::dev().start();
         let snapshot = fs::read(format.join(file)).unwrap();
-        let (status, head, _) = exchange(agent.http, "PUT", "/v1/snapshot", &snapshot);
+        let (status, head, _) = http_exchange(agent.http, "PUT", "/v1/snapshot", &snapshot);
         assert_eq!(status, 200, "{head}");
-        let answers = answers(format);
-        let (path, expected) = answers.iter().find(|(path, _)| path == "/v1/query").unwrap();
-        assert_eq!(get(&agent, path), *expected);
-        assert_eq!(get(&agent, "/v1/kv/plain")[0]["Flags"], 42);
+        let responses = recorded_responses(format);
+        let (path, expected) = responses.iter().find(|(path, _)| path == "/v1/query").unwrap();
+        assert_eq!(get_json(&agent, path), *expected);
+        assert_eq!(get_json(&agent, "/v1/kv/plain")[0]["Flags"], 42);
     }
 }

@@ -9,128 +9,128 @@ use fs_err as fs;
 mod targets;
 
 #[test]
-fn query_holds() {
-    replay("query", targets::query::query);
+fn query_corpus_passes() {
+    replay_corpus("query", targets::query::query);
 }
 
 #[test]
-fn text_holds() {
-    replay("text", targets::text::text);
+fn text_corpus_passes() {
+    replay_corpus("text", targets::text::text);
 }
 
 #[test]
-fn zone_holds() {
-    replay("zone", targets::zone::zone);
+fn zone_corpus_passes() {
+    replay_corpus("zone", targets::zone::zone);
 }
 
 #[test]
-fn reply_holds() {
-    replay("reply", targets::reply::reply);
+fn reply_corpus_passes() {
+    replay_corpus("reply", targets::reply::reply);
 }
 
 #[test]
-fn config_holds() {
-    replay("config", targets::config::config);
+fn config_corpus_passes() {
+    replay_corpus("config", targets::config::config);
 }
 
 #[test]
-fn stream_holds() {
-    replay("stream", targets::stream::stream);
+fn stream_corpus_passes() {
+    replay_corpus("stream", targets::stream::stream);
 }
 
 #[test]
-fn filter_holds() {
-    replay("filter", targets::filter::filter);
+fn filter_corpus_passes() {
+    replay_corpus("filter", targets::filter::filter);
 }
 
 #[test]
-fn template_holds() {
-    replay("template", targets::template::template);
+fn template_corpus_passes() {
+    replay_corpus("template", targets::template::template);
 }
 
 #[test]
-fn rules_holds() {
-    replay("rules", targets::rules::rules);
+fn rules_corpus_passes() {
+    replay_corpus("rules", targets::rules::rules);
 }
 
 #[test]
-fn certificate_holds() {
-    replay("certificate", targets::certificate::certificate);
+fn certificate_corpus_passes() {
+    replay_corpus("certificate", targets::certificate::certificate);
 }
 
 #[test]
-fn gossip_holds() {
-    replay("gossip", targets::gossip::gossip);
+fn gossip_corpus_passes() {
+    replay_corpus("gossip", targets::gossip::gossip);
 }
 
 #[test]
-fn a_target_that_fails_is_found() {
+fn failing_target_is_reported() {
     let fails = |bytes: &[u8]| assert!(bytes.is_empty(), "{} bytes", bytes.len());
-    let failed = std::panic::catch_unwind(|| replay("zone", fails)).unwrap_err();
+    let failed = std::panic::catch_unwind(|| replay_corpus("zone", fails)).unwrap_err();
     let text = failed.downcast_ref::<String>().unwrap();
     assert!(text.contains("tests/fuzz/corpus/zone/"), "{text}");
 }
 
 #[test]
 fn the_corpora_stay_small() {
-    let folders = files(&corpora());
-    for folder in &folders {
-        assert!(files(folder).len() <= INPUTS_MAX, "too many inputs in {}", folder.display());
+    let dirs = sorted_entries(&corpus_root());
+    for dir in &dirs {
+        assert!(sorted_entries(dir).len() <= INPUTS_MAX, "too many inputs in {}", dir.display());
     }
-    let sizes = folders.iter().flat_map(|folder| files(folder));
+    let sizes = dirs.iter().flat_map(|dir| sorted_entries(dir));
     let bytes: u64 = sizes.map(|path| fs::metadata(path).unwrap().len()).sum();
     assert!(bytes < CORPORA_BYTES_MAX, "{bytes} bytes: `cargo fuzz cmin` makes them smaller");
 }
 
 /// Runs a target on every file of its corpus, and on damaged copies of them, which are the same ones each time.
-fn replay(name: &str, target: fn(&[u8])) {
-    let folder = corpora().join(name);
-    let paths = files(&folder);
-    assert!(10 <= paths.len(), "only {} files in {}", paths.len(), folder.display());
-    let mut random = fastrand::Rng::with_seed(7);
+fn replay_corpus(name: &str, target: fn(&[u8])) {
+    let dir = corpus_root().join(name);
+    let paths = sorted_entries(&dir);
+    assert!(10 <= paths.len(), "only {} files in {}", paths.len(), dir.display());
+    let mut rng = fastrand::Rng::with_seed(7);
     for path in &paths {
         let bytes = fs::read(path).unwrap();
-        let ended = std::panic::catch_unwind(|| target(&bytes));
-        assert!(ended.is_ok(), "the target fails on {}", path.display());
-        for _ in 0..COPIES / paths.len() {
-            let copy = damage(bytes.clone(), &mut random);
-            let ended = std::panic::catch_unwind(|| target(&copy));
-            let shown = copy.escape_ascii();
-            assert!(ended.is_ok(), "the target fails on b\"{shown}\", from {}", path.display());
+        let result = std::panic::catch_unwind(|| target(&bytes));
+        assert!(result.is_ok(), "the target fails on {}", path.display());
+        for _ in 0..MUTATIONS_PER_TARGET / paths.len() {
+            let copy = mutate(bytes.clone(), &mut rng);
+            let result = std::panic::catch_unwind(|| target(&copy));
+            let escaped = copy.escape_ascii();
+            assert!(result.is_ok(), "the target fails on b\"{escaped}\", from {}", path.display());
         }
     }
 }
 
 /// Changes, repeats or removes a few bytes.
-fn damage(mut bytes: Vec<u8>, random: &mut fastrand::Rng) -> Vec<u8> {
-    for _ in 0..random.usize(1..4) {
-        let start = random.usize(..=bytes.len());
-        let end = (start + random.usize(..9)).min(bytes.len());
-        let piece = match random.u8(..4) {
+fn mutate(mut bytes: Vec<u8>, rng: &mut fastrand::Rng) -> Vec<u8> {
+    for _ in 0..rng.usize(1..4) {
+        let start = rng.usize(..=bytes.len());
+        let end = (start + rng.usize(..9)).min(bytes.len());
+        let piece = match rng.u8(..4) {
             0 => Vec::new(),
             1 => bytes[start..end].repeat(2),
-            2 => bytes[start..end].iter().map(|byte| byte ^ (1 << random.u8(..8))).collect(),
-            _ => std::iter::repeat_with(|| random.u8(..)).take(end - start).collect(),
+            2 => bytes[start..end].iter().map(|byte| byte ^ (1 << rng.u8(..8))).collect(),
+            _ => std::iter::repeat_with(|| rng.u8(..)).take(end - start).collect(),
         };
         bytes.splice(start..end, piece);
     }
     bytes
 }
 
-fn corpora() -> PathBuf {
+fn corpus_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/corpus")
 }
 
 /// What is in a folder, by name.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap();
+fn sorted_entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
 }
 
 /// Damaged copies that a target is run on.
-const COPIES: usize = 2_000;
+const MUTATIONS_PER_TARGET: usize = 2_000;
 
 /// Inputs that stay of one target.
 const INPUTS_MAX: usize = 30;

@@ -21,16 +21,16 @@ use nix::unistd::Pid;
 
 /// An agent that is about to be started.
 #[must_use]
-pub(crate) struct Builder {
+pub(crate) struct AgentBuilder {
     /// What starts the program, with its arguments; nothing where it is started directly.
     wrapper: Vec<OsString>,
     arguments: Vec<OsString>,
 }
 
 /// A running agent; dropping it kills it.
-pub(crate) struct Agent {
+pub(crate) struct TestAgent {
     child: Child,
-    log: Arc<Log>,
+    log: Arc<CapturedLog>,
     /// Where its API is.
     pub(crate) http: SocketAddr,
     /// Where its DNS is, UDP and TCP.
@@ -39,67 +39,67 @@ pub(crate) struct Agent {
 
 /// What it printed, with a signal for every further line.
 #[derive(Default)]
-struct Log {
-    lines: Mutex<State>,
-    grown: Condvar,
+struct CapturedLog {
+    state: Mutex<CapturedLogState>,
+    changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct CapturedLogState {
     lines: VecDeque<String>,
-    is_ended: bool,
-    is_shut: bool,
+    is_finished: bool,
+    is_paused: bool,
 }
 
-impl Agent {
+impl TestAgent {
     /// An agent that keeps nothing.
-    pub(crate) fn dev() -> Builder {
-        Builder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
+    pub(crate) fn dev() -> AgentBuilder {
+        AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
             .args(["-node", "n1"])
-            .any_ports()
+            .with_ephemeral_ports()
     }
 
     /// A single server that keeps its state in `dir`.
-    pub(crate) fn server(dir: &Path) -> Builder {
-        Builder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
+    pub(crate) fn server(dir: &Path) -> AgentBuilder {
+        AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
             .args(["-bootstrap-expect", "1", "-node", "n1", "-bind", "127.0.0.1"])
             .args(["-data-dir"])
             .args([dir])
-            .any_ports()
+            .with_ephemeral_ports()
     }
 
     /// Another server that keeps its state in `dir`, and belongs to the cluster of this one.
-    pub(crate) fn joined_by(&self, node: &str, dir: &Path) -> Builder {
-        let members = self.must("GET", "/v1/agent/members", "");
+    pub(crate) fn peer_server(&self, node: &str, dir: &Path) -> AgentBuilder {
+        let members = self.http_ok("GET", "/v1/agent/members", "");
         let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
         let address = format!("127.0.0.1:{}", members[0]["Port"]);
-        Builder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
+        AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
             .args(["-node", node, "-bind", "127.0.0.1", "-retry-join", &address, "-data-dir"])
             .args([dir])
-            .any_ports()
+            .with_ephemeral_ports()
     }
 
     /// An agent that is no server, and uses this one.
-    pub(crate) fn used_by(&self, node: &str) -> Builder {
-        let members = self.must("GET", "/v1/agent/members", "");
+    pub(crate) fn client_agent(&self, node: &str) -> AgentBuilder {
+        let members = self.http_ok("GET", "/v1/agent/members", "");
         let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
         let address = format!("127.0.0.1:{}", members[0]["Port"]);
-        Builder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
+        AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
             .args(["-server=false", "-node", node, "-retry-join", &address])
-            .any_ports()
+            .with_ephemeral_ports()
     }
 
     /// Waits for a line of its output that holds `text`, and returns it.
     pub(crate) fn wait_for_line(&self, text: &str) -> String {
         match self.log.wait_for(|line| line.contains(text)) {
             Ok(line) => line,
-            Err(all) => panic!("the agent ended without saying `{text}`:\n{all}"),
+            Err(full_output) => panic!("the agent ended without saying `{text}`:\n{full_output}"),
         }
     }
 
     /// Reads no more of what it prints.
-    pub(crate) fn stop_reading(&self) {
-        self.log.lines.lock().expect("no reader panics").is_shut = true;
+    pub(crate) fn stop_reading_log(&self) {
+        self.log.state.lock().expect("no reader panics").is_paused = true;
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -129,32 +129,32 @@ impl Agent {
     /// Waits until it has ended by itself.
     pub(crate) fn wait(mut self) -> (ExitStatus, String) {
         let status = self.child.wait().expect("our own child can be waited for");
-        (status, self.log.all())
+        (status, self.log.wait_for_full_output())
     }
 
     /// One HTTP exchange: status and body.
     pub(crate) fn http(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        http(self.http, method, path, body)
+        http_request(self.http, method, path, body)
     }
 
     /// One HTTP exchange that has to succeed.
-    pub(crate) fn must(&self, method: &str, path: &str, body: &str) -> String {
-        let (status, answer) = self.http(method, path, body.as_bytes());
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        assert_eq!(status, 200, "{method} {path}: {answer}");
-        answer
+    pub(crate) fn http_ok(&self, method: &str, path: &str, body: &str) -> String {
+        let (status, response) = self.http(method, path, body.as_bytes());
+        let response = String::from_utf8_lossy(&response).into_owned();
+        assert_eq!(status, 200, "{method} {path}: {response}");
+        response
     }
 }
 
-impl Drop for Agent {
+impl Drop for TestAgent {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-impl Builder {
-    fn any_ports(self) -> Self {
+impl AgentBuilder {
+    fn with_ephemeral_ports(self) -> Self {
         self.args(["-http-port", "0", "-dns-port", "0", "-server-port", "0"]).args([
             "-serf-lan-port",
             "0",
@@ -171,54 +171,59 @@ impl Builder {
     }
 
     /// Has another program start it, which must become it in the end (`exec`).
-    pub(crate) fn under<S: AsRef<OsStr>>(mut self, wrapper: impl IntoIterator<Item = S>) -> Self {
+    pub(crate) fn with_wrapper<S: AsRef<OsStr>>(
+        mut self,
+        wrapper: impl IntoIterator<Item = S>,
+    ) -> Self {
         self.wrapper = wrapper.into_iter().map(|word| word.as_ref().to_owned()).collect();
         self
     }
 
     /// Starts it and waits until it is ready.
-    pub(crate) fn start(self) -> Agent {
+    pub(crate) fn start(self) -> TestAgent {
         match self.try_start() {
             Ok(agent) => agent,
-            Err((status, all)) => panic!("the agent did not get ready ({status}):\n{all}"),
+            Err((status, full_output)) => {
+                panic!("the agent did not get ready ({status}):\n{full_output}")
+            }
         }
     }
 
     /// Starts it and waits until it is ready, or has refused: how it ended, and what it printed.
-    pub(crate) fn try_start(self) -> Result<Agent, (ExitStatus, String)> {
+    pub(crate) fn try_start(self) -> Result<TestAgent, (ExitStatus, String)> {
         let (mut child, log) = self.spawn();
-        let line = match log.wait_for(|line| line.contains(READY)) {
+        let line = match log.wait_for(|line| line.contains(READY_PREFIX)) {
             Ok(line) => line,
-            Err(all) => {
-                return Err((child.wait().expect("our own child can be waited for"), all));
+            Err(full_output) => {
+                return Err((child.wait().expect("our own child can be waited for"), full_output));
             }
         };
         let address = |name: &str| -> SocketAddr {
             let word = line.split_whitespace().find_map(|word| word.strip_prefix(name));
             let word = word.unwrap_or_else(|| panic!("no {name} in: {line}"));
-            word.parse().unwrap_or_else(|fault| panic!("{name}{word}: {fault}"))
+            word.parse().unwrap_or_else(|error| panic!("{name}{word}: {error}"))
         };
-        Ok(Agent { http: address("http="), dns: address("dns="), child, log })
+        Ok(TestAgent { http: address("http="), dns: address("dns="), child, log })
     }
 
     /// Starts it where it has to refuse: what it printed, and how it ended.
-    pub(crate) fn fail(self) -> (ExitStatus, String) {
+    pub(crate) fn expect_start_failure(self) -> (ExitStatus, String) {
         let (mut child, log) = self.spawn();
-        let all = match log.wait_for(|line| line.contains(READY)) {
+        let full_output = match log.wait_for(|line| line.contains(READY_PREFIX)) {
             Ok(line) => {
                 let _ = child.kill();
                 panic!("the agent should have refused to start, but said: {line}");
             }
-            Err(all) => all,
+            Err(full_output) => full_output,
         };
-        (child.wait().expect("our own child can be waited for"), all)
+        (child.wait().expect("our own child can be waited for"), full_output)
     }
 
-    fn spawn(self) -> (Child, Arc<Log>) {
-        let mut words = self.wrapper;
-        words.push(env!("CARGO_BIN_EXE_lictor").into());
-        let mut child = Command::new(&words[0])
-            .args(&words[1..])
+    fn spawn(self) -> (Child, Arc<CapturedLog>) {
+        let mut argv = self.wrapper;
+        argv.push(env!("CARGO_BIN_EXE_lictor").into());
+        let mut child = Command::new(&argv[0])
+            .args(&argv[1..])
             .args(&self.arguments)
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
@@ -227,7 +232,7 @@ impl Builder {
             .stderr(Stdio::piped())
             .spawn()
             .expect("the program starts");
-        let log = Arc::new(Log::default());
+        let log = Arc::new(CapturedLog::default());
         let stdout = child.stdout.take().expect("it is piped");
         let stderr = child.stderr.take().expect("it is piped");
         // Both streams must end before the log has: the last error may come on either.
@@ -235,76 +240,77 @@ impl Builder {
         std::thread::spawn(move || {
             let errors = {
                 let copy = Arc::clone(&copy);
-                std::thread::spawn(move || copy.read(stderr))
+                std::thread::spawn(move || copy.capture(stderr))
             };
-            copy.read(stdout);
+            copy.capture(stdout);
             let _ = errors.join();
-            copy.end();
+            copy.mark_finished();
         });
         (child, log)
     }
 }
 
-impl Log {
-    fn read(&self, stream: impl Read) {
+impl CapturedLog {
+    fn capture(&self, stream: impl Read) {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
-            let mut state = self.lines.lock().expect("no reader panics");
+            let mut state = self.state.lock().expect("no reader panics");
             state.lines.push_back(line);
-            self.grown.notify_all();
+            self.changed.notify_all();
             // The stream stays open until the program that prints has ended, and this one with it.
-            while state.is_shut {
-                state = self.grown.wait(state).expect("no reader panics");
+            while state.is_paused {
+                state = self.changed.wait(state).expect("no reader panics");
             }
         }
     }
 
-    fn end(&self) {
-        self.lines.lock().expect("no reader panics").is_ended = true;
-        self.grown.notify_all();
+    fn mark_finished(&self) {
+        self.state.lock().expect("no reader panics").is_finished = true;
+        self.changed.notify_all();
     }
 
     /// The first line that fits, or all of them once the program has ended without it.
-    fn wait_for(&self, fits: impl Fn(&str) -> bool) -> Result<String, String> {
-        let mut state = self.lines.lock().expect("no reader panics");
+    fn wait_for(&self, predicate: impl Fn(&str) -> bool) -> Result<String, String> {
+        let mut state = self.state.lock().expect("no reader panics");
         loop {
-            if let Some(line) = state.lines.iter().find(|line| fits(line)) {
+            if let Some(line) = state.lines.iter().find(|line| predicate(line)) {
                 return Ok(line.clone());
             }
-            if state.is_ended {
+            if state.is_finished {
                 return Err(state.text());
             }
-            let (next, timeout) = self.grown.wait_timeout(state, HANG).expect("no reader panics");
+            let (next, timeout) =
+                self.changed.wait_timeout(state, LOG_TIMEOUT).expect("no reader panics");
             assert!(!timeout.timed_out(), "the agent hangs; it said:\n{}", next.text());
             state = next;
         }
     }
 
     /// Everything, once the program has ended.
-    fn all(&self) -> String {
-        self.wait_for(|_| false).unwrap_or_else(|all| all)
+    fn wait_for_full_output(&self) -> String {
+        self.wait_for(|_| false).unwrap_or_else(|full_output| full_output)
     }
 }
 
-impl State {
+impl CapturedLogState {
     fn text(&self) -> String {
         self.lines.iter().map(|line| format!("{line}\n")).collect()
     }
 }
 
 /// A connection to the API that stays open: many exchanges take less time than many connections.
-pub(crate) struct Connection {
+pub(crate) struct HttpConnection {
     stream: BufReader<TcpStream>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     /// `X-Consul-Index`.
     pub(crate) index: Option<u64>,
     pub(crate) body: Vec<u8>,
 }
 
-impl Connection {
+impl HttpConnection {
     pub(crate) fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -312,13 +318,18 @@ impl Connection {
     }
 
     /// One exchange; an error where the server is gone.
-    pub(crate) fn exchange(&mut self, method: &str, path: &str, body: &str) -> io::Result<Answer> {
-        self.ask(method, path, body)?;
-        self.answer()
+    pub(crate) fn exchange(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> io::Result<HttpResponse> {
+        self.send(method, path, body)?;
+        self.read_response()
     }
 
-    /// Asks, and leaves it to [`Connection::answer`] to wait.
-    pub(crate) fn ask(&mut self, method: &str, path: &str, body: &str) -> io::Result<()> {
+    /// Asks, and leaves it to [`HttpConnection::read_response`] to wait.
+    pub(crate) fn send(&mut self, method: &str, path: &str, body: &str) -> io::Result<()> {
         let length = body.len();
         let text = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -327,7 +338,7 @@ impl Connection {
     }
 
     /// The same with a body of any bytes.
-    pub(crate) fn ask_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<()> {
+    pub(crate) fn send_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<()> {
         let length = body.len();
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
@@ -337,7 +348,12 @@ impl Connection {
     }
 
     /// Asks with a body of which the last byte is missing, and says that no more will come.
-    pub(crate) fn ask_cut(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<()> {
+    pub(crate) fn send_truncated(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> io::Result<()> {
         let length = body.len() + 1;
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
@@ -349,13 +365,13 @@ impl Connection {
     }
 
     /// Waits for what was asked for.
-    pub(crate) fn answer(&mut self) -> io::Result<Answer> {
-        let mut line = self.line()?;
+    pub(crate) fn read_response(&mut self) -> io::Result<HttpResponse> {
+        let mut line = self.read_line()?;
         let status = line.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.ok_or(io::ErrorKind::InvalidData)?;
         let (mut index, mut length) = (None, 0);
         while !line.is_empty() {
-            line = self.line()?.to_ascii_lowercase();
+            line = self.read_line()?.to_ascii_lowercase();
             if let Some(value) = line.strip_prefix("x-consul-index: ") {
                 index = value.parse().ok();
             }
@@ -365,18 +381,18 @@ impl Connection {
         }
         let mut body = vec![0; length];
         self.stream.read_exact(&mut body)?;
-        Ok(Answer { status, index, body })
+        Ok(HttpResponse { status, index, body })
     }
 
     /// Whether nothing comes within some time, which is what a suspended server sends.
-    pub(crate) fn is_silent_for(&mut self, time: Duration) -> bool {
-        self.stream.get_ref().set_read_timeout(Some(time)).expect("a time is set");
+    pub(crate) fn is_silent_for(&mut self, timeout: Duration) -> bool {
+        self.stream.get_ref().set_read_timeout(Some(timeout)).expect("a time is set");
         let is_silent = self.stream.fill_buf().is_err();
         self.stream.get_ref().set_read_timeout(None).expect("a time is set");
         is_silent
     }
 
-    fn line(&mut self) -> io::Result<String> {
+    fn read_line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         if self.stream.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -386,13 +402,18 @@ impl Connection {
 }
 
 /// One HTTP/1.1 exchange on a connection of its own: status and body.
-pub(crate) fn http(address: SocketAddr, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    let (status, _, body) = exchange(address, method, path, body);
+pub(crate) fn http_request(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &[u8],
+) -> (u16, Vec<u8>) {
+    let (status, _, body) = http_exchange(address, method, path, body);
     (status, body)
 }
 
 /// One HTTP/1.1 exchange on a connection of its own: status, head and body.
-pub(crate) fn exchange(
+pub(crate) fn http_exchange(
     address: SocketAddr,
     method: &str,
     path: &str,
@@ -406,19 +427,19 @@ pub(crate) fn exchange(
     stream.write_all(head.as_bytes()).expect("the API reads");
     // The server may answer and hang up before it has read all of a body that it refuses.
     let _ = stream.write_all(body);
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").expect("a head");
-    let head = String::from_utf8_lossy(&answer[..end]).into_owned();
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n").expect("a head");
+    let head = String::from_utf8_lossy(&response[..end]).into_owned();
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status");
-    let mut body = answer[end + 4..].to_vec();
+    let mut body = response[end + 4..].to_vec();
     if head.to_ascii_lowercase().contains("transfer-encoding: chunked") {
-        body = unchunk(&body);
+        body = decode_chunked(&body);
     }
     (status, head, body)
 }
 
-fn unchunk(mut chunks: &[u8]) -> Vec<u8> {
+fn decode_chunked(mut chunks: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     while let Some(end) = chunks.windows(2).position(|two| two == b"\r\n") {
         let length = String::from_utf8_lossy(&chunks[..end]).into_owned();
@@ -455,10 +476,10 @@ impl Drop for SetOnDrop<'_> {
 }
 
 /// What the line begins with that names every bound address.
-const READY: &str = "==> ready:";
+const READY_PREFIX: &str = "==> ready:";
 
 /// How long an agent may say nothing before the test is given up. No test depends on it but a hanging one.
-const HANG: Duration = Duration::from_secs(60);
+const LOG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Deadline of [`wait_until`]. Only a failing test reaches it, even on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -480,12 +501,13 @@ fn expired_wait_names_its_condition() {
 }
 
 #[test]
-fn an_agent_that_refuses_to_start_is_told_from_one_that_starts() {
-    let refuse = || Agent::dev().args(["-dns-port", "no-number"]).fail();
+fn start_and_start_failure_are_distinguished() {
+    let refuse = || TestAgent::dev().args(["-dns-port", "no-number"]).expect_start_failure();
     let (status, output) = refuse();
     assert_eq!(status.code(), Some(1), "{output}");
-    let result = std::panic::catch_unwind(|| Agent::dev().args(["-dns-port", "no-number"]).start());
+    let result =
+        std::panic::catch_unwind(|| TestAgent::dev().args(["-dns-port", "no-number"]).start());
     assert!(result.is_err(), "a start that fails must fail the test");
-    let result = std::panic::catch_unwind(|| Agent::dev().fail());
+    let result = std::panic::catch_unwind(|| TestAgent::dev().expect_start_failure());
     assert!(result.is_err(), "a start that should fail and does not must fail the test");
 }

@@ -11,29 +11,29 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, http, wait_until};
+use crate::harness::{TestAgent, http_request, wait_until};
 
 /// What `/v1/kv/KEY?raw` answers.
-fn value(agent: &Agent, key: &str) -> Option<String> {
+fn kv_value(agent: &TestAgent, key: &str) -> Option<String> {
     let (status, body) = agent.http("GET", &format!("/v1/kv/{key}?raw"), b"");
     (status == 200).then(|| String::from_utf8_lossy(&body).into_owned())
 }
 
 /// The ids of this agent's services.
-fn services(agent: &Agent) -> Vec<String> {
+fn service_ids(agent: &TestAgent) -> Vec<String> {
     let services: Value =
-        serde_json::from_str(&agent.must("GET", "/v1/agent/services", "")).unwrap();
+        serde_json::from_str(&agent.http_ok("GET", "/v1/agent/services", "")).unwrap();
     services.as_object().unwrap().keys().cloned().collect()
 }
 
-fn write(dir: &Path, name: &str, text: &str) {
+fn write_file(dir: &Path, name: &str, text: &str) {
     fs::write(dir.join(name), text).unwrap();
 }
 
 #[test]
-fn a_signal_ends_the_agent_in_order() {
+fn sigterm_and_sigint_stop_the_agent_cleanly() {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        let agent = Agent::dev().start();
+        let agent = TestAgent::dev().start();
         agent.signal(signal);
         let (status, output) = agent.wait();
         assert_eq!(status.code(), Some(0), "{signal}: {output}");
@@ -41,30 +41,32 @@ fn a_signal_ends_the_agent_in_order() {
 }
 
 #[test]
-fn a_killed_server_comes_back_with_everything_that_it_acknowledged() {
+fn killed_server_recovers_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::server(dir.path()).start();
+    let agent = TestAgent::server(dir.path()).start();
     let address = agent.http;
     // Eight writers until the process dies under them; each counts what was acknowledged.
     let writers: Vec<_> = (0..8)
         .map(|writer| {
             std::thread::spawn(move || {
                 let mut acknowledged = 0;
-                while let Some(true) = put(address, &format!("w{writer}/{acknowledged}"), "x") {
+                while let Some(true) =
+                    try_kv_put(address, &format!("w{writer}/{acknowledged}"), "x")
+                {
                     acknowledged += 1;
                 }
                 acknowledged
             })
         })
         .collect();
-    agent.must("PUT", "/v1/agent/service/register", r#"{"Name":"kept","Port":1}"#);
-    wait_until("the first writer has stored 50 keys", || value(&agent, "w0/50").is_some());
+    agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name":"kept","Port":1}"#);
+    wait_until("the first writer has stored 50 keys", || kv_value(&agent, "w0/50").is_some());
     agent.kill();
     let counts: Vec<u32> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
-    let agent = Agent::server(dir.path()).start();
+    let agent = TestAgent::server(dir.path()).start();
     for (writer, count) in counts.iter().enumerate() {
         let keys: Value =
-            serde_json::from_str(&agent.must("GET", &format!("/v1/kv/w{writer}/?keys"), ""))
+            serde_json::from_str(&agent.http_ok("GET", &format!("/v1/kv/w{writer}/?keys"), ""))
                 .unwrap();
         let found = keys.as_array().unwrap().len();
         // The last write may have been stored without its answer having arrived.
@@ -73,11 +75,11 @@ fn a_killed_server_comes_back_with_everything_that_it_acknowledged() {
             "{writer}: {found} of {count}"
         );
     }
-    assert_eq!(services(&agent), ["kept"]);
+    assert_eq!(service_ids(&agent), ["kept"]);
 }
 
 /// One write: whether it was acknowledged, or nothing where the server is gone.
-fn put(address: std::net::SocketAddr, key: &str, value: &str) -> Option<bool> {
+fn try_kv_put(address: std::net::SocketAddr, key: &str, value: &str) -> Option<bool> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(
         stream,
@@ -85,59 +87,64 @@ fn put(address: std::net::SocketAddr, key: &str, value: &str) -> Option<bool> {
         value.len()
     )
     .ok()?;
-    let mut answer = String::new();
-    std::io::Read::read_to_string(&mut stream, &mut answer).ok()?;
-    Some(answer.starts_with("HTTP/1.1 200") && answer.ends_with("true"))
+    let mut response = String::new();
+    std::io::Read::read_to_string(&mut stream, &mut response).ok()?;
+    Some(response.starts_with("HTTP/1.1 200") && response.ends_with("true"))
 }
 
 #[test]
-fn a_reload_applies_the_difference_and_keeps_check_states() {
+fn reload_applies_changes_and_keeps_check_status() {
     let dir = tempfile::tempdir().unwrap();
-    write(
+    write_file(
         dir.path(),
         "a.json",
         r#"{"service":{"name":"a","port":1,"check":{"id":"ttl-a","ttl":"1h"}}}"#,
     );
-    write(dir.path(), "b.json", r#"{"service":{"name":"b","port":1}}"#);
-    let agent = Agent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    assert_eq!(services(&agent), ["a", "b"]);
-    agent.must("PUT", "/v1/agent/check/pass/ttl-a?note=fine", "");
+    write_file(dir.path(), "b.json", r#"{"service":{"name":"b","port":1}}"#);
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    assert_eq!(service_ids(&agent), ["a", "b"]);
+    agent.http_ok("PUT", "/v1/agent/check/pass/ttl-a?note=fine", "");
     fs::remove_file(dir.path().join("b.json")).unwrap();
-    write(dir.path(), "c.json", r#"{"service":{"name":"c","port":1}}"#);
+    write_file(dir.path(), "c.json", r#"{"service":{"name":"c","port":1}}"#);
     agent.signal(Signal::SIGHUP);
     agent.wait_for_line("configuration reloaded");
-    assert_eq!(services(&agent), ["a", "c"]);
-    let checks: Value = serde_json::from_str(&agent.must("GET", "/v1/agent/checks", "")).unwrap();
+    assert_eq!(service_ids(&agent), ["a", "c"]);
+    let checks: Value =
+        serde_json::from_str(&agent.http_ok("GET", "/v1/agent/checks", "")).unwrap();
     assert_eq!(checks["ttl-a"]["Status"], "passing");
 }
 
 #[test]
-fn an_agent_reloads_changed_files_by_itself_if_it_is_to() {
+fn auto_reload_config_picks_up_changed_files() {
     let dir = tempfile::tempdir().unwrap();
-    write(dir.path(), "a.json", r#"{"auto_reload_config":true,"service":{"name":"a","port":1}}"#);
-    let agent = Agent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    write(dir.path(), "b.json", r#"{"service":{"name":"b","port":1}}"#);
+    write_file(
+        dir.path(),
+        "a.json",
+        r#"{"auto_reload_config":true,"service":{"name":"a","port":1}}"#,
+    );
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    write_file(dir.path(), "b.json", r#"{"service":{"name":"b","port":1}}"#);
     agent.wait_for_line("configuration reloaded");
-    assert_eq!(services(&agent), ["a", "b"]);
+    assert_eq!(service_ids(&agent), ["a", "b"]);
 }
 
 #[test]
-fn a_reload_of_a_broken_file_changes_nothing_and_says_where() {
+fn failed_reload_changes_nothing_and_logs_location() {
     let dir = tempfile::tempdir().unwrap();
-    write(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);
-    let agent = Agent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    write(dir.path(), "b.json", r#"{"service":{"name":"b","port":70000}}"#);
+    write_file(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    write_file(dir.path(), "b.json", r#"{"service":{"name":"b","port":70000}}"#);
     agent.signal(Signal::SIGHUP);
     let line = agent.wait_for_line("b.json:1:");
     assert!(line.contains("70000"), "{line}");
-    assert_eq!(services(&agent), ["a"]);
+    assert_eq!(service_ids(&agent), ["a"]);
 }
 
 #[test]
-fn a_reload_by_the_api_of_what_is_no_file_changes_nothing_and_says_why() {
+fn failed_api_reload_changes_nothing_and_returns_cause() {
     let dir = tempfile::tempdir().unwrap();
-    write(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);
-    let agent = Agent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    write_file(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
     // Opening a pipe that nobody writes to would never return.
     let pipe = dir.path().join("b.json");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -145,17 +152,17 @@ fn a_reload_by_the_api_of_what_is_no_file_changes_nothing_and_says_why() {
     let text = String::from_utf8_lossy(&body).into_owned();
     assert_eq!((status, text.contains("b.json: not a regular file")), (500, true), "{text}");
     fs::remove_file(&pipe).unwrap();
-    write(dir.path(), "b.json", "{\n  \"service\": {");
+    write_file(dir.path(), "b.json", "{\n  \"service\": {");
     let (status, body) = agent.http("PUT", "/v1/agent/reload", b"");
     let text = String::from_utf8_lossy(&body).into_owned();
     assert_eq!((status, text.contains("b.json:2:")), (500, true), "{text}");
-    assert_eq!(services(&agent), ["a"]);
+    assert_eq!(service_ids(&agent), ["a"]);
 }
 
 #[test]
-fn every_flag_is_taken_in_both_spellings_and_what_comes_later_is_said() {
+fn every_flag_is_accepted_in_both_syntaxes() {
     let (dir, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    write(dir.path(), "a.json", "{}");
+    write_file(dir.path(), "a.json", "{}");
     let own = |name: &str| own.path().join(name).display().to_string();
     // A stated format makes every file of a folder one that is read: what is written goes elsewhere.
     let (log_file, pid_file, zones) = (own("log"), own("pid"), own(""));
@@ -194,16 +201,16 @@ fn every_flag_is_taken_in_both_spellings_and_what_comes_later_is_said() {
     };
     let joined = flags.map(|(name, value)| vec![format!("--{name}={value}")]);
     // A switch takes its value only with `=`, as in Go.
-    let apart = flags.map(|(name, value)| {
+    let separate = flags.map(|(name, value)| {
         if is_switch(name) {
             vec![format!("-{name}={value}")]
         } else {
             vec![format!("-{name}"), value.to_owned()]
         }
     });
-    for spelling in [joined, apart] {
-        let agent = Agent::dev().args(spelling.concat()).start();
-        let own: Value = serde_json::from_str(&agent.must("GET", "/v1/agent/self", "")).unwrap();
+    for args in [joined, separate] {
+        let agent = TestAgent::dev().args(args.concat()).start();
+        let own: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
         assert_eq!(own["Config"]["Datacenter"], "dc9");
         assert_eq!(own["Config"]["NodeName"], "flagged");
         assert_eq!(own["Config"]["NodeID"], "aaaaaaaa-2222-3333-4444-555555555555");
@@ -218,7 +225,7 @@ fn every_flag_is_taken_in_both_spellings_and_what_comes_later_is_said() {
 
 /// The results are Consul's.
 #[test]
-fn other_datacenters_and_families_have_addresses_of_their_own() {
+fn advertise_addresses_set_tagged_addresses() {
     let cases = [
         (
             "",
@@ -238,31 +245,31 @@ fn other_datacenters_and_families_have_addresses_of_their_own() {
         ),
     ];
     for (setting, expected) in cases {
-        let agent = Agent::dev().args(["-hcl", setting]).start();
-        let own: Value = serde_json::from_str(&agent.must("GET", "/v1/agent/self", "")).unwrap();
+        let agent = TestAgent::dev().args(["-hcl", setting]).start();
+        let own: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
         assert_eq!(own["DebugConfig"]["TaggedAddresses"].to_string(), expected, "{setting}");
     }
 }
 
 #[test]
-fn a_data_dir_has_one_owner() {
+fn data_dir_is_locked_by_one_agent() {
     let dir = tempfile::tempdir().unwrap();
-    let first = Agent::server(dir.path()).start();
-    let (status, output) = Agent::server(dir.path()).fail();
+    let first = TestAgent::server(dir.path()).start();
+    let (status, output) = TestAgent::server(dir.path()).expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(output.contains("owned by") && output.contains(&first.pid().to_string()), "{output}");
 }
 
 #[test]
-fn a_second_start_leaves_the_files_of_the_first_alone() {
+fn second_start_leaves_first_agents_files_intact() {
     let dir = tempfile::tempdir().unwrap();
     let pid_file = dir.path().join("pid");
     let start = |node_id| {
-        Agent::server(dir.path()).args(["-node-id", node_id, "-pid-file"]).args([&pid_file])
+        TestAgent::server(dir.path()).args(["-node-id", node_id, "-pid-file"]).args([&pid_file])
     };
     let first_id = "11111111-1111-1111-1111-111111111111";
     let first = start(first_id).start();
-    let (status, output) = start("22222222-2222-2222-2222-222222222222").fail();
+    let (status, output) = start("22222222-2222-2222-2222-222222222222").expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(output.contains("owned by"), "{output}");
     assert_eq!(fs::read_to_string(dir.path().join("node-id")).unwrap(), first_id);
@@ -270,10 +277,10 @@ fn a_second_start_leaves_the_files_of_the_first_alone() {
 }
 
 #[test]
-fn a_new_data_dir_is_the_owners_alone() {
+fn new_data_dir_has_owner_only_permissions() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("new");
-    let _agent = Agent::server(&data_dir).start();
+    let _agent = TestAgent::server(&data_dir).start();
     for (name, mode) in [("", 0o700), ("raft", 0o700), ("state", 0o700), ("node-id", 0o600)] {
         let found = fs::metadata(data_dir.join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!(found, mode, "`{name}` has {found:o}");
@@ -281,26 +288,26 @@ fn a_new_data_dir_is_the_owners_alone() {
 }
 
 #[test]
-fn a_data_dir_of_a_newer_format_is_refused() {
+fn data_dir_with_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::server(dir.path()).start();
+    let agent = TestAgent::server(dir.path()).start();
     agent.signal(Signal::SIGTERM);
     agent.wait();
-    let format = find(dir.path(), "format");
+    let format = find_file(dir.path(), "format");
     fs::write(&format, "lictor 999\n").unwrap();
-    let (status, output) = Agent::server(dir.path()).fail();
+    let (status, output) = TestAgent::server(dir.path()).expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(output.contains("999") && output.contains("newer"), "{output}");
 }
 
 /// The file of that name somewhere below a folder.
-fn find(dir: &Path, name: &str) -> std::path::PathBuf {
-    let mut folders = vec![dir.to_owned()];
-    while let Some(folder) = folders.pop() {
+fn find_file(dir: &Path, name: &str) -> std::path::PathBuf {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(folder) = dirs.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.file_name().is_some_and(|found| found == name) {
                 return path;
             }
@@ -310,21 +317,21 @@ fn find(dir: &Path, name: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn port_in_use_is_named_in_error() {
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = tcp.local_addr().unwrap().port().to_string();
-    let (status, output) = Agent::dev().args(["-http-port", &port]).fail();
+    let (status, output) = TestAgent::dev().args(["-http-port", &port]).expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(output.contains(&format!("127.0.0.1:{port}")) && output.contains("hint:"), "{output}");
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let port = udp.local_addr().unwrap().port().to_string();
-    let (status, output) = Agent::dev().args(["-dns-port", &port]).fail();
+    let (status, output) = TestAgent::dev().args(["-dns-port", &port]).expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(output.contains(&format!("127.0.0.1:{port}")), "{output}");
 }
 
 #[test]
-fn dev_writes_nothing() {
+fn dev_mode_writes_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let child = Command::new(env!("CARGO_BIN_EXE_lictor"))
         .args(["agent", "-dev", "-http-port", "0", "-dns-port", "0", "-server-port", "0"])
@@ -344,7 +351,7 @@ fn dev_writes_nothing() {
 }
 
 #[test]
-fn systemd_is_told_of_start_reloads_and_stop() {
+fn systemd_is_notified_of_start_reload_and_stop() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -352,22 +359,25 @@ fn systemd_is_told_of_start_reloads_and_stop() {
         let mut message = [0; 1_024];
         let length = socket.recv(&mut message).unwrap();
         let text = String::from_utf8_lossy(&message[..length]).into_owned();
-        let (moments, words): (Vec<&str>, Vec<&str>) =
+        let (timestamps, fields): (Vec<&str>, Vec<&str>) =
             text.lines().partition(|line| line.starts_with("MONOTONIC_USEC="));
-        assert_eq!(words.join(" "), expected);
+        assert_eq!(fields.join(" "), expected);
         // systemd takes a reload without its moment for none.
-        assert_eq!(moments.len(), usize::from(expected.contains("RELOADING=1")), "{text}");
+        assert_eq!(timestamps.len(), usize::from(expected.contains("RELOADING=1")), "{text}");
     };
     let config = dir.path().join("config.json");
     fs::write(&config, "{}").unwrap();
     let environment = format!("NOTIFY_SOCKET={}", path.display());
-    let agent =
-        Agent::dev().args(["-config-file"]).args([&config]).under(["env", &environment]).start();
+    let agent = TestAgent::dev()
+        .args(["-config-file"])
+        .args([&config])
+        .with_wrapper(["env", &environment])
+        .start();
     expect("READY=1 STATUS=ready");
     agent.signal(Signal::SIGHUP);
     expect("RELOADING=1");
     expect("READY=1 STATUS=ready");
-    agent.must("PUT", "/v1/agent/reload", "");
+    agent.http_ok("PUT", "/v1/agent/reload", "");
     expect("RELOADING=1");
     expect("READY=1 STATUS=ready");
     fs::write(&config, "{\n  no").unwrap();
@@ -381,8 +391,8 @@ fn systemd_is_told_of_start_reloads_and_stop() {
 }
 
 #[test]
-fn broken_connections_and_bodies_leave_others_alone() {
-    let agent = Agent::dev().start();
+fn malformed_requests_do_not_affect_other_clients() {
+    let agent = TestAgent::dev().start();
     for bytes in
         [&b"GET"[..], b"\0\0\0\0", b"PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 100\r\n\r\nhalf"]
     {
@@ -392,50 +402,51 @@ fn broken_connections_and_bodies_leave_others_alone() {
     let deep = "[".repeat(10_000);
     let (status, _) = agent.http("PUT", "/v1/agent/service/register", deep.as_bytes());
     assert_eq!(status, 400);
-    let (status, _) = http(agent.http, "PUT", "/v1/kv/big", &vec![b'x'; 512 * 1024 + 1]);
+    let (status, _) = http_request(agent.http, "PUT", "/v1/kv/big", &vec![b'x'; 512 * 1024 + 1]);
     assert_eq!(status, 413);
-    assert_eq!(value(&agent, "a"), None);
-    agent.must("PUT", "/v1/kv/a", "b");
-    assert_eq!(value(&agent, "a").as_deref(), Some("b"));
+    assert_eq!(kv_value(&agent, "a"), None);
+    agent.http_ok("PUT", "/v1/kv/a", "b");
+    assert_eq!(kv_value(&agent, "a").as_deref(), Some("b"));
 }
 
 #[test]
-fn an_agent_that_tells_no_coordinate_is_ready_without() {
-    let agent = Agent::dev().args(["-hcl", "disable_coordinates = true"]).start();
+fn agent_is_ready_with_coordinates_disabled() {
+    let agent = TestAgent::dev().args(["-hcl", "disable_coordinates = true"]).start();
     // Told as often as other things change, were it told at all.
-    agent.must("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
-    let own = serde_json::from_str::<Value>(&agent.must("GET", "/v1/agent/self", "")).unwrap();
+    agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
+    let own = serde_json::from_str::<Value>(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
     assert_eq!(own["Coord"], Value::Null);
-    let nodes = agent.must("GET", "/v1/coordinate/nodes", "");
+    let nodes = agent.http_ok("GET", "/v1/coordinate/nodes", "");
     assert_eq!(nodes.trim(), "[]");
 }
 
 #[test]
-fn answers_say_that_addresses_may_be_translated() {
-    let agent = Agent::dev().args(["-hcl", "translate_wan_addrs = true"]).start();
-    let other = Agent::dev().start();
+fn translate_wan_addrs_sets_response_header() {
+    let agent = TestAgent::dev().args(["-hcl", "translate_wan_addrs = true"]).start();
+    let other = TestAgent::dev().start();
     for (method, path) in [
         ("GET", "/v1/catalog/nodes"),
         ("GET", "/v1/status/leader"),
         ("GET", "/v1/kv/nothing"),
         ("POST", "/v1/kv/nothing"),
     ] {
-        let says = |agent: &Agent| {
+        let has_header = |agent: &TestAgent| {
             let mut stream = TcpStream::connect(agent.http).unwrap();
             let head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
             stream.write_all(head.as_bytes()).unwrap();
-            let answer = std::io::read_to_string(stream).unwrap().to_ascii_lowercase();
-            answer.contains("\r\nx-consul-translate-addresses: true\r\n")
+            let response = std::io::read_to_string(stream).unwrap().to_ascii_lowercase();
+            response.contains("\r\nx-consul-translate-addresses: true\r\n")
         };
-        assert_eq!((says(&agent), says(&other)), (true, false), "{method} {path}");
+        assert_eq!((has_header(&agent), has_header(&other)), (true, false), "{method} {path}");
     }
 }
 
 #[test]
-fn a_program_that_meets_a_bug_says_so_in_one_line_and_ends_with_an_error() {
+fn panic_logs_one_line_and_exits_with_error() {
     // Tokio panics at this value, which is none of the program's own settings.
-    let (status, output) = Agent::dev().under(["env", "TOKIO_WORKER_THREADS=0"]).fail();
+    let (status, output) =
+        TestAgent::dev().with_wrapper(["env", "TOKIO_WORKER_THREADS=0"]).expect_start_failure();
     assert_eq!(status.code(), Some(101), "{output}");
-    let told = "[ERROR] agent: the program met a bug and ends; please report it with this line, and start it again: ";
-    assert!(output.contains(told) && output.lines().count() == 1, "{output}");
+    let message = "[ERROR] agent: the program met a bug and ends; please report it with this line, and start it again: ";
+    assert!(output.contains(message) && output.lines().count() == 1, "{output}");
 }

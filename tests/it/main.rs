@@ -37,11 +37,11 @@ mod reloads;
 
 mod lifecycle;
 
-mod pool;
+mod gossip_pool;
 
 mod dual_stack;
 
-mod story;
+mod monitor;
 
 mod durability;
 
@@ -62,7 +62,7 @@ mod start_over;
 
 mod formats;
 
-mod served;
+mod http_server;
 
 mod checks;
 
@@ -70,7 +70,7 @@ mod fuzz;
 
 mod acl;
 
-mod dns_rights;
+mod dns_acl;
 
 mod terminal;
 

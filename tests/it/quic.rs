@@ -10,10 +10,10 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use tokio::net::UdpSocket;
 
-use crate::harness::Agent;
+use crate::harness::TestAgent;
 
-fn start() -> (Agent, SocketAddr, Endpoint) {
-    let agent = Agent::dev().args(["-hcl", "ports { dns_quic = 0 }"]).start();
+fn start_agent_and_endpoint() -> (TestAgent, SocketAddr, Endpoint) {
+    let agent = TestAgent::dev().args(["-hcl", "ports { dns_quic = 0 }"]).start();
     let line = agent.wait_for_line("network=quic");
     let address = line.split_whitespace().find_map(|word| word.strip_prefix("address="));
     let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
@@ -29,7 +29,7 @@ async fn connect(endpoint: &Endpoint, server: SocketAddr) -> Connection {
 }
 
 /// A query behind its length; its OPT record has these options.
-fn framed(id: u16, options: &[u8]) -> Vec<u8> {
+fn framed_query(id: u16, options: &[u8]) -> Vec<u8> {
     let mut bytes =
         build_query("consul.service.consul", "A", &QueryOptions::default(), id).unwrap();
     *bytes.last_mut().unwrap() = options.len().try_into().unwrap();
@@ -37,7 +37,7 @@ fn framed(id: u16, options: &[u8]) -> Vec<u8> {
     [&u16::try_from(bytes.len()).unwrap().to_be_bytes()[..], &bytes].concat()
 }
 
-async fn ask(connection: &Connection, bytes: &[u8]) -> Option<String> {
+async fn exchange(connection: &Connection, bytes: &[u8]) -> Option<String> {
     let (mut sending, mut receiving) = connection.open_bi().await.ok()?;
     sending.write_all(bytes).await.ok()?;
     sending.finish().ok()?;
@@ -45,40 +45,40 @@ async fn ask(connection: &Connection, bytes: &[u8]) -> Option<String> {
 }
 
 async fn assert_answers(connection: &Connection) {
-    let answer = ask(connection, &framed(0, &[])).await.unwrap();
+    let answer = exchange(connection, &framed_query(0, &[])).await.unwrap();
     assert!(answer.starts_with("status NOERROR, flags qr aa rd, 468 bytes"), "{answer}");
 }
 
 #[tokio::test]
-async fn a_broken_rule_ends_the_connection_with_a_protocol_error() {
-    let (_agent, server, endpoint) = start();
-    let good = framed(0, &[]);
-    for (what, bytes) in [
-        ("an id", framed(7, &[])),
-        ("keepalive", framed(0, &[0, 11, 0, 0])),
+async fn protocol_violation_closes_connection() {
+    let (_agent, server, endpoint) = start_agent_and_endpoint();
+    let good = framed_query(0, &[]);
+    for (case, bytes) in [
+        ("an id", framed_query(7, &[])),
+        ("keepalive", framed_query(0, &[0, 11, 0, 0])),
         ("half a query", good[..20].to_vec()),
         ("two queries", good.repeat(2)),
         ("no end", vec![255; 100_000]),
     ] {
         let connection = connect(&endpoint, server).await;
         assert_answers(&connection).await;
-        assert_eq!(ask(&connection, &bytes).await, None, "{what}");
+        assert_eq!(exchange(&connection, &bytes).await, None, "{case}");
         let end = connection.closed().await;
         let is_protocol_error = |code| code == quinn::VarInt::from_u32(2);
         assert!(
             matches!(&end, ConnectionError::ApplicationClosed(it) if is_protocol_error(it.error_code)),
-            "{what}: {end}"
+            "{case}: {end}"
         );
     }
 }
 
 #[tokio::test]
-async fn stalled_handshakes_and_cancelled_streams_hold_nobody_up() {
-    let (agent, server, endpoint) = start();
+async fn stalled_handshakes_and_reset_streams_do_not_block() {
+    let (agent, server, endpoint) = start_agent_and_endpoint();
     // One after the other, these would take longer than a client waits for its connection.
     let mut stalled = Vec::new();
     for _ in 0..20 {
-        stalled.push(stall(&endpoint, server).await);
+        stalled.push(stall_handshake(&endpoint, server).await);
     }
     let connection = connect(&endpoint, server).await;
     for _ in 0..200 {
@@ -91,7 +91,7 @@ async fn stalled_handshakes_and_cancelled_streams_hold_nobody_up() {
 }
 
 /// Passes packets on until the server has answered a client that returned its Retry, and then none.
-async fn stall(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
+async fn stall_handshake(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let _connecting = endpoint.connect(relay.local_addr().unwrap(), "localhost").unwrap();
     let (client, mut packet, mut has_retried) = (endpoint.local_addr().unwrap(), [0; 2_000], false);

@@ -11,17 +11,19 @@ fn recipes_name_the_files_of_their_examples() {
     assert_eq!(recipes.len(), 4);
     let sources = sources("src");
     for recipe in recipes {
-        let marks: Vec<&str> = quoted(recipe.lines().next().unwrap()).collect();
+        let markers: Vec<&str> = quoted(recipe.lines().next().unwrap()).collect();
         let steps = recipe.split("\n\n").nth(1).unwrap().lines();
         let named: BTreeSet<&str> = steps.filter_map(|step| quoted(step).next()).collect();
         let program = sources.iter().filter(|source| !is_test(source));
-        let marked = program.filter(|source| marks.iter().any(|mark| source.text.contains(mark)));
-        let paths = marked.map(|source| source.path.as_str());
-        let found: BTreeSet<&str> =
-            paths.filter(|path| !CONSULS_FORMS.iter().any(|part| path.contains(part))).collect();
-        assert_eq!(named, found, "{marks:?}");
+        let matching =
+            program.filter(|source| markers.iter().any(|marker| source.text.contains(marker)));
+        let paths = matching.map(|source| source.path.as_str());
+        let found: BTreeSet<&str> = paths
+            .filter(|path| !CONSUL_FORMAT_DIRS.iter().any(|part| path.contains(part)))
+            .collect();
+        assert_eq!(named, found, "{markers:?}");
     }
 }
 
 /// Folders that show a table as Consul does. A table that Consul does not have needs nothing there.
-const CONSULS_FORMS: [&str; 2] = ["/api/json/", "/archive/records/"];
+const CONSUL_FORMAT_DIRS: [&str; 2] = ["/api/json/", "/archive/records/"];

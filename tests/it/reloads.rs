@@ -6,57 +6,61 @@ use std::fmt::Write as _;
 use fs_err as fs;
 use nix::sys::signal::Signal;
 
-use crate::harness::Agent;
-use crate::transcript::repository;
+use crate::harness::TestAgent;
+use crate::transcript::repository_root;
 
 #[test]
-fn a_reload_takes_the_settings_that_the_manual_names() {
-    let page = fs::read_to_string(repository().join("src/manual/configuration.md")).unwrap();
-    let rows: BTreeMap<&str, [&str; 3]> = page.lines().filter_map(row).collect();
+fn reload_applies_settings_documented_as_reloadable() {
+    let page = fs::read_to_string(repository_root().join("src/manual/configuration.md")).unwrap();
+    let rows: BTreeMap<&str, [&str; 3]> = page.lines().filter_map(parse_settings_row).collect();
     assert!(90 < rows.len(), "{rows:?}");
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("a.hcl");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("a.hcl");
     // Each configuration has a service of its own, whose line in the log says where the next reload begins.
-    let write = |text: &str, mark: &str| {
-        fs::write(&file, format!("service {{ name = \"{mark}\" }}\n{text}\n")).unwrap();
+    let write = |text: &str, marker: &str| {
+        fs::write(&file, format!("service {{ name = \"{marker}\" }}\n{text}\n")).unwrap();
     };
     write("", "start");
-    let agent = Agent::dev().args(["-config-dir"]).args([folder.path()]).start();
-    let mut faults = String::new();
-    let tried: Vec<_> = rows.iter().filter(|(key, _)| !FIXED.contains(key)).collect();
-    for (number, (key, [holds, default, _])) in tried.iter().enumerate() {
-        write(&setting(key, &sample(key, holds, default)), &format!("try-{number}-"));
-        let (status, said) = agent.http("PUT", "/v1/agent/reload", b"");
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let mut errors = String::new();
+    let tried: Vec<_> = rows.iter().filter(|(key, _)| !SKIPPED_SETTINGS.contains(key)).collect();
+    for (number, (key, [value_type, default, _])) in tried.iter().enumerate() {
+        write(
+            &format_hcl_setting(key, &sample_value(key, value_type, default)),
+            &format!("try-{number}-"),
+        );
+        let (status, body) = agent.http("PUT", "/v1/agent/reload", b"");
         if status != 200 {
-            writeln!(faults, "`{key}`: {}", String::from_utf8_lossy(&said)).unwrap();
+            writeln!(errors, "`{key}`: {}", String::from_utf8_lossy(&body)).unwrap();
         }
         write("", &format!("after-{number}-"));
-        agent.must("PUT", "/v1/agent/reload", "");
+        agent.http_ok("PUT", "/v1/agent/reload", "");
     }
     agent.signal(Signal::SIGTERM);
     let (_, log) = agent.wait();
     for (number, (key, [_, _, reload])) in tried.iter().enumerate() {
         let (_, rest) =
             log.split_once(&format!("service=try-{number}-")).expect("it is registered");
-        let (own, _) = rest.split_once("configuration reloaded").expect("it was reloaded");
-        let is_for_later = own.contains("takes effect at the next start");
-        if is_for_later != (*reload == "no") {
-            writeln!(faults, "`{key}`: the manual says {reload}, and the agent the opposite")
+        let (reload_log, _) = rest.split_once("configuration reloaded").expect("it was reloaded");
+        let needs_restart = reload_log.contains("takes effect at the next start");
+        if needs_restart != (*reload == "no") {
+            writeln!(errors, "`{key}`: the manual says {reload}, and the agent the opposite")
                 .unwrap();
         }
     }
-    assert!(faults.is_empty(), "\n{faults}");
+    assert!(errors.is_empty(), "\n{errors}");
 }
 
 /// The key, type, default and reload of a row.
-fn row(line: &str) -> Option<(&str, [&str; 3])> {
+fn parse_settings_row(line: &str) -> Option<(&str, [&str; 3])> {
     let cells: Vec<&str> = line.strip_prefix("| `")?.split(" | ").collect();
-    let [key, holds, default, reload, _] = cells[..] else { return None };
-    matches!(reload, "yes" | "no").then(|| (key.trim_end_matches('`'), [holds, default, reload]))
+    let [key, value_type, default, reload, _] = cells[..] else { return None };
+    matches!(reload, "yes" | "no")
+        .then(|| (key.trim_end_matches('`'), [value_type, default, reload]))
 }
 
 /// A key with a value, in the objects that it stands in.
-fn setting(key: &str, value: &str) -> String {
+fn format_hcl_setting(key: &str, value: &str) -> String {
     let mut parts: Vec<&str> = key.split('.').collect();
     let last = parts.pop().unwrap();
     let (open, close): (String, String) =
@@ -65,11 +69,11 @@ fn setting(key: &str, value: &str) -> String {
 }
 
 /// A value that is not the default.
-fn sample(key: &str, holds: &str, default: &str) -> String {
-    if let Some((_, value)) = SAMPLES.iter().find(|(known, _)| *known == key) {
+fn sample_value(key: &str, value_type: &str, default: &str) -> String {
+    if let Some((_, value)) = SAMPLE_VALUES.iter().find(|(name, _)| *name == key) {
         return (*value).to_owned();
     }
-    match holds {
+    match value_type {
         // What holds for servers is the opposite of what holds with `-dev`.
         "boolean" if default == "`false`" || default.ends_with("on servers") => "true".to_owned(),
         "boolean" => "false".to_owned(),
@@ -85,7 +89,7 @@ fn sample(key: &str, holds: &str, default: &str) -> String {
 }
 
 /// Settings that another test agent states by flags, without which it does not run, or which mean nothing alone.
-const FIXED: &[&str] = &[
+const SKIPPED_SETTINGS: &[&str] = &[
     "addresses.https",
     "bootstrap",
     "bootstrap_expect",
@@ -127,7 +131,7 @@ macro_rules! with_tls {
 }
 
 /// Values that have a form of their own.
-const SAMPLES: &[(&str, &str)] = &[
+const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("ca_file", pem!("consul-agent-ca.pem")),
     ("ca_path", "\"\""),
     ("cert_file", concat!(pem!("probe.example.pem"), " key_file = ", pem!("probe.example.key"))),

@@ -3,10 +3,10 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use crate::harness::Agent;
+use crate::harness::TestAgent;
 
 /// Whether DNS says that a service is there: the reply's count of answers.
-pub(crate) fn answers(agent: &Agent) -> u8 {
+pub(crate) fn sample_answer_count(agent: &TestAgent) -> u8 {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let query = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\0\0\x01\0\x01";
@@ -18,17 +18,17 @@ pub(crate) fn answers(agent: &Agent) -> u8 {
 }
 
 /// Refused writes are said to be so, and everything else goes on.
-pub(crate) fn assert_reads_go_on(agent: &Agent) {
-    assert_eq!(answers(agent), 1);
+pub(crate) fn assert_sample_data_readable(agent: &TestAgent) {
+    assert_eq!(sample_answer_count(agent), 1);
     for mode in ["", "&stale", "&consistent"] {
-        assert_eq!(agent.must("GET", &format!("/v1/kv/kept?raw{mode}"), ""), "before");
+        assert_eq!(agent.http_ok("GET", &format!("/v1/kv/kept?raw{mode}"), ""), "before");
     }
-    assert!(agent.must("GET", "/v1/catalog/services", "").contains("web"));
+    assert!(agent.http_ok("GET", "/v1/catalog/services", "").contains("web"));
 }
 
 /// Gives it something to keep and to answer.
-pub(crate) fn prepare(agent: &Agent) {
-    agent.must("PUT", "/v1/kv/kept", "before");
-    agent.must("PUT", "/v1/agent/service/register", r#"{"Name":"web","Port":1}"#);
-    assert_eq!(answers(agent), 1);
+pub(crate) fn store_sample_data(agent: &TestAgent) {
+    agent.http_ok("PUT", "/v1/kv/kept", "before");
+    agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name":"web","Port":1}"#);
+    assert_eq!(sample_answer_count(agent), 1);
 }

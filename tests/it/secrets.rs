@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use fs_err as fs;
 use lictor_base::model::terminal::is_terminal_control;
 
-use crate::harness::Agent;
+use crate::harness::TestAgent;
 
 /// `AGENT` is the address of an API that answers these requests with errors.
 const CONFIG: &str = r#"
@@ -35,15 +35,15 @@ const REQUESTS: [(&str, &str); 4] = [
 ];
 
 #[test]
-fn no_output_of_an_agent_has_credentials_or_control_characters() {
-    let (other, directory) = (Agent::dev().start(), tempfile::tempdir().unwrap());
+fn agent_output_has_no_credentials_or_control_chars() {
+    let (other, directory) = (TestAgent::dev().start(), tempfile::tempdir().unwrap());
     let path = |name: &str| directory.path().join(name).display().to_string();
     let config = CONFIG.replace("AGENT", &other.http.to_string());
-    let agent = Agent::dev()
+    let agent = TestAgent::dev()
         .args(["-hcl", &config, "-log-level", "debug", "-log-file", &path("log")])
         .start();
     for (method, url) in REQUESTS {
-        agent.must(method, url, "");
+        agent.http_ok(method, url, "");
     }
     for text in [
         "critical: check=url",
@@ -55,14 +55,20 @@ fn no_output_of_an_agent_has_credentials_or_control_characters() {
         agent.wait_for_line(text);
     }
     let address = format!("-http-addr={}", agent.http);
-    let debug =
-        lictor(&["debug", &address, "-duration=0s", "-archive=false", "-output", &path("bundle")]);
+    let debug = run_lictor(&[
+        "debug",
+        &address,
+        "-duration=0s",
+        "-archive=false",
+        "-output",
+        &path("bundle"),
+    ]);
     assert!(debug.status.success(), "{debug:?}");
-    let metrics = agent.must("GET", "/v1/agent/metrics?format=prometheus", "");
+    let metrics = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     assert!(metrics.contains(r#"tag="a\"\\\n\\u001bpass=<hidden>""#), "{metrics}");
-    assert_clean("metrics", &metrics);
+    assert_sanitized("metrics", &metrics);
     agent.signal(nix::sys::signal::Signal::SIGTERM);
-    assert_clean("standard output", &agent.wait().1);
+    assert_sanitized("standard output", &agent.wait().1);
 
     assert!(fs::read_to_string(path("log")).unwrap().contains("output=\"postgres://<hidden>@db"));
     assert!(
@@ -72,25 +78,26 @@ fn no_output_of_an_agent_has_credentials_or_control_characters() {
     for file in bundle.chain([path("log").into()]) {
         let name = file.display().to_string();
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o007, 0, "{name}");
-        assert_clean(&name, &fs::read_to_string(file).unwrap());
+        assert_sanitized(&name, &fs::read_to_string(file).unwrap());
     }
 }
 
 #[test]
-fn an_error_hides_the_password_in_the_address_of_the_agent() {
+fn error_redacts_password_in_http_addr() {
     // Neither address can be parsed, so no connection is attempted.
     for address in ["http://u:HUNTER@localhost:port", "ftp://u:HUNTER@localhost"] {
-        let error = String::from_utf8(lictor(&["members", "-http-addr", address]).stderr).unwrap();
+        let error =
+            String::from_utf8(run_lictor(&["members", "-http-addr", address]).stderr).unwrap();
         assert!(error.contains("://<hidden>@localhost"), "{error}");
-        assert_clean("the error", &error);
+        assert_sanitized("the error", &error);
     }
 }
 
-fn lictor(arguments: &[&str]) -> Output {
+fn run_lictor(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_lictor")).args(arguments).output().unwrap()
 }
 
-fn assert_clean(name: &str, text: &str) {
+fn assert_sanitized(name: &str, text: &str) {
     for line in text.split('\n') {
         assert!(
             !line.contains("HUNTER") && !line.contains(is_terminal_control),

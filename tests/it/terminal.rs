@@ -11,45 +11,45 @@ use fs_err as fs;
 use nix::pty::openpty;
 use serde_json::Value;
 
-use crate::harness::{Agent, exchange};
+use crate::harness::{TestAgent, http_exchange};
 
 /// A line that looks like one of ours, colours, and the other kinds of characters that a terminal obeys.
-const HOSTILE: &str = "x\nFORGED\r\u{1b}[31m\u{7f}\u{9b}2J\u{202e}\u{2028}";
+const HOSTILE_TEXT: &str = "x\nFORGED\r\u{1b}[31m\u{7f}\u{9b}2J\u{202e}\u{2028}";
 
 /// The part of it by which it is found.
-const MARK: &str = "\u{1b}[31m";
+const RAW_MARKER: &str = "\u{1b}[31m";
 
 /// The same as a terminal is shown it: by us and in JSON, in quotes, and as DNS writes it.
-const SHOWN_MARKS: [&str; 3] = ["\\u001b[31m", "\\u{1b}[31m", "\\027[31m"];
+const ESCAPED_MARKERS: [&str; 3] = ["\\u001b[31m", "\\u{1b}[31m", "\\027[31m"];
 
 /// Commands that show a text of several lines as it is.
-const LINES: [&str; 2] = ["kv get a/key", "monitor"];
+const MULTILINE_COMMANDS: [&str; 2] = ["kv get a/key", "monitor"];
 
 /// Whom a command asks.
 #[derive(Clone, Copy)]
-enum Server {
-    /// An agent whose every text ends in [`HOSTILE`].
-    Lists,
-    /// Something that refuses everything with [`HOSTILE`].
-    Refuses,
-    /// Something that says [`HOSTILE`] to everything.
-    Talks,
+enum HostileServerMode {
+    /// An agent whose every text ends in [`HOSTILE_TEXT`].
+    TaintedProxy,
+    /// Something that refuses everything with [`HOSTILE_TEXT`].
+    AlwaysError,
+    /// Something that says [`HOSTILE_TEXT`] to everything.
+    AlwaysOk,
 }
 
 /// Runs a command, and returns what it printed to stdout and stderr.
-fn run(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: bool) -> String {
+fn run_cli(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: bool) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     command.args(arguments).stdin(Stdio::null());
     command.env("CONSUL_HTTP_ADDR", http.to_string()).env("LICTOR_DNS_ADDR", dns.to_string());
     let mut printed = Vec::new();
     if on_terminal {
-        let ends = openpty(None, None).unwrap();
-        let copy: OwnedFd = ends.slave.try_clone().unwrap();
-        let mut child = command.stdout(ends.slave).stderr(copy).spawn().unwrap();
+        let pty = openpty(None, None).unwrap();
+        let copy: OwnedFd = pty.slave.try_clone().unwrap();
+        let mut child = command.stdout(pty.slave).stderr(copy).spawn().unwrap();
         // Its copies of the terminal's end have to go, or the other end never hears that all is said.
         drop(command);
         // EIO is how a terminal says so (Linux, pty(7)).
-        let _ = File::from(ends.master).read_to_end(&mut printed);
+        let _ = File::from(pty.master).read_to_end(&mut printed);
         child.wait().unwrap();
     } else {
         let output = command.output().unwrap();
@@ -59,42 +59,49 @@ fn run(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: bool)
 }
 
 /// What is wrong with what a terminal was given, if anything is.
-fn fault_on_terminal(command: &str, shown: &str) -> Option<String> {
+fn terminal_output_error(command: &str, output: &str) -> Option<String> {
     // A terminal's end makes `\r\n` of a line end.
-    for line in shown.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
-        let is_obeyed = |c: char| c.is_control() && c != '\t' || "\u{202e}\u{2028}".contains(c);
-        let is_forged = line.starts_with("FORGED") && !LINES.contains(&command);
-        if line.contains(is_obeyed) || is_forged {
+    for line in output.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
+        let is_control_char =
+            |c: char| c.is_control() && c != '\t' || "\u{202e}\u{2028}".contains(c);
+        let is_forged = line.starts_with("FORGED") && !MULTILINE_COMMANDS.contains(&command);
+        if line.contains(is_control_char) || is_forged {
             return Some(format!("{line:?}"));
         }
     }
-    let is_shown = SHOWN_MARKS.iter().any(|mark| shown.contains(mark));
-    (!is_shown).then(|| format!("nothing hostile in {shown:?}"))
+    let has_marker = ESCAPED_MARKERS.iter().any(|marker| output.contains(marker));
+    (!has_marker).then(|| format!("nothing hostile in {output:?}"))
 }
 
 /// What is wrong with what a pipe was given, if anything is.
-fn fault_in_pipe(piped: &str) -> Option<String> {
+fn piped_output_error(piped: &str) -> Option<String> {
     let is_json = piped.starts_with(['{', '[']);
     // Quotes and DNS have an escape of their own, also there.
-    let [ours, others @ ..] = SHOWN_MARKS;
-    let is_whole = piped.contains(MARK) || others.iter().any(|mark| piped.contains(mark));
-    (is_json != piped.contains(ours) || !(is_json || is_whole)).then(|| format!("{piped:?}"))
+    let [json_marker, others @ ..] = ESCAPED_MARKERS;
+    let is_verbatim =
+        piped.contains(RAW_MARKER) || others.iter().any(|marker| piped.contains(marker));
+    (is_json != piped.contains(json_marker) || !(is_json || is_verbatim))
+        .then(|| format!("{piped:?}"))
 }
 
 /// Answers one request after another until the test ends.
-fn serve(server: Server, agent: SocketAddr) -> SocketAddr {
+fn start_hostile_server(server: HostileServerMode, agent: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             // A client that goes away early is no concern of ours.
-            let _ = answer(stream, server, agent);
+            let _ = handle_request(stream, server, agent);
         }
     });
     address
 }
 
-fn answer(stream: TcpStream, server: Server, agent: SocketAddr) -> std::io::Result<()> {
+fn handle_request(
+    stream: TcpStream,
+    server: HostileServerMode,
+    agent: SocketAddr,
+) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
     let (mut first, mut length) = (String::new(), 0);
     reader.read_line(&mut first)?;
@@ -114,14 +121,16 @@ fn answer(stream: TcpStream, server: Server, agent: SocketAddr) -> std::io::Resu
     let mut words = first.split(' ');
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let (status, body) = match server {
-        Server::Refuses => (500, HOSTILE.as_bytes().to_vec()),
-        Server::Talks => (200, HOSTILE.as_bytes().to_vec()),
-        Server::Lists => {
-            let (status, _, body) = exchange(agent, method, path, &body);
+        HostileServerMode::AlwaysError => (500, HOSTILE_TEXT.as_bytes().to_vec()),
+        HostileServerMode::AlwaysOk => (200, HOSTILE_TEXT.as_bytes().to_vec()),
+        HostileServerMode::TaintedProxy => {
+            let (status, _, body) = http_exchange(agent, method, path, &body);
             // Its fields are in small letters, and none of them is anybody's choice.
-            let has_choice = !path.starts_with("/v1/dns/explain");
+            let has_user_keys = !path.starts_with("/v1/dns/explain");
             match serde_json::from_slice(&body) {
-                Ok(value) => (status, spoil("", value, has_choice).to_string().into_bytes()),
+                Ok(value) => {
+                    (status, taint_json("", value, has_user_keys).to_string().into_bytes())
+                }
                 Err(_) => (status, body),
             }
         }
@@ -132,70 +141,81 @@ fn answer(stream: TcpStream, server: Server, agent: SocketAddr) -> std::io::Resu
     reader.get_mut().write_all(&[head.into_bytes(), body].concat())
 }
 
-/// Adds [`HOSTILE`] to all that somebody may have written: texts, and keys that are no fields of the API.
-fn spoil(field: &str, value: Value, has_choice: bool) -> Value {
+/// Adds [`HOSTILE_TEXT`] to all that somebody may have written: texts, and keys that are no fields of the API.
+fn taint_json(field: &str, value: Value, has_user_keys: bool) -> Value {
     match value {
         // Base64; a value of a key is a matter of its own.
-        Value::String(text) if field != "Value" => Value::String(text + HOSTILE),
+        Value::String(text) if field != "Value" => Value::String(text + HOSTILE_TEXT),
         Value::Array(items) => {
-            items.into_iter().map(|item| spoil(field, item, has_choice)).collect()
+            items.into_iter().map(|item| taint_json(field, item, has_user_keys)).collect()
         }
         Value::Object(fields) => {
-            let spoilt = fields.into_iter().map(|(name, value)| {
-                let value = spoil(&name, value, has_choice);
+            let tainted = fields.into_iter().map(|(name, value)| {
+                let value = taint_json(&name, value, has_user_keys);
                 // Fields begin with a capital letter.
-                let is_chosen =
-                    has_choice && name.starts_with(|first: char| first.is_ascii_lowercase());
-                (if is_chosen { name + HOSTILE } else { name }, value)
+                let is_user_key =
+                    has_user_keys && name.starts_with(|first: char| first.is_ascii_lowercase());
+                (if is_user_key { name + HOSTILE_TEXT } else { name }, value)
             });
-            Value::Object(spoilt.collect())
+            Value::Object(tainted.collect())
         }
         other => other,
     }
 }
 
 #[test]
-fn no_command_gives_a_terminal_what_it_would_obey() {
-    let agent = Agent::dev().args(["-node-meta", &format!("note:{HOSTILE}")]).start();
+fn commands_escape_control_chars_on_a_terminal() {
+    let agent = TestAgent::dev().args(["-node-meta", &format!("note:{HOSTILE_TEXT}")]).start();
     let check = r#"{"Name":"c","TTL":"1h","Notes":"why"}"#;
     let service = format!(r#"{{"Name":"web","Tags":["a"],"Meta":{{"k":"v"}},"Check":{check}}}"#);
-    agent.must("PUT", "/v1/agent/service/register", &service);
-    agent.must("PUT", "/v1/agent/maintenance?enable=true&reason=why", "");
-    agent.must("PUT", "/v1/agent/service/maintenance/web?enable=true&reason=why", "");
-    agent.must("PUT", "/v1/kv/a/key", HOSTILE);
-    let [lists, refuses, talks] =
-        [Server::Lists, Server::Refuses, Server::Talks].map(|server| serve(server, agent.http));
-    let mut wrong = Vec::new();
-    for (server, commands) in [(lists, LISTS), (refuses, REFUSED), (talks, TALKED)] {
+    agent.http_ok("PUT", "/v1/agent/service/register", &service);
+    agent.http_ok("PUT", "/v1/agent/maintenance?enable=true&reason=why", "");
+    agent.http_ok("PUT", "/v1/agent/service/maintenance/web?enable=true&reason=why", "");
+    agent.http_ok("PUT", "/v1/kv/a/key", HOSTILE_TEXT);
+    let [proxy, always_error, always_ok] = [
+        HostileServerMode::TaintedProxy,
+        HostileServerMode::AlwaysError,
+        HostileServerMode::AlwaysOk,
+    ]
+    .map(|server| start_hostile_server(server, agent.http));
+    let mut errors = Vec::new();
+    for (server, commands) in [
+        (proxy, LISTING_COMMANDS),
+        (always_error, FAILING_COMMANDS),
+        (always_ok, PASSTHROUGH_COMMANDS),
+    ] {
         for command in commands {
-            let command = command.replace("EVIL", HOSTILE);
+            let command = command.replace("EVIL", HOSTILE_TEXT);
             let arguments: Vec<&str> = command.split(' ').collect();
             let on_terminal =
-                fault_on_terminal(&command, &run(&arguments, server, agent.dns, true));
-            let in_pipe = fault_in_pipe(&run(&arguments, server, agent.dns, false));
-            for (place, fault) in [("on a terminal", on_terminal), ("in a pipe", in_pipe)] {
-                wrong.extend(fault.map(|fault| format!("{command:?} {place}: {fault}")));
+                terminal_output_error(&command, &run_cli(&arguments, server, agent.dns, true));
+            let in_pipe = piped_output_error(&run_cli(&arguments, server, agent.dns, false));
+            for (destination, error) in [("on a terminal", on_terminal), ("in a pipe", in_pipe)] {
+                errors.extend(error.map(|error| format!("{command:?} {destination}: {error}")));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]
-fn names_and_contents_of_files_give_a_terminal_nothing_that_it_would_obey() {
+fn file_names_and_contents_are_escaped_on_a_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
-        fs::write(dir.path().join(format!("{HOSTILE}{name}")), text.replace("EVIL", HOSTILE))
-            .unwrap();
+        fs::write(
+            dir.path().join(format!("{HOSTILE_TEXT}{name}")),
+            text.replace("EVIL", HOSTILE_TEXT),
+        )
+        .unwrap();
     };
-    let quoted = serde_json::json!({ HOSTILE: 1, "node_name": HOSTILE, "log_level": HOSTILE });
+    let quoted = serde_json::json!({ HOSTILE_TEXT: 1, "node_name": HOSTILE_TEXT, "log_level": HOSTILE_TEXT });
     file("a.json", &quoted.to_string());
     file("b.json", "{\"service\": {\"name\": \"EVIL");
     file("c.hcl", "service { name = \"EVIL\" port = EVIL }");
     file("d.zone", "$ORIGIN example.\n@ SOA EVIL\n");
     let path = dir.path().to_str().unwrap();
-    let held = TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = held.local_addr().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let unused_address = listener.local_addr().unwrap();
     for command in [
         "validate",
         "validate -zones-dir",
@@ -203,24 +223,27 @@ fn names_and_contents_of_files_give_a_terminal_nothing_that_it_would_obey() {
         "services register",
     ] {
         let arguments: Vec<&str> = command.split(' ').chain([path]).collect();
-        let shown = run(&arguments, nobody, nobody, true);
-        assert_eq!(fault_on_terminal(command, &shown), None, "{command}");
-        assert!(run(&arguments, nobody, nobody, false).contains(MARK), "{command}");
+        let output = run_cli(&arguments, unused_address, unused_address, true);
+        assert_eq!(terminal_output_error(command, &output), None, "{command}");
+        assert!(
+            run_cli(&arguments, unused_address, unused_address, false).contains(RAW_MARKER),
+            "{command}"
+        );
     }
 }
 
 #[test]
-fn what_a_terminal_would_obey_is_found() {
-    for shown in ["\u{1b}[31m\\u001b[31m", "a\r\nFORGED \\u001b[31m", "nothing"] {
-        assert!(fault_on_terminal("x", shown).is_some(), "{shown:?}");
+fn unescaped_output_is_detected() {
+    for output in ["\u{1b}[31m\\u001b[31m", "a\r\nFORGED \\u001b[31m", "nothing"] {
+        assert!(terminal_output_error("x", output).is_some(), "{output:?}");
     }
     for piped in ["\\u001b[31m", "nothing", "{}"] {
-        assert!(fault_in_pipe(piped).is_some(), "{piped:?}");
+        assert!(piped_output_error(piped).is_some(), "{piped:?}");
     }
 }
 
 /// Commands that show what an agent has.
-const LISTS: &[&str] = &[
+const LISTING_COMMANDS: &[&str] = &[
     "catalog datacenters",
     "catalog nodes",
     "catalog nodes -detailed",
@@ -252,7 +275,7 @@ const LISTS: &[&str] = &[
 
 /// Commands that say why they were refused, and what they were asked for. None may look a hostile name up: the machine's
 /// name server is no part of this test.
-const REFUSED: &[&str] = &[
+const FAILING_COMMANDS: &[&str] = &[
     "catalog nodes",
     "event -name EVIL",
     "force-leave EVIL",
@@ -285,4 +308,4 @@ const REFUSED: &[&str] = &[
 ];
 
 /// Commands to which an answer makes no sense, or which pass it on.
-const TALKED: &[&str] = &["monitor", "kv delete EVIL", "maint -enable -service EVIL"];
+const PASSTHROUGH_COMMANDS: &[&str] = &["monitor", "kv delete EVIL", "maint -enable -service EVIL"];

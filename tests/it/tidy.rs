@@ -516,14 +516,14 @@ fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().map(|(index, line)| (index + 1, line))
 }
 
-pub(crate) fn sources(folder: &str) -> Vec<Source> {
+pub(crate) fn sources(dir: &str) -> Vec<Source> {
     let mut found = BTreeMap::new();
-    let mut folders: Vec<PathBuf> = vec![root().join(folder)];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder of ours can be read") {
+    let mut dirs: Vec<PathBuf> = vec![root().join(dir)];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).expect("a folder of ours can be read") {
             let path = entry.expect("a folder of ours can be read").path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).expect("a source is text");
                 let shown = path.strip_prefix(root()).expect("it is below").display().to_string();
@@ -531,7 +531,7 @@ pub(crate) fn sources(folder: &str) -> Vec<Source> {
             }
         }
     }
-    assert!(!found.is_empty(), "no sources below {folder}");
+    assert!(!found.is_empty(), "no sources below {dir}");
     found.into_values().collect()
 }
 

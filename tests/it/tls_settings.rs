@@ -17,34 +17,34 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
-const CERTIFICATES: [Certificate; 9] = [
+const CERTIFICATE_CASES: [CertificateCase; 9] = [
     // The default of `openssl req -x509`.
-    Certificate { kind: Kind::SelfSignedCa, name: None },
-    Certificate { kind: Kind::SelfSignedCa, name: Some(SERVER_NAME) },
-    Certificate { kind: Kind::SelfSignedCa, name: Some("other.example") },
-    Certificate { kind: Kind::SelfSignedLeaf, name: None },
-    Certificate { kind: Kind::Issued, name: None },
-    Certificate { kind: Kind::Issued, name: Some(SERVER_NAME) },
-    Certificate { kind: Kind::Expired, name: None },
-    Certificate { kind: Kind::Unlisted, name: None },
-    Certificate { kind: Kind::Unlisted, name: Some(SERVER_NAME) },
+    CertificateCase { kind: CertificateKind::SelfSignedCa, name: None },
+    CertificateCase { kind: CertificateKind::SelfSignedCa, name: Some(SERVER_NAME) },
+    CertificateCase { kind: CertificateKind::SelfSignedCa, name: Some("other.example") },
+    CertificateCase { kind: CertificateKind::SelfSignedLeaf, name: None },
+    CertificateCase { kind: CertificateKind::Issued, name: None },
+    CertificateCase { kind: CertificateKind::Issued, name: Some(SERVER_NAME) },
+    CertificateCase { kind: CertificateKind::Expired, name: None },
+    CertificateCase { kind: CertificateKind::Unlisted, name: None },
+    CertificateCase { kind: CertificateKind::Unlisted, name: Some(SERVER_NAME) },
 ];
 
 #[tokio::test]
 async fn rpc_follows_the_settings_of_both_agents() {
-    for certificate in CERTIFICATES {
-        let directory = certificate.write();
+    for certificate in CERTIFICATE_CASES {
+        let directory = certificate.write_files();
         // Only these two settings affect outgoing connections.
-        let callers: Vec<_> = combinations(&[OUTGOING, HOSTNAME])
-            .map(|settings| (agent(&directory, &settings), settings))
+        let callers: Vec<_> = combinations(&[VERIFY_OUTGOING, VERIFY_HOSTNAME])
+            .map(|settings| (build_agent_tls(&directory, &settings), settings))
             .collect();
-        for of_server in combinations(certificate.server_settings()) {
-            let server = agent(&directory, &of_server);
-            for (caller, of_caller) in &callers {
+        for server_settings in combinations(certificate.server_settings()) {
+            let server = build_agent_tls(&directory, &server_settings);
+            for (caller, caller_settings) in &callers {
                 assert_eq!(
-                    call(caller, &server).await,
-                    expected(certificate, of_caller, &of_server),
-                    "{certificate:?}, caller {of_caller:?}, server {of_server:?}"
+                    attempt_rpc(caller, &server).await,
+                    expected_outcome(certificate, caller_settings, &server_settings),
+                    "{certificate:?}, caller {caller_settings:?}, server {server_settings:?}"
                 );
             }
         }
@@ -53,11 +53,12 @@ async fn rpc_follows_the_settings_of_both_agents() {
 
 #[tokio::test]
 async fn https_requires_a_trusted_certificate_only_where_configured() {
-    for certificate in CERTIFICATES {
-        let directory = certificate.write();
+    for certificate in CERTIFICATE_CASES {
+        let directory = certificate.write_files();
         for settings in combinations(certificate.server_settings()) {
-            let server = agent(&directory, &settings);
-            let is_open = !settings.contains(&INCOMING) && !settings.contains(&INCOMING_HTTPS);
+            let server = build_agent_tls(&directory, &settings);
+            let is_open =
+                !settings.contains(&VERIFY_INCOMING) && !settings.contains(&VERIFY_INCOMING_HTTPS);
             let accepted = [
                 accepts_https(&server, None).await,
                 accepts_https(&server, Some(&directory)).await,
@@ -70,15 +71,15 @@ async fn https_requires_a_trusted_certificate_only_where_configured() {
 
 #[test]
 fn tls_check_agrees_with_the_handshake() {
-    for certificate in CERTIFICATES {
-        let findings = diagnose::check_local(&config(&certificate.write(), &[]).rpc);
-        let is_fine = findings.iter().all(|finding| finding.is_ok);
-        assert_eq!(is_fine, certificate.is_trusted(), "{certificate:?}: {findings:?}");
+    for certificate in CERTIFICATE_CASES {
+        let findings = diagnose::check_local(&load_tls_config(&certificate.write_files(), &[]).rpc);
+        let is_ok = findings.iter().all(|finding| finding.is_ok);
+        assert_eq!(is_ok, certificate.is_trusted(), "{certificate:?}: {findings:?}");
     }
 }
 
 #[derive(Debug, PartialEq)]
-enum Outcome {
+enum RpcOutcome {
     Plaintext,
     Encrypted,
     /// Encrypted, but the caller may not act as a server.
@@ -87,29 +88,30 @@ enum Outcome {
     HandshakeFailed,
 }
 
-fn expected(certificate: Certificate, caller: &[&str], server: &[&str]) -> Outcome {
-    let requires_certificate = server.contains(&INCOMING) || server.contains(&INCOMING_RPC);
+fn expected_outcome(certificate: CertificateCase, caller: &[&str], server: &[&str]) -> RpcOutcome {
+    let requires_certificate =
+        server.contains(&VERIFY_INCOMING) || server.contains(&VERIFY_INCOMING_RPC);
     let lacks_name = certificate.name != Some(SERVER_NAME);
-    if !caller.contains(&OUTGOING) && !caller.contains(&HOSTNAME) {
-        if requires_certificate { Outcome::Refused } else { Outcome::Plaintext }
-    } else if !certificate.is_trusted() || (caller.contains(&HOSTNAME) && lacks_name) {
-        Outcome::HandshakeFailed
-    } else if requires_certificate && server.contains(&HOSTNAME) && lacks_name {
-        Outcome::ClientOnly
+    if !caller.contains(&VERIFY_OUTGOING) && !caller.contains(&VERIFY_HOSTNAME) {
+        if requires_certificate { RpcOutcome::Refused } else { RpcOutcome::Plaintext }
+    } else if !certificate.is_trusted() || (caller.contains(&VERIFY_HOSTNAME) && lacks_name) {
+        RpcOutcome::HandshakeFailed
+    } else if requires_certificate && server.contains(&VERIFY_HOSTNAME) && lacks_name {
+        RpcOutcome::ClientOnly
     } else {
-        Outcome::Encrypted
+        RpcOutcome::Encrypted
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Certificate {
-    kind: Kind,
+struct CertificateCase {
+    kind: CertificateKind,
     /// The subject alternative name.
     name: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Kind {
+enum CertificateKind {
     /// Its own `ca_file`, with `CA:TRUE`.
     SelfSignedCa,
     /// Its own `ca_file`, without basic constraints.
@@ -122,20 +124,20 @@ enum Kind {
     Unlisted,
 }
 
-impl Certificate {
+impl CertificateCase {
     fn is_trusted(self) -> bool {
-        !matches!(self.kind, Kind::Expired | Kind::Unlisted)
+        !matches!(self.kind, CertificateKind::Expired | CertificateKind::Unlisted)
     }
 
     /// The settings to vary at the server. Handshakes are slow in a debug build, so only one certificate gets all of
     /// them, and the others get the two that examine a caller's certificate.
     fn server_settings(self) -> &'static [&'static str] {
-        let is_openssl_default = self.kind == Kind::SelfSignedCa && self.name.is_none();
-        if is_openssl_default { &SETTINGS } else { &[INCOMING, HOSTNAME] }
+        let is_openssl_default = self.kind == CertificateKind::SelfSignedCa && self.name.is_none();
+        if is_openssl_default { &VERIFY_SETTINGS } else { &[VERIFY_INCOMING, VERIFY_HOSTNAME] }
     }
 
     /// Writes `ca.pem`, `cert.pem` and `key.pem` to a new directory.
-    fn write(self) -> TempDir {
+    fn write_files(self) -> TempDir {
         let (key, ca_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let mut ca_params = CertificateParams::default();
         ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -143,25 +145,35 @@ impl Certificate {
         let names: Vec<_> = self.name.into_iter().map(str::to_owned).collect();
         let mut params = CertificateParams::new(names).unwrap();
         match self.kind {
-            Kind::SelfSignedLeaf => {}
+            CertificateKind::SelfSignedLeaf => {}
             // The common name must not satisfy `verify_server_hostname`.
-            Kind::Issued => params.distinguished_name.push(DnType::CommonName, SERVER_NAME),
-            Kind::SelfSignedCa | Kind::Expired | Kind::Unlisted => {
+            CertificateKind::Issued => {
+                params.distinguished_name.push(DnType::CommonName, SERVER_NAME)
+            }
+            CertificateKind::SelfSignedCa
+            | CertificateKind::Expired
+            | CertificateKind::Unlisted => {
                 params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             }
         }
-        if self.kind == Kind::Expired {
+        if self.kind == CertificateKind::Expired {
             params.not_after = date_time_ymd(2001, 1, 1);
         }
-        let own = if self.kind == Kind::Issued {
+        let cert_pem = if self.kind == CertificateKind::Issued {
             params.signed_by(&key, &Issuer::new(ca_params, ca_key))
         } else {
             params.self_signed(&key)
         };
-        let own = own.unwrap().pem();
-        let ca = if matches!(self.kind, Kind::Issued | Kind::Unlisted) { &other_ca } else { &own };
+        let cert_pem = cert_pem.unwrap().pem();
+        let ca = if matches!(self.kind, CertificateKind::Issued | CertificateKind::Unlisted) {
+            &other_ca
+        } else {
+            &cert_pem
+        };
         let directory = tempfile::tempdir().unwrap();
-        for (name, pem) in [("ca.pem", ca), ("cert.pem", &own), ("key.pem", &key.serialize_pem())] {
+        for (name, pem) in
+            [("ca.pem", ca), ("cert.pem", &cert_pem), ("key.pem", &key.serialize_pem())]
+        {
             fs::write(directory.path().join(name), pem).unwrap();
         }
         directory
@@ -177,10 +189,11 @@ fn combinations(settings: &[&'static str]) -> impl Iterator<Item = Vec<&'static 
 }
 
 /// Loads a configuration in which `enabled` are true and the other `verify_*` settings are false.
-fn config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
+fn load_tls_config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
     let path = directory.path().display();
     let files = ["ca", "cert", "key"].map(|name| format!("{name}_file = \"{path}/{name}.pem\""));
-    let flags = SETTINGS.map(|setting| format!("{setting} = {}", enabled.contains(&setting)));
+    let flags =
+        VERIFY_SETTINGS.map(|setting| format!("{setting} = {}", enabled.contains(&setting)));
     let fragments = vec![files.join("\n"), flags.join("\n")];
     lictor_config::load(&ConfigSources { dev: true, fragments, ..ConfigSources::default() })
         .unwrap()
@@ -188,36 +201,37 @@ fn config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
         .tls
 }
 
-fn agent(directory: &TempDir, enabled: &[&str]) -> AgentTls {
+fn build_agent_tls(directory: &TempDir, enabled: &[&str]) -> AgentTls {
     let datacenter = Datacenter::new("dc1").unwrap();
     let names = ServerCertNames { datacenter, domain: "consul".to_owned() };
-    AgentTls::new(&config(directory, enabled), names).unwrap()
+    AgentTls::new(&load_tls_config(directory, enabled), names).unwrap()
 }
 
 /// The connecting and the accepting end of a TCP connection.
-async fn connection() -> (TcpStream, TcpStream) {
+async fn tcp_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    near.set_nodelay(true).unwrap();
-    (near, listener.accept().await.unwrap().0)
+    let client_stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client_stream.set_nodelay(true).unwrap();
+    (client_stream, listener.accept().await.unwrap().0)
 }
 
-async fn call(caller: &AgentTls, server: &AgentTls) -> Outcome {
-    let (near, far) = connection().await;
-    let to = near.peer_addr().unwrap();
+async fn attempt_rpc(caller: &AgentTls, server: &AgentTls) -> RpcOutcome {
+    let (client_stream, server_stream) = tcp_pair().await;
+    let to = client_stream.peer_addr().unwrap();
     let calling = async {
-        let mut stream = caller.connect(near, to).await?;
+        let mut stream = caller.connect(client_stream, to).await?;
         stream.write_all(b"hello").await?;
         stream.flush().await.map(|()| stream)
     };
-    let (Ok(_), Ok((stream, restriction))) = tokio::join!(calling, server.accept(far)) else {
-        return Outcome::HandshakeFailed;
+    let (Ok(_), Ok((stream, restriction))) = tokio::join!(calling, server.accept(server_stream))
+    else {
+        return RpcOutcome::HandshakeFailed;
     };
     match stream {
-        _ if restriction.refusal_reason(false).is_some() => Outcome::Refused,
-        _ if restriction.refusal_reason(true).is_some() => Outcome::ClientOnly,
-        AgentConnection::Plaintext(_) => Outcome::Plaintext,
-        AgentConnection::Encrypted(_) => Outcome::Encrypted,
+        _ if restriction.refusal_reason(false).is_some() => RpcOutcome::Refused,
+        _ if restriction.refusal_reason(true).is_some() => RpcOutcome::ClientOnly,
+        AgentConnection::Plaintext(_) => RpcOutcome::Plaintext,
+        AgentConnection::Encrypted(_) => RpcOutcome::Encrypted,
     }
 }
 
@@ -228,17 +242,18 @@ async fn accepts_https(server: &AgentTls, directory: Option<&TempDir>) -> bool {
         .map(|path| read_identity(&path.join("cert.pem"), &path.join("key.pem")).unwrap());
     let client =
         TlsConnector::from(Arc::new(client_config(TrustRoots::SkipVerify, identity).unwrap()));
-    let (near, far) = connection().await;
-    let connecting = client.connect(SERVER_NAME.try_into().unwrap(), near);
-    let (_client, accepted) = tokio::join!(connecting, server.accept_https(far));
+    let (client_stream, server_stream) = tcp_pair().await;
+    let connecting = client.connect(SERVER_NAME.try_into().unwrap(), client_stream);
+    let (_client, accepted) = tokio::join!(connecting, server.accept_https(server_stream));
     accepted.is_ok()
 }
 
 const SERVER_NAME: &str = "server.dc1.consul";
 
-const INCOMING: &str = "verify_incoming";
-const INCOMING_RPC: &str = "verify_incoming_rpc";
-const INCOMING_HTTPS: &str = "verify_incoming_https";
-const OUTGOING: &str = "verify_outgoing";
-const HOSTNAME: &str = "verify_server_hostname";
-const SETTINGS: [&str; 5] = [INCOMING, INCOMING_RPC, INCOMING_HTTPS, OUTGOING, HOSTNAME];
+const VERIFY_INCOMING: &str = "verify_incoming";
+const VERIFY_INCOMING_RPC: &str = "verify_incoming_rpc";
+const VERIFY_INCOMING_HTTPS: &str = "verify_incoming_https";
+const VERIFY_OUTGOING: &str = "verify_outgoing";
+const VERIFY_HOSTNAME: &str = "verify_server_hostname";
+const VERIFY_SETTINGS: [&str; 5] =
+    [VERIFY_INCOMING, VERIFY_INCOMING_RPC, VERIFY_INCOMING_HTTPS, VERIFY_OUTGOING, VERIFY_HOSTNAME];

@@ -34,15 +34,15 @@ use nix::unistd::Pid;
 use regex::Regex;
 
 /// Runs a transcript and compares; with `UPDATE_EXPECT`, rewrites it instead.
-pub(crate) fn run_file(path: &Path, env: &[(&str, &str)]) -> Result<(), String> {
-    let text = fs_err::read_to_string(path).map_err(|fault| fault.to_string())?;
-    let folder = tempfile::tempdir().map_err(|fault| fault.to_string())?;
-    let transcript = parse(&text);
-    let (actual, faults) = transcript.run(folder.path(), env);
+pub(crate) fn run_transcript_file(path: &Path, env: &[(&str, &str)]) -> Result<(), String> {
+    let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
+    let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let transcript = parse_transcript(&text);
+    let (actual, errors) = transcript.run(dir.path(), env);
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        return fs_err::write(path, actual).map_err(|fault| fault.to_string());
+        return fs_err::write(path, actual).map_err(|error| error.to_string());
     }
-    if faults.is_empty() { Ok(()) } else { Err(format!("{}\n{faults}", path.display())) }
+    if errors.is_empty() { Ok(()) } else { Err(format!("{}\n{errors}", path.display())) }
 }
 
 /// The transcripts in a text's console fences, one each. A fence with a second word (```` ```console show ````) is
@@ -53,7 +53,7 @@ pub(crate) fn console_blocks(text: &str) -> Vec<Transcript> {
     for line in text.lines() {
         match (&mut block, line.trim_end()) {
             (None, "```console") => block = Some(String::new()),
-            (Some(_), "```") => blocks.extend(block.take().map(|block| parse(&block))),
+            (Some(_), "```") => blocks.extend(block.take().map(|block| parse_transcript(&block))),
             (Some(block), line) => {
                 block.push_str(line);
                 block.push('\n');
@@ -70,58 +70,58 @@ pub(crate) struct Transcript {
     /// Lines before the first step.
     head: Vec<String>,
     /// In their order.
-    steps: Vec<Step>,
+    steps: Vec<TranscriptStep>,
 }
 
 /// A command with what it prints.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Step {
+struct TranscriptStep {
     /// As it is written, continuation lines too.
     command: Vec<String>,
     /// Expected lines, without comments and without blank lines at the end.
-    lines: Vec<String>,
-    code: i32,
+    expected_lines: Vec<String>,
+    exit_code: i32,
     /// Blank lines and comments before the next step.
     tail: Vec<String>,
 }
 
 impl Transcript {
     /// Runs every step in `folder`. Returns the transcript as it should be, and what differs, empty when nothing does.
-    pub(crate) fn run(&self, folder: &Path, env: &[(&str, &str)]) -> (String, String) {
+    pub(crate) fn run(&self, dir: &Path, env: &[(&str, &str)]) -> (String, String) {
         let mut text: String = self.head.iter().map(|line| format!("{line}\n")).collect();
-        let mut faults = String::new();
+        let mut errors = String::new();
         for step in &self.steps {
-            let (printed, code) = step.run(folder, env);
+            let (printed, code) = step.run(dir, env);
             let printed: Vec<String> =
                 printed.trim_end_matches('\n').lines().map(str::to_owned).collect();
-            if !matches(&step.lines, &printed) || step.code != code {
+            if !matches_expected(&step.expected_lines, &printed) || step.exit_code != code {
                 let command = step.command.join("\n  ");
-                let expected = shown(&step.lines);
-                let got = shown(&printed);
-                let codes = (step.code, code);
+                let expected = format_lines(&step.expected_lines);
+                let got = format_lines(&printed);
+                let codes = (step.exit_code, code);
                 writeln!(
-                    faults,
+                    errors,
                     "$ {command}\n  expected, exit {}:\n    {expected}\n  got, exit {}:\n    {got}",
                     codes.0, codes.1
                 )
                 .expect("a String takes all");
             }
-            step.show(&printed, code, &mut text);
+            step.render(&printed, code, &mut text);
         }
-        (text, faults)
+        (text, errors)
     }
 }
 
-impl Step {
+impl TranscriptStep {
     /// Runs it; what it printed, and its exit code as a shell shows it.
-    fn run(&self, folder: &Path, env: &[(&str, &str)]) -> (String, i32) {
+    fn run(&self, dir: &Path, env: &[(&str, &str)]) -> (String, i32) {
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_lictor"));
         let binaries = binary.parent().expect("a binary is in a folder").display();
         let path = std::env::var("PATH").unwrap_or_default();
-        let tools = repository().join("tests/cli/tools");
+        let tools = repository_root().join("tests/cli/tools");
         let script = format!("exec 2>&1\n{}", self.command.join("\n"));
         let mut command = Command::new("sh");
-        command.args(["-c", &script]).current_dir(folder);
+        command.args(["-c", &script]).current_dir(dir);
         for (name, _) in std::env::vars_os() {
             let name = name.to_string_lossy();
             if name.starts_with("CONSUL_") || name.starts_with("LICTOR_") {
@@ -143,30 +143,31 @@ impl Step {
             let _ = sender.send(());
             bytes
         });
-        let is_late = receiver.recv_timeout(STEP_TIMEOUT).is_err();
-        if is_late {
+        let is_timed_out = receiver.recv_timeout(STEP_TIMEOUT).is_err();
+        if is_timed_out {
             let _ = killpg(group, Signal::SIGKILL);
         }
         let status = child.wait().expect("a child can be waited for");
         let bytes = reader.join().expect("the reader does not panic");
         let mut printed = String::from_utf8_lossy(&bytes).into_owned();
-        if is_late {
+        if is_timed_out {
             let _ = write!(printed, "\n[killed after {STEP_TIMEOUT:?}]");
         }
         (printed, status.code().unwrap_or(-1))
     }
 
     /// Writes it with what it printed. Expected lines that match stay, for their placeholders.
-    fn show(&self, printed: &[String], code: i32, text: &mut String) {
+    fn render(&self, printed: &[String], code: i32, text: &mut String) {
         let first = self.command.first().map(String::as_str).unwrap_or_default();
         let mut lines = vec![format!("$ {first}")];
         lines.extend(self.command.iter().skip(1).cloned());
-        if matches(&self.lines, printed) {
-            lines.extend(self.lines.iter().cloned());
+        if matches_expected(&self.expected_lines, printed) {
+            lines.extend(self.expected_lines.iter().cloned());
         } else {
             lines.extend(printed.iter().map(|line| {
-                let kept = self.lines.iter().find(|old| pattern(old).is_match(line));
-                kept.cloned().unwrap_or_else(|| redact(line))
+                let matching =
+                    self.expected_lines.iter().find(|old| placeholder_regex(old).is_match(line));
+                matching.cloned().unwrap_or_else(|| redact_uuids(line))
             }));
         }
         if code != 0 {
@@ -181,88 +182,88 @@ impl Step {
 }
 
 /// Lines under a heading.
-fn shown(lines: &[String]) -> String {
+fn format_lines(lines: &[String]) -> String {
     if lines.is_empty() { "(nothing)".to_owned() } else { lines.join("\n    ") }
 }
 
-fn parse(text: &str) -> Transcript {
+fn parse_transcript(text: &str) -> Transcript {
     let mut transcript = Transcript::default();
-    let mut goes_on = false;
+    let mut is_continued = false;
     for line in text.lines() {
         let Some(step) = transcript.steps.last_mut() else {
             match line.strip_prefix("$ ") {
-                Some(command) => transcript.steps.push(Step::of(command)),
+                Some(command) => transcript.steps.push(TranscriptStep::from_command(command)),
                 None => transcript.head.push(line.to_owned()),
             }
-            goes_on = line.ends_with('\\');
+            is_continued = line.ends_with('\\');
             continue;
         };
-        if goes_on {
+        if is_continued {
             step.command.push(line.to_owned());
-            goes_on = line.ends_with('\\');
+            is_continued = line.ends_with('\\');
             continue;
         }
         if let Some(command) = line.strip_prefix("$ ") {
-            transcript.steps.push(Step::of(command));
-            goes_on = line.ends_with('\\');
+            transcript.steps.push(TranscriptStep::from_command(command));
+            is_continued = line.ends_with('\\');
         } else if let Some(code) = line.strip_prefix("? ").and_then(|code| code.parse().ok()) {
-            step.code = code;
+            step.exit_code = code;
         } else if line.is_empty() || (line.starts_with('#') && !step.tail.is_empty()) {
             step.tail.push(line.to_owned());
         } else {
             // A blank line that something follows was printed.
-            step.lines.append(&mut step.tail);
-            step.lines.push(line.to_owned());
+            step.expected_lines.append(&mut step.tail);
+            step.expected_lines.push(line.to_owned());
         }
     }
     transcript
 }
 
-impl Step {
-    fn of(command: &str) -> Self {
+impl TranscriptStep {
+    fn from_command(command: &str) -> Self {
         Self { command: vec![command.to_owned()], ..Self::default() }
     }
 }
 
 /// Whether lines are what was expected.
-fn matches(expected: &[String], printed: &[String]) -> bool {
+fn matches_expected(expected: &[String], printed: &[String]) -> bool {
     match expected.split_first() {
         None => printed.is_empty(),
         Some((line, rest)) if line == "<...>" => {
-            (0..=printed.len()).any(|skipped| matches(rest, &printed[skipped..]))
+            (0..=printed.len()).any(|skipped| matches_expected(rest, &printed[skipped..]))
         }
-        Some((line, rest)) => printed
-            .split_first()
-            .is_some_and(|(first, others)| pattern(line).is_match(first) && matches(rest, others)),
+        Some((line, rest)) => printed.split_first().is_some_and(|(first, others)| {
+            placeholder_regex(line).is_match(first) && matches_expected(rest, others)
+        }),
     }
 }
 
 /// The pattern that a line with placeholders is.
-fn pattern(line: &str) -> Regex {
+fn placeholder_regex(line: &str) -> Regex {
     let mut text = regex::escape(line);
-    for (placeholder, means) in PLACEHOLDERS {
+    for (placeholder, pattern) in PLACEHOLDERS {
         let placeholder = regex::escape(placeholder);
         while text.contains(&format!("{placeholder}  ")) {
             text = text.replace(&format!("{placeholder}  "), &format!("{placeholder} "));
         }
-        text = text.replace(&format!("{placeholder} "), &format!("{means} +"));
-        text = text.replace(&placeholder, means);
+        text = text.replace(&format!("{placeholder} "), &format!("{pattern} +"));
+        text = text.replace(&placeholder, pattern);
     }
     Regex::new(&format!("^{text}$")).expect("an escaped line with known patterns is a pattern")
 }
 
 /// UUIDs never come twice.
-fn redact(line: &str) -> String {
-    let uuid = Regex::new(UUID).expect("it is a pattern");
+fn redact_uuids(line: &str) -> String {
+    let uuid = Regex::new(UUID_PATTERN).expect("it is a pattern");
     uuid.replace_all(line, "<uuid>").into_owned()
 }
 
-pub(crate) fn repository() -> &'static Path {
+pub(crate) fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 #[test]
-fn a_transcript_that_holds_comes_out_as_it_went_in() {
+fn passing_transcript_round_trips() {
     check(
         "# head\n$ echo a; exit 3\na\n? 3\n\n# next\n$ printf 'x\\n\\ny\\n'\nx\n\ny\n",
         &expect![""],
@@ -270,7 +271,7 @@ fn a_transcript_that_holds_comes_out_as_it_went_in() {
 }
 
 #[test]
-fn other_output_and_another_exit_code_are_shown() {
+fn output_and_exit_code_mismatches_are_reported() {
     check(
         "$ echo b; exit 4\na\n",
         &expect![[r"
@@ -284,7 +285,7 @@ fn other_output_and_another_exit_code_are_shown() {
 }
 
 #[test]
-fn output_where_none_is_expected_is_a_difference() {
+fn unexpected_output_is_a_mismatch() {
     check(
         "$ echo surprise >&2\n",
         &expect![[r#"
@@ -298,8 +299,8 @@ fn output_where_none_is_expected_is_a_difference() {
 }
 
 #[test]
-fn placeholders_match_what_they_stand_for_and_nothing_else() {
-    let said = "node 0a1b2c3d at 127.0.0.1:8301   is 5 old";
+fn placeholders_match_only_their_patterns() {
+    let output = "node 0a1b2c3d at 127.0.0.1:8301   is 5 old";
     for (line, is_match) in [
         ("node <id> at <address> is <n> old", true),
         ("node <id> at <address>        is <n> old", true),
@@ -308,18 +309,18 @@ fn placeholders_match_what_they_stand_for_and_nothing_else() {
         ("node <...> young", false),
         ("node <id> at <address> is <n> ol.", false),
     ] {
-        assert_eq!(pattern(line).is_match(said), is_match, "{line}");
+        assert_eq!(placeholder_regex(line).is_match(output), is_match, "{line}");
     }
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    assert!(matches(&lines("a\n<...>\nz"), &lines("a\nb\nc\nz")));
-    assert!(!matches(&lines("a\n<...>\nz"), &lines("a\nb\nc")));
+    assert!(matches_expected(&lines("a\n<...>\nz"), &lines("a\nb\nc\nz")));
+    assert!(!matches_expected(&lines("a\n<...>\nz"), &lines("a\nb\nc")));
 }
 
 #[test]
-fn an_update_keeps_placeholders_and_hides_uuids() {
+fn update_keeps_placeholders_and_redacts_uuids() {
     let text = "$ echo n1 7; echo 6678a70d-c5a0-bf71-3cfb-2141a1b92345; exit 1\nn1 <n>\nold\n";
-    let folder = tempfile::tempdir().expect("a folder");
-    let (actual, _) = parse(text).run(folder.path(), &[]);
+    let dir = tempfile::tempdir().expect("a folder");
+    let (actual, _) = parse_transcript(text).run(dir.path(), &[]);
     let expected =
         "$ echo n1 7; echo 6678a70d-c5a0-bf71-3cfb-2141a1b92345; exit 1\nn1 <n>\n<uuid>\n? 1\n";
     assert_eq!(actual, expected);
@@ -332,29 +333,29 @@ fn only_plain_console_fences_are_run() {
     let blocks = console_blocks(text);
     assert_eq!(blocks.len(), 2);
     for block in blocks {
-        assert_eq!(block.run(repository(), &[]).1, "");
+        assert_eq!(block.run(repository_root(), &[]).1, "");
     }
 }
 
 /// Runs a transcript and compares what differs.
-fn check(text: &str, faults: &Expect) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (actual, differences) = parse(text).run(folder.path(), &[]);
+fn check(text: &str, errors: &Expect) {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (actual, differences) = parse_transcript(text).run(dir.path(), &[]);
     if differences.is_empty() {
         assert_eq!(actual, text);
     }
-    faults.assert_eq(&differences);
+    errors.assert_eq(&differences);
 }
 
 /// Longer than any command takes, retries of `dig` included.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A UUID.
-const UUID: &str = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
+const UUID_PATTERN: &str = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
 
 /// What stands for what.
 const PLACEHOLDERS: &[(&str, &str)] = &[
-    ("<uuid>", UUID),
+    ("<uuid>", UUID_PATTERN),
     ("<id>", "[0-9a-f]{8}"),
     ("<n>", "[0-9]+"),
     ("<version>", r"[0-9]+\.[0-9]+\.[0-9]+[^ ]*"),

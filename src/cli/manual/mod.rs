@@ -1,4 +1,4 @@
-//! The manual: one page a topic, a Markdown file beside this one, shown by `lictor help PAGE`.
+//! The manual: one page a topic, a Markdown file beside this one, shown by `lictor help PAGE_BYTES`.
 //!
 //! A terminal gets a page laid out ([`layout`]) in the user's pager ([`pager`]); a pipe gets the file as it is.
 

@@ -23,52 +23,52 @@ use crate::sim::network::stream::{SimConnection, SimStream};
 
 /// The network; clones are the same one.
 #[derive(Clone)]
-pub(crate) struct Network {
-    shared: Arc<Wires>,
-    _carrier: Arc<JoinSet<()>>,
+pub(crate) struct SimNetwork {
+    shared: Arc<SharedNetwork>,
+    _delivery_task: Arc<JoinSet<()>>,
 }
 
-struct Wires {
-    links: Mutex<Links>,
+struct SharedNetwork {
+    state: Mutex<NetworkState>,
     /// Wakes the carrier: something is to arrive earlier than all else.
-    hurried: Notify,
+    reschedule: Notify,
 }
 
-struct Links {
+struct NetworkState {
     /// Who has an address: the number of the process that uses it, if one runs there.
-    machines: BTreeMap<IpAddr, Option<u64>>,
+    hosts: BTreeMap<IpAddr, Option<u64>>,
     /// What the DNS of the machines says.
-    names: BTreeMap<String, IpAddr>,
-    inboxes: BTreeMap<SocketAddr, Inbox>,
-    listeners: BTreeMap<SocketAddr, Backlog>,
+    hostnames: BTreeMap<String, IpAddr>,
+    inboxes: BTreeMap<SocketAddr, DatagramInbox>,
+    listeners: BTreeMap<SocketAddr, AcceptBacklog>,
     connections: BTreeMap<u64, SimConnection>,
     /// Ways on which everything is lost, by sender and receiver.
-    cut: BTreeSet<(IpAddr, IpAddr)>,
+    cut_links: BTreeSet<(IpAddr, IpAddr)>,
     /// Machines whose firewall drops incoming datagrams.
     udp_blocked: BTreeSet<IpAddr>,
     /// Everything is lost before this moment.
-    off_until: Option<Instant>,
+    outage_until: Option<Instant>,
     /// The longest time that something takes.
     delay_max: Duration,
     /// What is on its way, by the moment of its arrival.
-    arrivals: BTreeMap<(Instant, u64), NetworkArrival>,
+    in_flight: BTreeMap<(Instant, u64), Packet>,
     /// How many numbers were given to arrivals, connections and processes.
-    count: u64,
+    last_id: u64,
     rng: Rng,
 }
 
 /// Where connections go that nobody has accepted yet, with the addresses that they are from.
-type Backlog = mpsc::UnboundedSender<(SimStream, SocketAddr)>;
+type AcceptBacklog = mpsc::UnboundedSender<(SimStream, SocketAddr)>;
 
 /// Datagrams that nobody has taken yet.
-struct Inbox {
+struct DatagramInbox {
     /// The process that it belongs to.
     process: u64,
     datagrams: VecDeque<(Vec<u8>, SocketAddr)>,
     waker: Option<Waker>,
 }
 
-enum NetworkArrival {
+enum Packet {
     Datagram {
         from: SocketAddr,
         to: SocketAddr,
@@ -86,55 +86,56 @@ enum NetworkArrival {
     },
 }
 
-impl Network {
+impl SimNetwork {
     /// Needs a Tokio runtime.
     pub(crate) fn new(seed: u64) -> Self {
-        let links = Links {
-            machines: BTreeMap::new(),
-            names: BTreeMap::new(),
+        let state = NetworkState {
+            hosts: BTreeMap::new(),
+            hostnames: BTreeMap::new(),
             inboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),
             connections: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             udp_blocked: BTreeSet::new(),
-            off_until: None,
+            outage_until: None,
             delay_max: DELAY_MIN,
-            arrivals: BTreeMap::new(),
-            count: 0,
+            in_flight: BTreeMap::new(),
+            last_id: 0,
             rng: Rng::with_seed(seed),
         };
-        let shared = Arc::new(Wires { links: Mutex::new(links), hurried: Notify::new() });
-        let mut carrier = JoinSet::new();
-        carrier.spawn(carry(Arc::clone(&shared)));
-        Self { shared, _carrier: Arc::new(carrier) }
+        let shared =
+            Arc::new(SharedNetwork { state: Mutex::new(state), reschedule: Notify::new() });
+        let mut delivery_task = JoinSet::new();
+        delivery_task.spawn(deliver_packets(Arc::clone(&shared)));
+        Self { shared, _delivery_task: Arc::new(delivery_task) }
     }
 
     /// The network as a new process on the machine at `ip` uses it.
-    pub(crate) fn host(&self, ip: IpAddr) -> Host {
-        let mut links = self.shared.lock();
-        let process = links.number();
-        links.machines.insert(ip, Some(process));
-        Host { shared: Arc::clone(&self.shared), ip, process }
+    pub(crate) fn attach_host(&self, ip: IpAddr) -> SimHost {
+        let mut state = self.shared.lock();
+        let process = state.next_id();
+        state.hosts.insert(ip, Some(process));
+        SimHost { shared: Arc::clone(&self.shared), ip, process }
     }
 
     /// Has a name stand for an address from now on.
-    pub(crate) fn name(&self, name: String, ip: IpAddr) {
-        self.shared.lock().names.insert(name, ip);
+    pub(crate) fn set_hostname(&self, name: String, ip: IpAddr) {
+        self.shared.lock().hostnames.insert(name, ip);
     }
 
     /// Has nobody be at an address any more.
-    pub(crate) fn vacate(&self, ip: IpAddr) {
-        self.shared.lock().machines.remove(&ip);
+    pub(crate) fn remove_host(&self, ip: IpAddr) {
+        self.shared.lock().hosts.remove(&ip);
     }
 
     /// Loses what one machine sends to another from now on.
-    pub(crate) fn cut(&self, from: IpAddr, to: IpAddr) {
-        self.shared.lock().cut.insert((from, to));
+    pub(crate) fn cut_link(&self, from: IpAddr, to: IpAddr) {
+        self.shared.lock().cut_links.insert((from, to));
     }
 
     /// Loses nothing of that any more.
-    pub(crate) fn connect(&self, from: IpAddr, to: IpAddr) {
-        self.shared.lock().cut.remove(&(from, to));
+    pub(crate) fn restore_link(&self, from: IpAddr, to: IpAddr) {
+        self.shared.lock().cut_links.remove(&(from, to));
     }
 
     /// Drops all datagrams to a machine from now on. Streams are not affected.
@@ -143,59 +144,59 @@ impl Network {
     }
 
     /// Loses everything for a time.
-    pub(crate) fn switch_off(&self, time: Duration) {
-        self.shared.lock().off_until = Some(Instant::now() + time);
+    pub(crate) fn start_outage(&self, time: Duration) {
+        self.shared.lock().outage_until = Some(Instant::now() + time);
     }
 
     /// Loses nothing any more.
     pub(crate) fn heal(&self) {
-        let mut links = self.shared.lock();
-        links.cut.clear();
-        links.udp_blocked.clear();
-        links.off_until = None;
+        let mut state = self.shared.lock();
+        state.cut_links.clear();
+        state.udp_blocked.clear();
+        state.outage_until = None;
     }
 
     /// What is sent takes up to this time from now on.
-    pub(crate) fn delay(&self, max: Duration) {
+    pub(crate) fn set_delay_max(&self, max: Duration) {
         self.shared.lock().delay_max = max;
     }
 }
 
 /// The network as one process uses it; clones are the same process.
 #[derive(Clone)]
-pub(crate) struct Host {
-    shared: Arc<Wires>,
+pub(crate) struct SimHost {
+    shared: Arc<SharedNetwork>,
     pub(crate) ip: IpAddr,
     process: u64,
 }
 
-impl Host {
+impl SimHost {
     /// Ends all connections of the process, and everything that listens, as the system does when a process is killed.
     pub(crate) fn close(&self) {
-        let mut links = self.shared.lock();
-        if links.machines.get(&self.ip) == Some(&Some(self.process)) {
-            links.machines.insert(self.ip, None);
-            links.inboxes.retain(|address, _| address.ip() != self.ip);
-            links.listeners.retain(|address, _| address.ip() != self.ip);
+        let mut state = self.shared.lock();
+        if state.hosts.get(&self.ip) == Some(&Some(self.process)) {
+            state.hosts.insert(self.ip, None);
+            state.inboxes.retain(|address, _| address.ip() != self.ip);
+            state.listeners.retain(|address, _| address.ip() != self.ip);
         }
-        let connections: Vec<u64> = links.connections.keys().copied().collect();
+        let connections: Vec<u64> = state.connections.keys().copied().collect();
         for number in connections {
             for end in 0..2 {
-                let is_own = |connection: &SimConnection| connection.is_of(end, self.process);
-                if links.connections.get(&number).is_some_and(is_own) {
-                    links.hang_up(&self.shared, number, end);
+                let is_own = |connection: &SimConnection| connection.is_owned_by(end, self.process);
+                if state.connections.get(&number).is_some_and(is_own) {
+                    state.close_end(&self.shared, number, end);
                 }
             }
         }
     }
 
     /// Waits as long as a question to another machine takes, and the answer; whether both arrive.
-    async fn is_answered(&self, by: IpAddr) -> bool {
-        for (from, to) in [(self.ip, by), (by, self.ip)] {
-            let time = self.shared.lock().latency();
+    async fn ping(&self, peer: IpAddr) -> bool {
+        for (from, to) in [(self.ip, peer), (peer, self.ip)] {
+            let time = self.shared.lock().random_latency();
             sleep(time).await;
-            let links = self.shared.lock();
-            if !links.is_whole(from, to) || !links.machines.contains_key(&by) {
+            let state = self.shared.lock();
+            if !state.is_link_up(from, to) || !state.hosts.contains_key(&peer) {
                 return false;
             }
         }
@@ -203,43 +204,43 @@ impl Host {
     }
 }
 
-impl Wires {
-    fn lock(&self) -> MutexGuard<'_, Links> {
-        lock(&self.links)
+impl SharedNetwork {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
+        lock(&self.state)
     }
 }
 
-impl Links {
-    fn number(&mut self) -> u64 {
-        self.count += 1;
-        self.count
+impl NetworkState {
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
-    fn latency(&mut self) -> Duration {
+    fn random_latency(&mut self) -> Duration {
         let more = self.delay_max.saturating_sub(DELAY_MIN);
         DELAY_MIN + more.mul_f64(self.rng.f64())
     }
 
-    fn is_whole(&self, from: IpAddr, to: IpAddr) -> bool {
-        let is_off = self.off_until.is_some_and(|until| Instant::now() < until);
-        !is_off && !self.cut.contains(&(from, to))
+    fn is_link_up(&self, from: IpAddr, to: IpAddr) -> bool {
+        let is_off = self.outage_until.is_some_and(|until| Instant::now() < until);
+        !is_off && !self.cut_links.contains(&(from, to))
     }
 
     /// Has something arrive at a moment.
-    fn send(&mut self, shared: &Wires, at: Instant, arrival: NetworkArrival) {
-        let is_first = self.arrivals.first_key_value().is_none_or(|((first, _), _)| at < *first);
-        let number = self.number();
-        self.arrivals.insert((at, number), arrival);
+    fn schedule(&mut self, shared: &SharedNetwork, at: Instant, packet: Packet) {
+        let is_first = self.in_flight.first_key_value().is_none_or(|((first, _), _)| at < *first);
+        let number = self.next_id();
+        self.in_flight.insert((at, number), packet);
         if is_first {
-            shared.hurried.notify_one();
+            shared.reschedule.notify_one();
         }
     }
 
-    fn arrive(&mut self, shared: &Wires, arrival: NetworkArrival) {
-        match arrival {
-            NetworkArrival::Datagram { from, to, bytes } => {
+    fn handle_arrival(&mut self, shared: &SharedNetwork, packet: Packet) {
+        match packet {
+            Packet::Datagram { from, to, bytes } => {
                 let is_lost =
-                    !self.is_whole(from.ip(), to.ip()) || self.udp_blocked.contains(&to.ip());
+                    !self.is_link_up(from.ip(), to.ip()) || self.udp_blocked.contains(&to.ip());
                 if let Some(inbox) = self.inboxes.get_mut(&to).filter(|_| !is_lost)
                     && inbox.datagrams.len() < DATAGRAMS_MAX
                 {
@@ -247,16 +248,16 @@ impl Links {
                     inbox.waker.take().into_iter().for_each(Waker::wake);
                 }
             }
-            NetworkArrival::Bytes { connection, end } => self.deliver(shared, connection, end),
-            NetworkArrival::Reset { connection, end } => self.reset(connection, end),
+            Packet::Bytes { connection, end } => self.deliver_segments(shared, connection, end),
+            Packet::Reset { connection, end } => self.reset(connection, end),
         }
     }
 }
 
 /// Has everything arrive when its time has come.
-async fn carry(shared: Arc<Wires>) {
+async fn deliver_packets(shared: Arc<SharedNetwork>) {
     loop {
-        let next = shared.lock().arrivals.first_key_value().map(|((at, _), _)| *at);
+        let next = shared.lock().in_flight.first_key_value().map(|((at, _), _)| *at);
         let due = async {
             match next {
                 Some(next) => sleep_until(next).await,
@@ -266,13 +267,13 @@ async fn carry(shared: Arc<Wires>) {
         tokio::select! {
             biased;
             () = due => {}
-            () = shared.hurried.notified() => continue,
+            () = shared.reschedule.notified() => continue,
         }
         let now = Instant::now();
-        let mut links = shared.lock();
-        while let Some(first) = links.arrivals.first_entry().filter(|first| first.key().0 <= now) {
-            let arrival = first.remove();
-            links.arrive(&shared, arrival);
+        let mut state = shared.lock();
+        while let Some(first) = state.in_flight.first_entry().filter(|first| first.key().0 <= now) {
+            let packet = first.remove();
+            state.handle_arrival(&shared, packet);
         }
     }
 }

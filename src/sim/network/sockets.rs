@@ -19,13 +19,14 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::sim::network::stream::SimStream;
-use crate::sim::network::{Host, Inbox};
+use crate::sim::network::{DatagramInbox, SimHost};
 
-impl Host {
+impl SimHost {
     /// What the pool of agents needs, on one port.
     pub(crate) fn pool_sockets(&self, port: u16) -> PoolSockets {
         let address = SocketAddr::new(self.ip, port);
-        let inbox = Inbox { process: self.process, datagrams: VecDeque::new(), waker: None };
+        let inbox =
+            DatagramInbox { process: self.process, datagrams: VecDeque::new(), waker: None };
         self.shared.lock().inboxes.insert(address, inbox);
         let datagrams = SimSocket { host: self.clone(), address };
         let (listener, dialer) = (Box::new(self.listen(port)), Arc::new(self.clone()));
@@ -41,24 +42,24 @@ impl Host {
 
     /// Opens a connection. A machine that does not answer is asked again and again.
     async fn connect(&self, to: SocketAddr) -> io::Result<SimStream> {
-        let mut pause = ASK_AGAIN_AFTER;
-        while !self.is_answered(to.ip()).await {
-            sleep(pause).await;
-            pause *= 2;
+        let mut backoff = SYN_RETRY_TIMEOUT;
+        while !self.ping(to.ip()).await {
+            sleep(backoff).await;
+            backoff *= 2;
         }
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let (streams, from, listener) = {
-            let mut links = self.shared.lock();
-            let process = links.machines.get(&to.ip()).copied().flatten().ok_or_else(refused)?;
-            let listener = links.listeners.get(&to).cloned().ok_or_else(refused)?;
-            let port = u16::try_from(links.number() % 20_000).unwrap_or_default() + 40_000;
+            let mut state = self.shared.lock();
+            let process = state.hosts.get(&to.ip()).copied().flatten().ok_or_else(refused)?;
+            let listener = state.listeners.get(&to).cloned().ok_or_else(refused)?;
+            let port = u16::try_from(state.next_id() % 20_000).unwrap_or_default() + 40_000;
             let from = SocketAddr::new(self.ip, port);
             let ends = [(self.process, from), (process, to)];
-            (links.join(&self.shared, ends), from, listener)
+            (state.open_connection(&self.shared, ends), from, listener)
         };
-        let [near, far] = streams;
-        listener.send((far, from)).map_err(|_| refused())?;
-        Ok(near)
+        let [local, remote] = streams;
+        listener.send((remote, from)).map_err(|_| refused())?;
+        Ok(local)
     }
 }
 
@@ -94,12 +95,12 @@ impl IncomingStream for SimStream {
     }
 }
 
-impl Dialer for Host {
+impl Dialer for SimHost {
     type Stream = SimStream;
     type RawStream = SimStream;
 
     async fn dial(&self, to: SocketAddr) -> io::Result<SimStream> {
-        Ok(self.connect(to).await?.taking_back())
+        Ok(self.connect(to).await?.discard_on_close())
     }
 
     async fn upgrade_tls(&self, stream: SimStream, _: SocketAddr) -> io::Result<SimStream> {
@@ -107,9 +108,10 @@ impl Dialer for Host {
     }
 }
 
-impl StreamDialer for Host {
+impl StreamDialer for SimHost {
     fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>> {
-        let found = self.shared.lock().names.get(host).map(|ip| vec![SocketAddr::new(*ip, port)]);
+        let found =
+            self.shared.lock().hostnames.get(host).map(|ip| vec![SocketAddr::new(*ip, port)]);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, "nobody has this name");
         Box::pin(ready(found.ok_or_else(unknown)))
     }
@@ -123,15 +125,15 @@ impl StreamDialer for Host {
         to: SocketAddr,
     ) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
-            let give_up = Instant::now() + UNREACHABLE_WAIT;
+            let deadline = Instant::now() + UNREACHABLE_WAIT;
             let is_blocked = self.shared.lock().udp_blocked.contains(&to.ip());
             if !is_blocked
-                && self.is_answered(to.ip()).await
+                && self.ping(to.ip()).await
                 && !self.shared.lock().inboxes.contains_key(&to)
             {
                 return true;
             }
-            sleep_until(give_up).await;
+            sleep_until(deadline).await;
             false
         })
     }
@@ -139,14 +141,14 @@ impl StreamDialer for Host {
 
 /// Sends and takes datagrams.
 struct SimSocket {
-    host: Host,
+    host: SimHost,
     address: SocketAddr,
 }
 
 impl DatagramSocket for SimSocket {
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
-        let mut links = self.host.shared.lock();
-        match links.inboxes.get_mut(&self.address) {
+        let mut state = self.host.shared.lock();
+        match state.inboxes.get_mut(&self.address) {
             Some(inbox) if !inbox.datagrams.is_empty() => return Poll::Ready(()),
             Some(inbox) => inbox.waker = Some(context.waker().clone()),
             None => {}
@@ -155,8 +157,8 @@ impl DatagramSocket for SimSocket {
     }
 
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        let mut links = self.host.shared.lock();
-        let inbox = links.inboxes.get_mut(&self.address);
+        let mut state = self.host.shared.lock();
+        let inbox = state.inboxes.get_mut(&self.address);
         let next = inbox.and_then(|inbox| inbox.datagrams.pop_front());
         let (bytes, from) = next.ok_or(io::ErrorKind::WouldBlock)?;
         let length = bytes.len().min(buffer.len());
@@ -166,25 +168,25 @@ impl DatagramSocket for SimSocket {
 
     fn send(&self, datagram: &[u8], to: SocketAddr) {
         let shared = &self.host.shared;
-        let mut links = shared.lock();
-        let at = Instant::now() + links.latency();
+        let mut state = shared.lock();
+        let at = Instant::now() + state.random_latency();
         let (from, bytes) = (self.address, datagram.to_vec());
-        links.send(shared, at, super::NetworkArrival::Datagram { from, to, bytes });
+        state.schedule(shared, at, super::Packet::Datagram { from, to, bytes });
     }
 }
 
 impl Drop for SimSocket {
     fn drop(&mut self) {
-        let mut links = self.host.shared.lock();
-        let is_own = |inbox: &Inbox| inbox.process == self.host.process;
-        if links.inboxes.get(&self.address).is_some_and(is_own) {
-            links.inboxes.remove(&self.address);
+        let mut state = self.host.shared.lock();
+        let is_own = |inbox: &DatagramInbox| inbox.process == self.host.process;
+        if state.inboxes.get(&self.address).is_some_and(is_own) {
+            state.inboxes.remove(&self.address);
         }
     }
 }
 
 /// The time after which the system asks a machine again for a connection. Each further time is twice as long.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const SYN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the message that a port is closed.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);

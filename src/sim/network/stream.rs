@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use crate::sim::network::{Links, NetworkArrival, Wires};
+use crate::sim::network::{NetworkState, Packet, SharedNetwork};
 
 /// A connection, as the systems at its two ends know it.
 pub(super) struct SimConnection {
@@ -25,25 +25,25 @@ struct ConnectionSide {
     /// Whether the process has closed it.
     is_closed: bool,
     /// Whether closing it takes back what has not arrived.
-    takes_back: bool,
+    discards_on_close: bool,
     /// What was written here and has not arrived, with its moments of arrival.
-    sent: VecDeque<(Instant, StreamPiece)>,
-    sent_bytes: usize,
+    in_flight: VecDeque<(Instant, StreamSegment)>,
+    in_flight_bytes: usize,
     /// The pause after which the system repeats what did not arrive; nothing, while the way is whole.
-    pause: Option<Duration>,
+    retransmit_timeout: Option<Duration>,
     /// What has arrived and was not read.
-    read: VecDeque<u8>,
+    received: VecDeque<u8>,
     /// Whether the other end sends no more.
-    is_over: bool,
+    is_eof: bool,
     is_reset: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-enum StreamPiece {
+enum StreamSegment {
     Bytes(Vec<u8>),
     /// Nothing comes after it.
-    End,
+    Fin,
 }
 
 impl ConnectionSide {
@@ -52,12 +52,12 @@ impl ConnectionSide {
             address,
             process,
             is_closed: false,
-            takes_back: false,
-            sent: VecDeque::new(),
-            sent_bytes: 0,
-            pause: None,
-            read: VecDeque::new(),
-            is_over: false,
+            discards_on_close: false,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            retransmit_timeout: None,
+            received: VecDeque::new(),
+            is_eof: false,
             is_reset: false,
             reader: None,
             writer: None,
@@ -72,35 +72,41 @@ impl ConnectionSide {
 }
 
 impl SimConnection {
-    pub(super) fn is_of(&self, end: usize, process: u64) -> bool {
+    pub(super) fn is_owned_by(&self, end: usize, process: u64) -> bool {
         self.ends[end].process == process
     }
 }
 
-impl Links {
+impl NetworkState {
     /// Connects two processes; the stream of each.
-    pub(super) fn join(
+    pub(super) fn open_connection(
         &mut self,
-        shared: &Arc<Wires>,
+        shared: &Arc<SharedNetwork>,
         ends: [(u64, SocketAddr); 2],
     ) -> [SimStream; 2] {
-        let connection = self.number();
+        let connection = self.next_id();
         self.connections.insert(connection, SimConnection { ends: ends.map(ConnectionSide::new) });
         [0, 1].map(|end| SimStream { shared: Arc::clone(shared), connection, end })
     }
 
     /// Has a piece arrive after all that was sent before it.
-    fn post(&mut self, shared: &Wires, connection: u64, end: usize, piece: StreamPiece) {
-        let at = Instant::now() + self.latency();
+    fn send_segment(
+        &mut self,
+        shared: &SharedNetwork,
+        connection: u64,
+        end: usize,
+        segment: StreamSegment,
+    ) {
+        let at = Instant::now() + self.random_latency();
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
-        let own = &mut ends[end];
-        let at = own.sent.back().map_or(at, |(last, _)| at.max(*last));
-        own.sent.push_back((at, piece));
-        self.send(shared, at, NetworkArrival::Bytes { connection, end });
+        let local = &mut ends[end];
+        let at = local.in_flight.back().map_or(at, |(last, _)| at.max(*last));
+        local.in_flight.push_back((at, segment));
+        self.schedule(shared, at, Packet::Bytes { connection, end });
     }
 
     /// Has what one end sent arrive at the other one, as far as its time has come.
-    pub(super) fn deliver(&mut self, shared: &Wires, connection: u64, end: usize) {
+    pub(super) fn deliver_segments(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
         let now = Instant::now();
         let Some(SimConnection { ends: [one, two] }) = self.connections.get(&connection) else {
             return;
@@ -108,79 +114,82 @@ impl Links {
         let (from, to) = if end == 0 { (one, two) } else { (two, one) };
         let (from_ip, to_ip) = (from.address.ip(), to.address.ip());
         // What came after the first loss waits for the repetition.
-        let is_due = from.sent.front().is_some_and(|(at, _)| *at <= now);
+        let is_due = from.in_flight.front().is_some_and(|(at, _)| *at <= now);
         if !is_due {
             return;
         }
-        let is_known = !to.is_closed;
-        let is_there = self.machines.contains_key(&to_ip);
-        let is_whole = is_there && self.is_whole(from_ip, to_ip);
-        let is_heard = self.is_whole(to_ip, from_ip);
+        let is_peer_open = !to.is_closed;
+        let host_exists = self.hosts.contains_key(&to_ip);
+        let is_link_up = host_exists && self.is_link_up(from_ip, to_ip);
+        let is_return_link_up = self.is_link_up(to_ip, from_ip);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
-        if !is_whole || (!is_known && !is_heard) {
-            let pause = ends[end].pause.map_or(REPEAT_AFTER, |pause| pause * 2);
-            ends[end].pause = Some(pause);
+        if !is_link_up || (!is_peer_open && !is_return_link_up) {
+            let timeout =
+                ends[end].retransmit_timeout.map_or(RETRANSMIT_TIMEOUT, |timeout| timeout * 2);
+            ends[end].retransmit_timeout = Some(timeout);
             // Nothing of it is due before: an arrival that is under way finds nothing.
-            for (at, _) in &mut ends[end].sent {
-                *at = (*at).max(now + pause);
+            for (at, _) in &mut ends[end].in_flight {
+                *at = (*at).max(now + timeout);
             }
-            return self.send(shared, now + pause, NetworkArrival::Bytes { connection, end });
+            return self.schedule(shared, now + timeout, Packet::Bytes { connection, end });
         }
-        if !is_known {
-            let at = now + self.latency();
-            return self.send(shared, at, NetworkArrival::Reset { connection, end });
+        if !is_peer_open {
+            let at = now + self.random_latency();
+            return self.schedule(shared, at, Packet::Reset { connection, end });
         }
-        ends[end].pause = None;
-        while ends[end].sent.front().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, piece)) = ends[end].sent.pop_front() else { break };
-            match piece {
-                StreamPiece::Bytes(bytes) => {
-                    ends[end].sent_bytes -= bytes.len();
-                    ends[1 - end].read.extend(bytes);
+        ends[end].retransmit_timeout = None;
+        while ends[end].in_flight.front().is_some_and(|(at, _)| *at <= now) {
+            let Some((_, segment)) = ends[end].in_flight.pop_front() else { break };
+            match segment {
+                StreamSegment::Bytes(bytes) => {
+                    ends[end].in_flight_bytes -= bytes.len();
+                    ends[1 - end].received.extend(bytes);
                 }
-                StreamPiece::End => ends[1 - end].is_over = true,
+                StreamSegment::Fin => ends[1 - end].is_eof = true,
             }
         }
         ends[1 - end].reader.take().into_iter().for_each(Waker::wake);
-        self.forget(connection);
+        self.remove_if_closed(connection);
     }
 
     /// One end hears that the other one is gone.
     pub(super) fn reset(&mut self, connection: u64, end: usize) {
         if let Some(SimConnection { ends }) = self.connections.get_mut(&connection) {
             ends[end].is_reset = true;
-            ends[end].sent.clear();
+            ends[end].in_flight.clear();
             ends[end].wake();
         }
-        self.forget(connection);
+        self.remove_if_closed(connection);
     }
 
-    pub(super) fn hang_up(&mut self, shared: &Wires, connection: u64, end: usize) {
+    pub(super) fn close_end(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         if std::mem::replace(&mut ends[end].is_closed, true) {
             return;
         }
         ends[end].wake();
         let [from, to] = [end, 1 - end].map(|end| ends[end].address.ip());
-        let (takes_back, is_repeated) = (ends[end].takes_back, ends[end].pause.is_some());
-        let is_whole = self.is_whole(from, to);
-        if takes_back
-            && (is_repeated || !is_whole)
+        let (discards_on_close, is_retransmitting) =
+            (ends[end].discards_on_close, ends[end].retransmit_timeout.is_some());
+        let is_link_up = self.is_link_up(from, to);
+        if discards_on_close
+            && (is_retransmitting || !is_link_up)
             && let Some(SimConnection { ends }) = self.connections.get_mut(&connection)
         {
-            ends[end].sent.clear();
+            ends[end].in_flight.clear();
         }
         // The message that nothing will come is not repeated.
-        if is_whole || !takes_back {
-            self.post(shared, connection, end, StreamPiece::End);
+        if is_link_up || !discards_on_close {
+            self.send_segment(shared, connection, end, StreamSegment::Fin);
         }
-        self.forget(connection);
+        self.remove_if_closed(connection);
     }
 
     /// Forgets a connection that is closed at both ends.
-    fn forget(&mut self, connection: u64) {
-        let is_over = |SimConnection { ends }: &SimConnection| ends.iter().all(|end| end.is_closed);
-        if self.connections.get(&connection).is_some_and(is_over) {
+    fn remove_if_closed(&mut self, connection: u64) {
+        let is_closed =
+            |SimConnection { ends }: &SimConnection| ends.iter().all(|end| end.is_closed);
+        if self.connections.get(&connection).is_some_and(is_closed) {
             self.connections.remove(&connection);
         }
     }
@@ -188,18 +197,18 @@ impl Links {
 
 /// One end of a connection. The other one hears when it is dropped.
 pub(crate) struct SimStream {
-    shared: Arc<Wires>,
+    shared: Arc<SharedNetwork>,
     connection: u64,
     end: usize,
 }
 
 impl SimStream {
     /// Has what has not arrived when it is dropped never arrive.
-    pub(super) fn taking_back(self) -> Self {
+    pub(super) fn discard_on_close(self) -> Self {
         if let Some(SimConnection { ends }) =
             self.shared.lock().connections.get_mut(&self.connection)
         {
-            ends[self.end].takes_back = true;
+            ends[self.end].discards_on_close = true;
         }
         self
     }
@@ -211,29 +220,29 @@ impl AsyncRead for SimStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut links = self.shared.lock();
-        let Some(SimConnection { ends }) = links.connections.get_mut(&self.connection) else {
+        let mut state = self.shared.lock();
+        let Some(SimConnection { ends }) = state.connections.get_mut(&self.connection) else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         };
-        let own = &mut ends[self.end];
-        if !own.read.is_empty() {
-            let count = own.read.len().min(buffer.remaining());
-            let (first, second) = own.read.as_slices();
+        let local = &mut ends[self.end];
+        if !local.received.is_empty() {
+            let count = local.received.len().min(buffer.remaining());
+            let (first, second) = local.received.as_slices();
             let first = &first[..first.len().min(count)];
             buffer.put_slice(first);
             buffer.put_slice(&second[..count - first.len()]);
-            own.read.drain(..count);
+            local.received.drain(..count);
             // There is room for more.
             ends[1 - self.end].writer.take().into_iter().for_each(Waker::wake);
             return Poll::Ready(Ok(()));
         }
-        if own.is_reset || own.is_closed {
+        if local.is_reset || local.is_closed {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        if own.is_over {
+        if local.is_eof {
             return Poll::Ready(Ok(()));
         }
-        own.reader = Some(context.waker().clone());
+        local.reader = Some(context.waker().clone());
         Poll::Pending
     }
 }
@@ -244,24 +253,29 @@ impl AsyncWrite for SimStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut links = self.shared.lock();
-        let Some(SimConnection { ends }) = links.connections.get_mut(&self.connection) else {
+        let mut state = self.shared.lock();
+        let Some(SimConnection { ends }) = state.connections.get_mut(&self.connection) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
-        let unread = ends[1 - self.end].read.len();
-        let own = &mut ends[self.end];
-        if own.is_reset || own.is_closed {
+        let unread = ends[1 - self.end].received.len();
+        let local = &mut ends[self.end];
+        if local.is_reset || local.is_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = BUFFER_BYTES.saturating_sub(unread + own.sent_bytes);
-        if room == 0 {
-            own.writer = Some(context.waker().clone());
+        let capacity = BUFFER_BYTES.saturating_sub(unread + local.in_flight_bytes);
+        if capacity == 0 {
+            local.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let taken = &bytes[..bytes.len().min(room)];
-        own.sent_bytes += taken.len();
-        links.post(&self.shared, self.connection, self.end, StreamPiece::Bytes(taken.to_vec()));
-        Poll::Ready(Ok(taken.len()))
+        let accepted = &bytes[..bytes.len().min(capacity)];
+        local.in_flight_bytes += accepted.len();
+        state.send_segment(
+            &self.shared,
+            self.connection,
+            self.end,
+            StreamSegment::Bytes(accepted.to_vec()),
+        );
+        Poll::Ready(Ok(accepted.len()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -269,19 +283,24 @@ impl AsyncWrite for SimStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.shared.lock().post(&self.shared, self.connection, self.end, StreamPiece::End);
+        self.shared.lock().send_segment(
+            &self.shared,
+            self.connection,
+            self.end,
+            StreamSegment::Fin,
+        );
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        self.shared.lock().hang_up(&self.shared, self.connection, self.end);
+        self.shared.lock().close_end(&self.shared, self.connection, self.end);
     }
 }
 
 /// The time after which the system repeats what did not arrive. Each further time is twice as long.
-const REPEAT_AFTER: Duration = Duration::from_millis(200);
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// What one direction of a connection holds, in bytes.
 const BUFFER_BYTES: usize = 256 * 1024;

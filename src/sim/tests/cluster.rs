@@ -8,18 +8,18 @@ use lictor_state::catalog::fixture::kv_set;
 use lictor_state::cluster::{PeerChange, ProposeError, Proposer as _, ReadConsistency};
 use tokio::time::{Instant, timeout};
 
-use crate::sim::Servers;
+use crate::sim::SimServers;
 
-async fn change(servers: &Servers, through: u8, change: PeerChange) {
-    servers.node(through).change_peers(&Principal::Agent, change).await.unwrap();
+async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
+    servers.node(via).change_peers(&Principal::Agent, change).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_servers_agree_and_each_shows_what_it_wrote() {
-    let servers = Servers::founded(3).await;
+async fn servers_agree_and_read_their_own_writes() {
+    let servers = SimServers::start_cluster(3).await;
     for number in 1..=3 {
         let key = format!("k{number}");
-        assert!(matches!(servers.set(number, &key).await, Ok(Reply::Done(_))));
+        assert!(matches!(servers.set_key(number, &key).await, Ok(Reply::Done(_))));
         assert!(servers.keys(number).contains(&key), "{number} does not show its own write");
     }
     for number in 1..=3 {
@@ -30,13 +30,13 @@ async fn three_servers_agree_and_each_shows_what_it_wrote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_through_a_follower_sees_the_last_write() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn follower_read_sees_the_last_write() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let follower = leader % 3 + 1;
     for number in 0..20 {
         let key = format!("k{number}");
-        servers.set(leader, &key).await.unwrap();
+        servers.set_key(leader, &key).await.unwrap();
         servers.node(follower).read_barrier(ReadConsistency::Lease).await.unwrap();
         assert!(servers.keys(follower).contains(&key));
     }
@@ -44,15 +44,15 @@ async fn a_read_through_a_follower_sees_the_last_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_cut_off_is_replaced_and_says_so() {
-    let servers = Servers::founded(3).await;
-    let old = servers.leader().await;
+async fn isolated_leader_is_replaced_and_reports_no_leader() {
+    let servers = SimServers::start_cluster(3).await;
+    let old = servers.wait_for_leader().await;
     let other = old % 3 + 1;
-    servers.set(old, "before").await.unwrap();
+    servers.set_key(old, "before").await.unwrap();
     servers.isolate(old);
     // Taken while the lease lasts, and never agreed on.
-    assert_eq!(servers.set(old, "lost").await, Err(ProposeError::Unknown));
-    assert_eq!(servers.set(old, "refused").await, Err(ProposeError::NoLeader));
+    assert_eq!(servers.set_key(old, "lost").await, Err(ProposeError::Unknown));
+    assert_eq!(servers.set_key(old, "refused").await, Err(ProposeError::NoLeader));
     let contact = servers.node(old).leader_contact();
     assert!(!contact.has_leader && Duration::from_secs(10) < contact.last_contact, "{contact:?}");
     assert_eq!(servers.node(old).cluster_status().leader, None);
@@ -60,41 +60,41 @@ async fn a_leader_that_is_cut_off_is_replaced_and_says_so() {
         servers.node(old).read_barrier(ReadConsistency::Lease).await,
         Err(ProposeError::NoLeader)
     ));
-    servers.set(other, "after").await.unwrap();
+    servers.set_key(other, "after").await.unwrap();
     servers.net.heal();
-    servers.shows(old, "after").await;
+    servers.wait_for_key(old, "after").await;
     assert_eq!(servers.keys(old), ["after", "before"]);
     servers.stop().await;
 }
 
 /// Whoever repeats it could make it twice: the next leader may have got it.
 #[tokio::test(start_paused = true)]
-async fn a_write_that_was_dropped_from_the_log_is_not_repeated() {
-    let servers = Servers::founded(3).await;
-    let old = servers.leader().await;
+async fn truncated_write_is_not_retried() {
+    let servers = SimServers::start_cluster(3).await;
+    let old = servers.wait_for_leader().await;
     let other = old % 3 + 1;
     servers.isolate(old);
     let replaced = async {
-        servers.set(other, "after").await.unwrap();
+        servers.set_key(other, "after").await.unwrap();
         servers.net.heal();
     };
-    let (dropped, ()) = tokio::join!(servers.set(old, "dropped"), replaced);
+    let (dropped, ()) = tokio::join!(servers.set_key(old, "dropped"), replaced);
     assert_eq!(dropped, Err(ProposeError::Unknown));
     assert_eq!(servers.keys(other), ["after"]);
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_leader_is_replaced_when_its_lease_is_over() {
+async fn killed_leader_is_replaced_after_its_lease() {
     let mut worst = Duration::ZERO;
     for _ in 0..10 {
-        let servers = Servers::founded(3).await;
-        let leader = servers.leader().await;
+        let servers = SimServers::start_cluster(3).await;
+        let leader = servers.wait_for_leader().await;
         let other = leader % 3 + 1;
-        servers.set(leader, "before").await.unwrap();
+        servers.set_key(leader, "before").await.unwrap();
         let killed = Instant::now();
         servers.kill(leader);
-        servers.set(other, "after").await.unwrap();
+        servers.set_key(other, "after").await.unwrap();
         worst = worst.max(killed.elapsed());
         assert_eq!(servers.keys(other), ["after", "before"]);
         servers.stop().await;
@@ -103,22 +103,22 @@ async fn a_killed_leader_is_replaced_when_its_lease_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_cannot_write_its_state_is_replaced() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn leader_with_a_failed_state_write_is_replaced() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let other = leader % 3 + 1;
-    servers.set(leader, "before").await.unwrap();
+    servers.set_key(leader, "before").await.unwrap();
     // Its log is whole, and nothing is written to it.
     servers.node(leader).test_hooks().fail_disk("a write to the state failed");
-    servers.set(other, "after").await.unwrap();
+    servers.set_key(other, "after").await.unwrap();
     assert_eq!(servers.keys(other), ["after", "before"]);
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_while_the_leader_dies_is_made_once_or_called_unknown() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn write_during_leader_crash_is_applied_or_unknown() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let other = leader % 3 + 1;
     let mut acknowledged = Vec::new();
     for number in 0..40 {
@@ -131,23 +131,23 @@ async fn a_write_while_the_leader_dies_is_made_once_or_called_unknown() {
             let (written, ()) = tokio::join!(write, killed);
             match written {
                 Ok(_) => acknowledged.push(key),
-                Err(fault) => assert_eq!(fault, ProposeError::Unknown),
+                Err(error) => assert_eq!(error, ProposeError::Unknown),
             }
             continue;
         }
-        servers.set(other, &key).await.unwrap();
+        servers.set_key(other, &key).await.unwrap();
         acknowledged.push(key);
     }
-    let shown = servers.keys(other);
-    assert!(acknowledged.iter().all(|key| shown.contains(key)), "{shown:?}");
+    let keys = servers.keys(other);
+    assert!(acknowledged.iter().all(|key| keys.contains(key)), "{keys:?}");
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_are_killed_and_nothing_is_lost() {
-    let servers = Servers::founded(3).await;
+async fn killing_all_servers_loses_nothing() {
+    let servers = SimServers::start_cluster(3).await;
     for number in 0..30 {
-        servers.set(number % 3 + 1, &format!("k{number:02}")).await.unwrap();
+        servers.set_key(number % 3 + 1, &format!("k{number:02}")).await.unwrap();
     }
     let before = servers.keys(1);
     for number in 1..=3 {
@@ -157,17 +157,17 @@ async fn all_are_killed_and_nothing_is_lost() {
         servers.start(number).await;
     }
     for number in 1..=3 {
-        servers.shows(number, "k29").await;
+        servers.wait_for_key(number, "k29").await;
         assert_eq!(servers.keys(number), before);
     }
-    servers.set(2, "after").await.unwrap();
+    servers.set_key(2, "after").await.unwrap();
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn servers_that_all_moved_find_each_other() {
-    let servers = Servers::founded(3).await;
-    servers.set(1, "before").await.unwrap();
+async fn cluster_recovers_after_all_addresses_change() {
+    let servers = SimServers::start_cluster(3).await;
+    servers.set_key(1, "before").await.unwrap();
     for number in 1..=3 {
         servers.kill(number);
     }
@@ -182,7 +182,7 @@ async fn servers_that_all_moved_find_each_other() {
     let peers: Vec<_> = (1..=3).map(|number| servers.peer(number).unwrap()).collect();
     let located = Instant::now();
     (1..=3).for_each(|number| servers.node(number).update_peer_addresses(&peers));
-    servers.set(2, "after").await.unwrap();
+    servers.set_key(2, "after").await.unwrap();
     assert!(located.elapsed() < Duration::from_secs(2), "{:?}", located.elapsed());
     assert_eq!(servers.keys(2), ["after", "before"]);
     servers.stop().await;
@@ -190,9 +190,9 @@ async fn servers_that_all_moved_find_each_other() {
 
 /// A lease is a promise that the published catalog is fresh.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_has_just_started_shows_everything_once_it_has_a_lease() {
-    let servers = Servers::founded(3).await;
-    servers.set(1, "before").await.unwrap();
+async fn new_leader_is_up_to_date_once_it_has_a_lease() {
+    let servers = SimServers::start_cluster(3).await;
+    servers.set_key(1, "before").await.unwrap();
     for _ in 0..10 {
         for number in 1..=3 {
             servers.kill(number);
@@ -200,29 +200,29 @@ async fn a_leader_that_has_just_started_shows_everything_once_it_has_a_lease() {
         for number in 1..=3 {
             servers.start(number).await;
         }
-        let leader = servers.leader().await;
+        let leader = servers.wait_for_leader().await;
         assert_eq!(servers.keys(leader), ["before"]);
     }
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_server_is_another_one() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn wiped_server_has_a_new_identity() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let wiped = leader % 3 + 1;
-    servers.set(leader, "before").await.unwrap();
+    servers.set_key(leader, "before").await.unwrap();
     let old = servers.node(wiped).id();
     servers.kill(wiped);
-    servers.wipe(wiped);
+    servers.wipe_disk(wiped);
     servers.start(wiped).await;
     // What is meant for the old one is refused, so it does not vote in its place.
-    servers.set(leader, "meanwhile").await.unwrap();
+    servers.set_key(leader, "meanwhile").await.unwrap();
     assert!(!servers.reader(wiped).load().is_ready());
-    change(&servers, leader, PeerChange::Remove(old)).await;
-    change(&servers, leader, PeerChange::Add(servers.peer(wiped).unwrap())).await;
-    servers.shows(wiped, "meanwhile").await;
-    change(&servers, wiped, PeerChange::Promote(servers.node(wiped).id())).await;
+    change_peers(&servers, leader, PeerChange::Remove(old)).await;
+    change_peers(&servers, leader, PeerChange::Add(servers.peer(wiped).unwrap())).await;
+    servers.wait_for_key(wiped, "meanwhile").await;
+    change_peers(&servers, wiped, PeerChange::Promote(servers.node(wiped).id())).await;
     let cluster = servers.node(wiped).cluster_status();
     assert!(cluster.peers.iter().all(|peer| peer.is_voter && peer.id != old), "{cluster:?}");
     assert_eq!(cluster.peers.len(), 3);
@@ -230,47 +230,47 @@ async fn a_wiped_server_is_another_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_server_gets_the_state_that_the_log_has_forgotten() {
-    let servers = Servers::default();
-    servers.forget_soon();
+async fn new_server_gets_a_snapshot_after_a_log_purge() {
+    let servers = SimServers::default();
+    servers.purge_logs_early();
     servers.start(1).await;
-    servers.found(&[1]).await;
+    servers.bootstrap(&[1]).await;
     for number in 0..200 {
-        servers.set(1, &format!("k{}", number % 100)).await.unwrap();
+        servers.set_key(1, &format!("k{}", number % 100)).await.unwrap();
     }
     let cluster = servers.node(1).cluster_status();
     assert!(0 < cluster.snapshot_index, "the log was never purged: {cluster:?}");
     servers.start(2).await;
-    change(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
-    servers.shows(2, "k99").await;
-    servers.set(2, "new").await.unwrap();
+    change_peers(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
+    servers.wait_for_key(2, "k99").await;
+    servers.set_key(2, "new").await.unwrap();
     assert_eq!(servers.keys(2), servers.keys(1));
     servers.stop().await;
 }
 
 /// A follower that is a little behind when the log is purged must not be sent the whole state for that.
 #[tokio::test(start_paused = true)]
-async fn a_server_that_was_away_briefly_gets_what_it_missed_from_the_log() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn briefly_absent_server_catches_up_from_the_log() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let away = leader % 3 + 1;
     servers.kill(away);
     for number in 0..200 {
-        servers.set(leader, &format!("k{}", number % 100)).await.unwrap();
+        servers.set_key(leader, &format!("k{}", number % 100)).await.unwrap();
     }
     assert!(0 < servers.node(leader).cluster_status().snapshot_index);
     servers.start(away).await;
-    servers.set(leader, "last").await.unwrap();
-    servers.shows(away, "last").await;
+    servers.set_key(leader, "last").await.unwrap();
+    servers.wait_for_key(away, "last").await;
     assert!(!servers.node(leader).test_hooks().is_sending_snapshot());
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_server_gets_in_under_steady_writes() {
-    let servers = Servers::founded(1).await;
+async fn new_server_catches_up_under_steady_writes() {
+    let servers = SimServers::start_cluster(1).await;
     let value = "x".repeat(100_000);
-    let write = async |servers: &Servers, number: u32| {
+    let write = async |servers: &SimServers, number: u32| {
         let set = kv_set(format!("k{}", number % 200), &value, None);
         servers.node(1).propose(&Principal::Agent, set).await.unwrap();
     };
@@ -278,7 +278,7 @@ async fn a_new_server_gets_in_under_steady_writes() {
         write(&servers, number).await;
     }
     servers.start(2).await;
-    change(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
+    change_peers(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
     for number in 0.. {
         write(&servers, number).await;
         if servers.reader(2).load().is_ready() {
@@ -286,20 +286,20 @@ async fn a_new_server_gets_in_under_steady_writes() {
         }
         assert!(number < 5_000, "{:?}", servers.node(1).cluster_status());
     }
-    servers.set(1, "last").await.unwrap();
-    servers.shows(2, "last").await;
+    servers.set_key(1, "last").await.unwrap();
+    servers.wait_for_key(2, "last").await;
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_server_rests() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn removed_server_does_not_disrupt_the_cluster() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let removed = leader % 3 + 1;
     let term = servers.node(leader).cluster_status().term;
     // So that it does not hear of its removal.
     servers.isolate(removed);
-    change(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
+    change_peers(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
     servers.net.heal();
     timeout(Duration::from_secs(10), servers.node(removed).test_hooks().wait_until_removed())
         .await
@@ -309,10 +309,10 @@ async fn a_removed_server_rests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hands_over_has_no_lease_any_more() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
-    servers.set(leader, "before").await.unwrap();
+async fn leadership_transfer_ends_the_lease() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    servers.set_key(leader, "before").await.unwrap();
     let leader = servers.node(leader);
     assert!(leader.test_hooks().holds_lease());
     leader.test_hooks().begin_leadership_transfer();
@@ -321,18 +321,18 @@ async fn a_leader_that_hands_over_has_no_lease_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_hands_over() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
-    change(&servers, leader % 3 + 1, PeerChange::Lead(None)).await;
-    assert_ne!(servers.leader().await, leader);
-    servers.set(leader, "after").await.unwrap();
+async fn leadership_can_be_transferred() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
+    change_peers(&servers, leader % 3 + 1, PeerChange::Lead(None)).await;
+    assert_ne!(servers.wait_for_leader().await, leader);
+    servers.set_key(leader, "after").await.unwrap();
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_overlapping_sets_of_servers_make_one_cluster() {
-    let servers = Servers::default();
+async fn overlapping_bootstraps_form_one_cluster() {
+    let servers = SimServers::default();
     for number in 1..=5 {
         servers.start(number).await;
     }
@@ -341,54 +341,54 @@ async fn two_overlapping_sets_of_servers_make_one_cluster() {
     let (first, second) =
         tokio::join!(one.bootstrap_cluster(set([1, 3, 5])), two.bootstrap_cluster(set([2, 3, 4])));
     assert!(first.is_ok(), "{first:?}");
-    let fault = second.unwrap_err().to_string();
-    assert!(fault.starts_with("cannot found a cluster: "), "{fault}");
-    servers.leader().await;
+    let error = second.unwrap_err().to_string();
+    assert!(error.starts_with("cannot found a cluster: "), "{error}");
+    servers.wait_for_leader().await;
     // It is refused again once there is a cluster, and joins that one instead.
-    let fault = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
-    assert_eq!(fault, "cannot found a cluster: n3 belongs to a cluster already");
+    let error = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
+    assert_eq!(error, "cannot found a cluster: n3 belongs to a cluster already");
     for number in [2, 4] {
-        change(&servers, 1, PeerChange::Add(servers.peer(number).unwrap())).await;
+        change_peers(&servers, 1, PeerChange::Add(servers.peer(number).unwrap())).await;
     }
-    servers.set(4, "one").await.unwrap();
+    servers.set_key(4, "one").await.unwrap();
     servers.stop().await;
 }
 
 /// openraft#2080: the heartbeats that one server still gets must not keep it from voting.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_reaches_one_server_only_is_replaced() {
-    let servers = Servers::founded(5).await;
-    let leader = servers.leader().await;
+async fn leader_that_reaches_only_one_server_is_replaced() {
+    let servers = SimServers::start_cluster(5).await;
+    let leader = servers.wait_for_leader().await;
     let bridge = leader % 5 + 1;
     servers.isolate(leader);
-    servers.connect(leader, bridge);
+    servers.reconnect(leader, bridge);
     let other = bridge % 5 + 1;
     // What was sent to the old leader is lost.
-    let written = async { while servers.set(other, "after").await.is_err() {} };
+    let written = async { while servers.set_key(other, "after").await.is_err() {} };
     timeout(Duration::from_secs(10), written).await.unwrap();
     assert_ne!(servers.node(other).cluster_status().leader, Some(servers.node(leader).id()));
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_removed_leaves_the_others_a_leader() {
-    let servers = Servers::founded(3).await;
-    let leader = servers.leader().await;
+async fn removing_the_leader_elects_a_new_one() {
+    let servers = SimServers::start_cluster(3).await;
+    let leader = servers.wait_for_leader().await;
     let other = leader % 3 + 1;
-    change(&servers, other, PeerChange::Remove(servers.node(leader).id())).await;
-    servers.set(other, "after").await.unwrap();
+    change_peers(&servers, other, PeerChange::Remove(servers.node(leader).id())).await;
+    servers.set_key(other, "after").await.unwrap();
     let cluster = servers.node(other).cluster_status();
     assert_eq!(cluster.peers.len(), 2);
     servers.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_the_servers_that_lost_its_leader_is_finished() {
+async fn membership_change_completes_after_leader_crash() {
     for delay_us in (0..6_000).step_by(500) {
-        let servers = Servers::founded(3).await;
-        let leader = servers.leader().await;
+        let servers = SimServers::start_cluster(3).await;
+        let leader = servers.wait_for_leader().await;
         servers.start(4).await;
-        change(&servers, leader, PeerChange::Add(servers.peer(4).unwrap())).await;
+        change_peers(&servers, leader, PeerChange::Add(servers.peer(4).unwrap())).await;
         let node = servers.node(leader);
         let promoted = PeerChange::Promote(servers.node(4).id());
         let changed = node.change_peers(&Principal::Agent, promoted);
@@ -397,8 +397,8 @@ async fn a_change_of_the_servers_that_lost_its_leader_is_finished() {
             servers.kill(leader);
         };
         let (_changed_or_unknown, ()) = tokio::join!(changed, killed);
-        let next = servers.leader().await;
-        servers.set(next, "after").await.unwrap();
+        let next = servers.wait_for_leader().await;
+        servers.set_key(next, "after").await.unwrap();
         let finished = async {
             while servers.node(next).test_hooks().is_joint_consensus() {
                 tokio::time::sleep(Duration::from_millis(10)).await;

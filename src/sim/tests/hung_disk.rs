@@ -10,23 +10,23 @@ use lictor_state::catalog::command::KvSet;
 use lictor_state::cluster::Proposer as _;
 use tokio::time::{sleep, timeout};
 
-use crate::sim::Servers;
-use crate::sim::agents::{Agent, Agents};
+use crate::sim::SimServers;
+use crate::sim::agents::{SimAgent, SimAgents};
 use crate::sim::servers::RPC_PORT;
 
 /// Three servers, their leader, and a client agent.
-async fn start() -> (Servers, u8, Agents) {
-    let servers = Servers::new(1, 3);
+async fn start_cluster() -> (SimServers, u8, SimAgents) {
+    let servers = SimServers::new(1, 3);
     tokio::join!(servers.start(1), servers.start(2), servers.start(3));
-    let leader = servers.leader().await;
-    let agents = Agents::new(&servers, 1, 1);
+    let leader = servers.wait_for_leader().await;
+    let agents = SimAgents::new(&servers, 1, 1);
     agents.start(1);
     sleep(Duration::from_secs(5)).await;
     (servers, leader, agents)
 }
 
 /// Points the agent at a server, as its periodic rebalancing may.
-fn route_to(agent: &Agent, server: SocketAddr) {
+fn route_to(agent: &SimAgent, server: SocketAddr) {
     for _ in 0..3 {
         let current = agent.route.current().unwrap();
         if current != server {
@@ -36,47 +36,47 @@ fn route_to(agent: &Agent, server: SocketAddr) {
     assert_eq!(agent.route.current(), Some(server));
 }
 
-async fn write_promptly(agent: &Agent) {
+async fn assert_fast_write(agent: &SimAgent) {
     let set = KvSet { key: KvKey::new("k").unwrap(), value: "v".into(), flags: 0, cas: None };
-    let write = agent.call(agent.servers.propose(&Principal::Agent, Command::KvSet(set)));
+    let write = agent.call(agent.proposer.propose(&Principal::Agent, Command::KvSet(set)));
     timeout(Duration::from_millis(500), write).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
+async fn agents_and_leadership_avoid_a_hung_disk() {
     for is_leader in [false, true] {
-        let (servers, leader, agents) = start().await;
+        let (servers, leader, agents) = start_cluster().await;
         let agent = agents.agent(1).unwrap();
         let hung = if is_leader { leader } else { leader % 3 + 1 };
         let address = SocketAddr::new(servers.ip(hung), RPC_PORT);
         servers.disk(hung).unwrap().hang_for(Duration::from_secs(21));
-        servers.set(leader, "first").await.unwrap();
+        servers.set_key(leader, "first").await.unwrap();
         sleep(Duration::from_secs(9)).await;
-        assert_ne!(servers.leader().await, hung);
+        assert_ne!(servers.wait_for_leader().await, hung);
         assert!(Duration::from_secs(5) <= servers.node(hung).leader_contact().last_contact);
         for _ in 0..2 {
             route_to(&agent, address);
-            write_promptly(&agent).await;
+            assert_fast_write(&agent).await;
             assert_ne!(agent.route.current(), Some(address));
             sleep(Duration::from_secs(6)).await;
         }
         sleep(Duration::from_secs(3)).await;
         route_to(&agent, address);
-        write_promptly(&agent).await;
+        assert_fast_write(&agent).await;
         assert_eq!(agent.route.current(), Some(address), "the server has recovered");
         assert_eq!(servers.keys(hung), ["first", "k"]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn servers_whose_disks_all_hang_keep_their_leader_and_their_client_agents() {
-    let (servers, leader, _agents) = start().await;
+async fn leader_and_agents_stay_when_all_disks_hang() {
+    let (servers, leader, _agents) = start_cluster().await;
     let term = servers.node(leader).cluster_status().term;
     (1..=3).for_each(|number| servers.disk(number).unwrap().hang_for(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
         assert!((1..=3).all(|number| !*servers.node(number).subscribe_shedding().borrow()));
     };
-    tokio::join!(servers.set(leader, "slow"), check).0.unwrap();
+    tokio::join!(servers.set_key(leader, "slow"), check).0.unwrap();
     assert_eq!(servers.node(leader).cluster_status().term, term);
 }

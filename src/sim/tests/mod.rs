@@ -10,7 +10,7 @@ mod identity;
 
 mod hung_disk;
 
-mod pace;
+mod timing;
 
 mod recovery;
 
@@ -27,13 +27,13 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, View};
 
 use crate::sim::agent_history::{
-    AgentAnswer, AgentHistory, InstanceState, InstanceWrite, STEADY, find_differences,
+    AgentHistory, AgentRead, InstanceState, InstanceWrite, STEADY_SERVICE, find_differences,
 };
-use crate::sim::command::{examine, run_command};
-use crate::sim::generate::generate;
-use crate::sim::history::{ClientOperation, HistoryMoment, OperationResult};
+use crate::sim::command::{run_catching_panics, run_command};
+use crate::sim::generate::generate_script;
+use crate::sim::history::{ClientOperation, HistoryTimestamp, OperationResult};
 use crate::sim::oracle::find_violations;
-use crate::sim::script::Script;
+use crate::sim::script::SimScript;
 use crate::sim::shrink::shrink;
 
 /// `cargo sim` runs this one alone, with its arguments behind the second `--`.
@@ -41,22 +41,22 @@ use crate::sim::shrink::shrink;
 fn seeds() {
     let arguments: Vec<String> = std::env::args().skip_while(|word| word != "--").skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let (text, is_well) = match run_command(&arguments) {
+    let (text, is_success) = match run_command(&arguments) {
         Ok(text) => (text, true),
         Err(text) => (text, false),
     };
     std::io::stdout().write_all(text.as_bytes()).unwrap();
-    assert!(is_well, "\n{text}");
+    assert!(is_success, "\n{text}");
 }
 
-fn hold(path: &Path) {
-    let script: Script = fs::read_to_string(path).unwrap().parse().unwrap();
-    let wrong = examine(&script).wrong;
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+fn check_script_file(path: &Path) {
+    let script: SimScript = fs::read_to_string(path).unwrap().parse().unwrap();
+    let violations = run_catching_panics(&script).violations;
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
 mod scripts {
-    each_file! { "tests/sim", "sim", super::hold,
+    each_file! { "tests/sim", "sim", super::check_script_file,
         agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
         dead_switch deaf_leader dns_during_elections dns_without_servers
         empty_majority ended_consensus failing_disk hand_over hung_follower hung_leader lease_after_restart moved_alone
@@ -67,12 +67,12 @@ mod scripts {
 }
 
 #[test]
-fn a_script_is_what_it_prints() {
+fn script_round_trips_through_text() {
     for seed in 0..500 {
-        let script = generate(seed);
+        let script = generate_script(seed);
         assert_eq!(script.to_string().parse(), Ok(script));
     }
-    for (line, fault) in [
+    for (line, message) in [
         ("servers 0", "this must be a number from 1 to 99"),
         ("clients 3 sleep", "clients cannot do `sleep`"),
         ("1s kill", "a server is missing"),
@@ -83,42 +83,42 @@ fn a_script_is_what_it_prints() {
         ("1 heal", "missing unit in duration `1`; write `1s` for seconds"),
         ("2s heal\n1s heal", "the line before this one has a later time"),
     ] {
-        let found = line.parse::<Script>().unwrap_err();
-        assert!(found.ends_with(fault), "{found}");
+        let actual = line.parse::<SimScript>().unwrap_err();
+        assert!(actual.ends_with(message), "{actual}");
     }
 }
 
 #[test]
-fn the_same_script_has_the_same_history() {
+fn same_script_produces_the_same_history() {
     for seed in 0..3 {
-        let script = generate(seed);
-        let history = || examine(&script).show();
+        let script = generate_script(seed);
+        let history = || run_catching_panics(&script).format_history();
         assert_eq!(history(), history());
     }
 }
 
 #[test]
-fn a_script_is_shortened_to_what_fails() {
-    let script: Script = "1s heal\n2s kill n1\n3s heal\n4s kill n2\n5s heal\n".parse().unwrap();
-    let kills = |script: &Script| script.to_string().matches("kill").count();
+fn failing_script_is_shrunk() {
+    let script: SimScript = "1s heal\n2s kill n1\n3s heal\n4s kill n2\n5s heal\n".parse().unwrap();
+    let kills = |script: &SimScript| script.to_string().matches("kill").count();
     let shortest = shrink(&script, |script| kills(script) == 2);
     assert_eq!(shortest.steps.len(), 2);
 }
 
 /// Checks operations, each as `begun ended server what key`, and `version` or `=value version` of a write, or
 /// `value version index` of a read.
-fn check(history: &[&str], expected: &[&str]) {
+fn check_history(history: &[&str], expected: &[&str]) {
     let read = |line: &&str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |at: usize| words.get(at).map_or(0, |word| word.parse::<u64>().unwrap());
-        let moment =
-            |at| HistoryMoment { number: number(at), time: Duration::from_secs(number(at)) };
+        let timestamp =
+            |at| HistoryTimestamp { sequence: number(at), time: Duration::from_secs(number(at)) };
         let mut operation = ClientOperation {
             client: 1,
             server: u8::try_from(number(2)).unwrap(),
             server_started: Duration::ZERO,
-            begun: moment(0),
-            ended: moment(1),
+            started: timestamp(0),
+            ended: timestamp(1),
             kind: words[3].parse().unwrap(),
             key: u32::try_from(number(4)).unwrap(),
             expected: Revision(0),
@@ -133,58 +133,61 @@ fn check(history: &[&str], expected: &[&str]) {
         operation.value = number(5);
         operation.result = match words[6] {
             "unknown" => OperationResult::Unknown,
-            "mismatch" => OperationResult::Mismatch,
-            "not-made" => OperationResult::NotMade,
+            "mismatch" => OperationResult::CasMismatch,
+            "not-made" => OperationResult::NotApplied,
             version => OperationResult::Written(Revision(version.parse().unwrap())),
         };
         operation.expected = Revision(number(7));
         operation
     };
     let history: Vec<ClientOperation> = history.iter().map(read).collect();
-    let found = find_violations(&history);
+    let actual = find_violations(&history);
     let is_expected =
-        found.iter().zip(expected).all(|(found, expected)| found.starts_with(expected));
-    assert!(found.len() == expected.len() && is_expected, "{history:#?}\n{found:#?}");
+        actual.iter().zip(expected).all(|(actual, expected)| actual.starts_with(expected));
+    assert!(actual.len() == expected.len() && is_expected, "{history:#?}\n{actual:#?}");
 }
 
 #[test]
-fn what_no_correct_cluster_does_is_found() {
+fn oracle_detects_linearizability_violations() {
     // Beside a write, reads see the old value or the new one.
-    let beside = ["10 11 1 set 0 7 5", "13 14 1 default 0 7 5 5", "15 16 2 consistent 0 8 6 6"];
-    check(&[&beside[..], &["12 17 1 set 0 8 6"]].concat(), &[]);
-    check(
+    let concurrent = ["10 11 1 set 0 7 5", "13 14 1 default 0 7 5 5", "15 16 2 consistent 0 8 6 6"];
+    check_history(&[&concurrent[..], &["12 17 1 set 0 8 6"]].concat(), &[]);
+    check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 consistent 0 7 5 5"],
         &["an operation missed another"],
     );
-    check(&["10 11 1 set 0 7 5", "12 13 2 consistent 0 0 0 9"], &["a read lacks a write"]);
-    check(&["10 11 1 set 0 7 5", "12 13 1 set 1 8 4"], &["an operation missed another"]);
+    check_history(&["10 11 1 set 0 7 5", "12 13 2 consistent 0 0 0 9"], &["a read lacks a write"]);
+    check_history(&["10 11 1 set 0 7 5", "12 13 1 set 1 8 4"], &["an operation missed another"]);
     // Old, but true.
-    check(&["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 5"], &[]);
-    check(
+    check_history(&["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 5"], &[]);
+    check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 6"],
         &["a read lacks a write"],
     );
-    check(
+    check_history(
         &["10 11 1 set 0 7 5", "12 13 2 stale 0 7 5 5", "14 15 2 stale 0 0 0 4"],
         &["a server went back"],
     );
-    check(&["10 11 1 set 0 7 not-made", "12 13 1 stale 0 7 5 5"], &["a write was made after all"]);
-    check(&["10 11 1 set 0 7 unknown", "12 13 1 stale 0 7 5 5"], &[]);
-    check(&["10 11 1 stale 0 7 5 5"], &["nobody wrote what was read"]);
+    check_history(
+        &["10 11 1 set 0 7 not-made", "12 13 1 stale 0 7 5 5"],
+        &["a write was made after all"],
+    );
+    check_history(&["10 11 1 set 0 7 unknown", "12 13 1 stale 0 7 5 5"], &[]);
+    check_history(&["10 11 1 stale 0 7 5 5"], &["nobody wrote what was read"]);
     // Conditions.
-    check(&["10 11 1 set 0 7 5", "12 13 1 cas 0 8 6 5", "14 15 1 cas 0 9 mismatch 5"], &[]);
-    check(
+    check_history(&["10 11 1 set 0 7 5", "12 13 1 cas 0 8 6 5", "14 15 1 cas 0 9 mismatch 5"], &[]);
+    check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 1 cas 0 9 7 5"],
         &["a write was made though its condition was not met"],
     );
-    check(
+    check_history(
         &["10 11 1 set 0 7 5", "14 15 1 cas 0 9 mismatch 5"],
         &["a write was refused though its condition was met"],
     );
 }
 
 /// Two machines with an instance of a service on each, whose checks have these numbers; zero for none.
-fn catalog(numbers: [u64; 2]) -> View {
+fn catalog_with_checks(numbers: [u64; 2]) -> View {
     let mut catalog = Catalog::default();
     for (node, number) in ["m1", "m2"].into_iter().zip(numbers).filter(|(_, number)| 0 < *number) {
         let command = serde_json::json!({
@@ -199,57 +202,68 @@ fn catalog(numbers: [u64; 2]) -> View {
 }
 
 #[test]
-fn what_no_correct_agent_does_is_found() {
-    let moment = |number| HistoryMoment { number, time: Duration::from_secs(number) };
-    let is_about = (NodeName::new("m1").unwrap(), ServiceId::new("web").unwrap());
+fn oracle_detects_lost_and_invisible_writes() {
+    let timestamp =
+        |number| HistoryTimestamp { sequence: number, time: Duration::from_secs(number) };
+    let instance = (NodeName::new("m1").unwrap(), ServiceId::new("web").unwrap());
     let write = |number, result, state: InstanceState| InstanceWrite {
-        is_about: is_about.clone(),
-        through: "a1".to_owned(),
-        begun: moment(number),
-        ended: moment(number + 1),
-        state: state.numbered(number),
+        instance: instance.clone(),
+        via: "a1".to_owned(),
+        started: timestamp(number),
+        ended: timestamp(number + 1),
+        state: state.with_number(number),
         result,
-        is_shown: true,
+        is_visible: true,
     };
     let (healthy, gone) = (InstanceState::from(HealthStatus::Passing), InstanceState::Absent);
-    let (made, unknown) = (OperationResult::Written(Revision(9)), OperationResult::Unknown);
+    let (acknowledged, unknown) = (OperationResult::Written(Revision(9)), OperationResult::Unknown);
     let check = |writes: &[InstanceWrite], number, expected: &[&str]| {
         let history = AgentHistory { writes: writes.to_vec(), ..AgentHistory::default() };
-        let found = history.find_violations(&catalog([number, 0]));
+        let actual = history.find_violations(&catalog_with_checks([number, 0]));
         let is_expected =
-            found.iter().zip(expected).all(|(found, expected)| found.starts_with(expected));
-        assert!(found.len() == expected.len() && is_expected, "{found:#?}");
+            actual.iter().zip(expected).all(|(actual, expected)| actual.starts_with(expected));
+        assert!(actual.len() == expected.len() && is_expected, "{actual:#?}");
     };
-    check(&[write(1, made, healthy), write(3, made, healthy)], 3, &[]);
-    check(&[write(1, made, healthy), write(3, made, healthy)], 1, &["a write was lost"]);
-    check(&[write(1, made, healthy), write(3, made, gone)], 1, &["a write was lost"]);
-    check(&[write(1, made, healthy)], 0, &["a write was lost"]);
-    check(&[write(1, made, healthy), write(3, unknown, gone)], 0, &[]);
-    check(&[write(1, unknown, healthy), write(3, made, gone)], 1, &[]);
-    check(&[write(1, unknown, healthy), write(30, made, gone)], 1, &["a write was lost"]);
-    check(&[write(1, OperationResult::NotMade, healthy)], 1, &["a write was lost"]);
-    let hidden = InstanceWrite { is_shown: false, ..write(1, made, healthy) };
+    check(&[write(1, acknowledged, healthy), write(3, acknowledged, healthy)], 3, &[]);
+    check(
+        &[write(1, acknowledged, healthy), write(3, acknowledged, healthy)],
+        1,
+        &["a write was lost"],
+    );
+    check(
+        &[write(1, acknowledged, healthy), write(3, acknowledged, gone)],
+        1,
+        &["a write was lost"],
+    );
+    check(&[write(1, acknowledged, healthy)], 0, &["a write was lost"]);
+    check(&[write(1, acknowledged, healthy), write(3, unknown, gone)], 0, &[]);
+    check(&[write(1, unknown, healthy), write(3, acknowledged, gone)], 1, &[]);
+    check(&[write(1, unknown, healthy), write(30, acknowledged, gone)], 1, &["a write was lost"]);
+    check(&[write(1, OperationResult::NotApplied, healthy)], 1, &["a write was lost"]);
+    let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
     check(std::slice::from_ref(&hidden), 1, &["an agent does not show what it wrote"]);
     // It waited for a server that could show it.
-    check(&[InstanceWrite { ended: moment(4), ..hidden }], 1, &[]);
+    check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
 }
 
 #[test]
-fn an_agent_that_misses_a_healthy_service_is_found() {
-    let moment = HistoryMoment { number: 1, time: Duration::ZERO };
+fn oracle_detects_a_missing_healthy_service() {
+    let timestamp = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
     let check = |service, healthy, count| {
-        let answer = AgentAnswer { agent: 1, service, begun: moment, ended: moment, healthy };
-        let history = AgentHistory { answers: vec![answer], ..AgentHistory::default() };
-        assert_eq!(history.find_violations(&catalog([0, 0])).len(), count);
+        let answer = AgentRead { agent: 1, service, started: timestamp, ended: timestamp, healthy };
+        let history = AgentHistory { reads: vec![answer], ..AgentHistory::default() };
+        assert_eq!(history.find_violations(&catalog_with_checks([0, 0])).len(), count);
     };
-    check(STEADY, 1, 0);
-    check(STEADY, 0, 1);
+    check(STEADY_SERVICE, 1, 0);
+    check(STEADY_SERVICE, 0, 1);
     check("web", 0, 0);
 }
 
 #[test]
-fn an_agent_that_is_not_up_to_date_is_found() {
-    let is_same = |held, other| find_differences(&catalog(held), &catalog(other)).is_empty();
+fn oracle_detects_a_stale_agent_cache() {
+    let is_same = |cached, other| {
+        find_differences(&catalog_with_checks(cached), &catalog_with_checks(other)).is_empty()
+    };
     assert!(is_same([1, 2], [1, 2]));
     assert!(!is_same([1, 2], [1, 3]));
     assert!(!is_same([1, 0], [1, 2]));

@@ -5,24 +5,24 @@ use std::time::Duration;
 use lictor_cluster::raft::{LostEntries, StoppedServer};
 use tokio::time::sleep;
 
-use crate::sim::Servers;
+use crate::sim::SimServers;
 
 /// A majority had agreed on it.
 #[tokio::test(start_paused = true)]
-async fn what_a_log_has_forgotten_is_not_called_lost() {
-    let servers = Servers::default();
-    servers.forget_soon();
+async fn purged_entries_are_not_reported_as_lost() {
+    let servers = SimServers::default();
+    servers.purge_logs_early();
     for number in 1..=3 {
         servers.start(number).await;
     }
-    servers.found(&[1, 2, 3]).await;
-    let ahead = servers.leader().await;
+    servers.bootstrap(&[1, 2, 3]).await;
+    let ahead = servers.wait_for_leader().await;
     let behind = ahead % 3 + 1;
     for number in 0..220 {
         if number == 20 {
             servers.kill(behind);
         }
-        servers.set(ahead, &format!("k{number}")).await.unwrap();
+        servers.set_key(ahead, &format!("k{number}")).await.unwrap();
     }
     while servers.node(ahead).test_hooks().purged_index().is_none() {
         sleep(Duration::from_millis(100)).await;
@@ -39,15 +39,15 @@ async fn what_a_log_has_forgotten_is_not_called_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_whose_log_is_empty_has_what_it_forgot() {
-    let servers = Servers::default();
-    servers.forget_soon();
+async fn fully_purged_log_ends_after_the_purged_index() {
+    let servers = SimServers::default();
+    servers.purge_logs_early();
     servers.start(1).await;
-    servers.found(&[1]).await;
-    servers.leader().await;
+    servers.bootstrap(&[1]).await;
+    servers.wait_for_leader().await;
     let node = servers.node(1);
     while node.test_hooks().purged_index() != node.test_hooks().last_index() {
-        servers.set(1, "k").await.unwrap();
+        servers.set_key(1, "k").await.unwrap();
         sleep(Duration::from_millis(300)).await;
     }
     let purged = node.test_hooks().purged_index().unwrap();

@@ -20,7 +20,7 @@ mod server;
 #[path = "../dns/process.rs"]
 mod process;
 
-mod crowd;
+mod fleet;
 
 use std::io;
 use std::path::PathBuf;
@@ -30,13 +30,13 @@ use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::time::{Instant, sleep};
 
-use crate::crowd::Crowd;
-use crate::server::Server;
+use crate::fleet::AgentFleet;
+use crate::server::BenchServer;
 
 /// What many agents cost one server.
 #[derive(Parser, Debug)]
 #[command(name = "agents")]
-struct Options {
+struct BenchOptions {
     /// Agents that are played
     #[arg(long, default_value_t = 1_000)]
     agents: u16,
@@ -67,39 +67,39 @@ struct Options {
 }
 
 fn main() -> io::Result<()> {
-    let options = Options::parse();
+    let options = BenchOptions::parse();
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     }
-    process::pin(options.client_core)?;
+    process::pin_to_core(options.client_core)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(measure(&options))
 }
 
-async fn measure(options: &Options) -> io::Result<()> {
-    let server = Server::start(options)?;
-    let mut crowd = Crowd::new(&server);
-    crowd.register(options.instances).await?;
+async fn measure(options: &BenchOptions) -> io::Result<()> {
+    let server = BenchServer::start(options)?;
+    let mut fleet = AgentFleet::new(&server);
+    fleet.register_instances(options.instances).await?;
     sleep(SETTLE_TIME).await;
-    let (alone_cpu, alone_kib) = rest(&server, options).await;
-    let begun = Instant::now();
-    crowd.join(&server, options.agents, options.pool).await?;
+    let (alone_cpu, alone_kib) = measure_idle(&server, options).await;
+    let started = Instant::now();
+    fleet.start_agents(&server, options.agents, options.pool).await?;
     println!(
         "{} agents follow the service after {:.1} s",
         options.agents,
-        begun.elapsed().as_secs_f64()
+        started.elapsed().as_secs_f64()
     );
     sleep(SETTLE_TIME).await;
-    let (cpu, kib) = rest(&server, options).await;
+    let (cpu, kib) = measure_idle(&server, options).await;
     println!("{:<44}{:>12}{:>12}", "the server", "alone", "with agents");
-    println!("{:<44}{:>12.1}{:>12.1}", "memory (MiB)", mib(alone_kib), mib(kib));
+    println!("{:<44}{:>12.1}{:>12.1}", "memory (MiB)", kib_to_mib(alone_kib), kib_to_mib(kib));
     println!("{:<44}{alone_cpu:>12.2}{cpu:>12.2}", "CPU time at rest (ms per second)");
     let mut times_ms = Vec::new();
     for change in 1..=options.changes {
-        times_ms.push(crowd.change(change).await?.as_secs_f64() * 1_000.0);
+        times_ms.push(fleet.measure_propagation(change).await?.as_secs_f64() * 1_000.0);
         // Whoever has just heard of a change is told of the next one a moment later.
-        sleep(PAUSE).await;
+        sleep(CHANGE_INTERVAL).await;
     }
     times_ms.sort_by(f64::total_cmp);
     let median = times_ms.get(times_ms.len() / 2).copied().unwrap_or(f64::NAN);
@@ -111,25 +111,25 @@ async fn measure(options: &Options) -> io::Result<()> {
 }
 
 /// Milliseconds of CPU time that the server takes in a second without changes, and its memory in KiB.
-async fn rest(server: &Server, options: &Options) -> (f64, u64) {
-    let (begun, before) = (Instant::now(), server.process.usage().cpu);
+async fn measure_idle(server: &BenchServer, options: &BenchOptions) -> (f64, u64) {
+    let (started, before) = (Instant::now(), server.process.usage().cpu);
     sleep(Duration::from_secs_f64(options.rest)).await;
-    let took = server.process.usage().cpu.saturating_sub(before);
-    let cpu_ms = took.as_secs_f64() * 1_000.0 / begun.elapsed().as_secs_f64();
+    let cpu_used = server.process.usage().cpu.saturating_sub(before);
+    let cpu_ms = cpu_used.as_secs_f64() * 1_000.0 / started.elapsed().as_secs_f64();
     (cpu_ms, server.process.resident_kib())
 }
 
-fn mib(kib: u64) -> f64 {
+fn kib_to_mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
 }
 
 /// An error in words.
-fn fault(words: impl Into<String>) -> io::Error {
-    io::Error::other(words.into())
+fn io_error(message: impl Into<String>) -> io::Error {
+    io::Error::other(message.into())
 }
 
 /// Time after a start or a join in which the server still has work of it.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Time between two changes.
-const PAUSE: Duration = Duration::from_secs(1);
+const CHANGE_INTERVAL: Duration = Duration::from_secs(1);

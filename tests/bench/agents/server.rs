@@ -6,26 +6,26 @@ use std::process::Stdio;
 
 use tempfile::TempDir;
 
-use crate::process::{Process, free_port};
-use crate::{Options, fault};
+use crate::process::{PinnedProcess, free_port};
+use crate::{BenchOptions, io_error};
 
 /// A server that runs, with its state on disk.
-pub(crate) struct Server {
-    pub(crate) process: Process,
+pub(crate) struct BenchServer {
+    pub(crate) process: PinnedProcess,
     /// Where agents call it.
     pub(crate) rpc: SocketAddr,
     /// Where its pool is joined.
     pub(crate) pool: SocketAddr,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Server {
+impl BenchServer {
     /// Starts it and waits until it is ready.
-    pub(crate) fn start(options: &Options) -> io::Result<Self> {
-        let folder = tempfile::tempdir()?;
+    pub(crate) fn start(options: &BenchOptions) -> io::Result<Self> {
+        let dir = tempfile::tempdir()?;
         let [rpc, pool] = [free_port()?, free_port()?];
-        let data_dir = folder.path().display().to_string();
-        let words = [
+        let data_dir = dir.path().display().to_string();
+        let arguments = [
             ["-node", "server"],
             ["-bootstrap-expect", "1"],
             ["-bind", "127.0.0.1"],
@@ -37,20 +37,20 @@ impl Server {
             ["-serf-wan-port", "-1"],
             ["-grpc-port", "-1"],
         ];
-        let words = ["agent", "-server"].into_iter().chain(words.into_iter().flatten());
-        let words: Vec<String> = words.map(str::to_owned).collect();
+        let arguments = ["agent", "-server"].into_iter().chain(arguments.into_iter().flatten());
+        let arguments: Vec<String> = arguments.map(str::to_owned).collect();
         let core = options.server_core.to_string();
-        let mut process = Process::start(&core, &options.lictor, &words, Stdio::piped())?;
+        let mut process = PinnedProcess::start(&core, &options.lictor, &arguments, Stdio::piped())?;
         let stdout =
-            process.child.stdout.take().ok_or_else(|| fault("the server has no output"))?;
+            process.child.stdout.take().ok_or_else(|| io_error("the server has no output"))?;
         let mut lines = BufReader::new(stdout).lines();
         let ready = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("==> ready:")));
-        if ready.is_none() || process.has_ended() {
-            return Err(fault("the server did not get ready"));
+        if ready.is_none() || process.has_exited() {
+            return Err(io_error("the server did not get ready"));
         }
         // Its log must not fill the pipe.
         std::thread::spawn(move || lines.for_each(drop));
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        Ok(Self { process, rpc: at(rpc), pool: at(pool), _folder: folder })
+        Ok(Self { process, rpc: at(rpc), pool: at(pool), _dir: dir })
     }
 }

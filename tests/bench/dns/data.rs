@@ -6,40 +6,40 @@ use serde_json::{Value, json};
 
 /// A part of the data; a run loads those that its lines need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum Dataset {
     /// A service with three instances.
-    Three,
+    Small,
     /// 10,000 services with ten instances each, on 1,000 machines.
-    Many,
+    DatasetSize,
     /// A service with 1,300 instances, each on a machine of its own.
     Large,
 }
 
-/// How much there is of [`Part::Many`].
-pub(crate) struct Many {
+/// How much there is of [`Dataset::DatasetSize`].
+pub(crate) struct DatasetSize {
     pub(crate) services: usize,
     pub(crate) instances_each: u16,
     pub(crate) nodes: usize,
 }
 
 /// An instance of a service.
-pub(crate) struct Instance {
+pub(crate) struct BenchInstance {
     node: String,
     address: String,
     service: String,
 }
 
 /// All instances of a part.
-pub(crate) fn instances(part: Part) -> Vec<Instance> {
-    match part {
-        Part::Three => alone("web", 3, 0),
-        Part::Large => alone("large", LARGE_INSTANCES, 2),
-        Part::Many => {
-            let all = 0..MANY.services * usize::from(MANY.instances_each);
-            let instance = |number: usize| Instance {
-                node: format!("node-{}", number % MANY.nodes),
-                address: address(1, number % MANY.nodes),
-                service: format!("svc-{}", number / usize::from(MANY.instances_each)),
+pub(crate) fn instances(dataset: Dataset) -> Vec<BenchInstance> {
+    match dataset {
+        Dataset::Small => single_service("web", 3, 0),
+        Dataset::Large => single_service("large", LARGE_INSTANCES, 2),
+        Dataset::DatasetSize => {
+            let all = 0..MANY_SERVICES.services * usize::from(MANY_SERVICES.instances_each);
+            let instance = |number: usize| BenchInstance {
+                node: format!("node-{}", number % MANY_SERVICES.nodes),
+                address: node_address(1, number % MANY_SERVICES.nodes),
+                service: format!("svc-{}", number / usize::from(MANY_SERVICES.instances_each)),
             };
             all.map(instance).collect()
         }
@@ -47,35 +47,35 @@ pub(crate) fn instances(part: Part) -> Vec<Instance> {
 }
 
 /// A service whose instances have a machine each.
-fn alone(service: &str, count: usize, network: usize) -> Vec<Instance> {
-    let instance = |number| Instance {
+fn single_service(service: &str, count: usize, network: usize) -> Vec<BenchInstance> {
+    let instance = |number| BenchInstance {
         node: format!("{service}-{number}"),
-        address: address(network, number),
+        address: node_address(network, number),
         service: service.to_owned(),
     };
     (0..count).map(instance).collect()
 }
 
-fn address(network: usize, number: usize) -> String {
+fn node_address(network: usize, number: usize) -> String {
     format!("10.{network}.{}.{}", number / 250, 1 + number % 250)
 }
 
-/// The names of [`Part::Many`].
-pub(crate) fn many() -> impl Iterator<Item = String> {
-    (0..MANY.services).map(|number| format!("svc-{number}.service.consul"))
+/// The names of [`Dataset::DatasetSize`].
+pub(crate) fn many_service_names() -> impl Iterator<Item = String> {
+    (0..MANY_SERVICES.services).map(|number| format!("svc-{number}.service.consul"))
 }
 
-/// Registrations that change the address of a machine of each service of [`Part::Many`].
-pub(crate) fn changes(turn: usize) -> Vec<Value> {
-    let first_instances = (0..MANY.nodes).step_by(usize::from(MANY.instances_each));
-    let moved =
-        |node| json!({"Node": format!("node-{node}"), "Address": address(3 + turn % 100, node)});
+/// Registrations that change the address of a machine of each service of [`Dataset::DatasetSize`].
+pub(crate) fn address_changes(round: usize) -> Vec<Value> {
+    let first_instances =
+        (0..MANY_SERVICES.nodes).step_by(usize::from(MANY_SERVICES.instances_each));
+    let moved = |node| json!({"Node": format!("node-{node}"), "Address": node_address(3 + round % 100, node)});
     first_instances.map(moved).collect()
 }
 
-impl Instance {
+impl BenchInstance {
     /// As `PUT /v1/catalog/register` takes it.
-    pub(crate) fn registration(&self) -> Value {
+    pub(crate) fn to_registration(&self) -> Value {
         json!({
             "Node": self.node,
             "Address": self.address,
@@ -85,11 +85,11 @@ impl Instance {
 }
 
 /// The same as a master file.
-pub(crate) fn zone(parts: &[Part]) -> String {
-    let mut zone = ZONE_HEAD.to_owned();
+pub(crate) fn zone_file(datasets: &[Dataset]) -> String {
+    let mut zone = ZONE_HEADER.to_owned();
     let mut nodes = std::collections::BTreeMap::new();
-    for instance in parts.iter().flat_map(|part| instances(*part)) {
-        let Instance { node, address, service } = &instance;
+    for instance in datasets.iter().flat_map(|dataset| instances(*dataset)) {
+        let BenchInstance { node, address, service } = &instance;
         let _ = writeln!(zone, "{service}.service A {address}");
         let _ = writeln!(zone, "{service}.service SRV 1 1 {PORT} {node}.node.dc1");
         nodes.insert(instance.node, instance.address);
@@ -100,23 +100,24 @@ pub(crate) fn zone(parts: &[Part]) -> String {
     zone
 }
 
-/// The name of [`Part::Three`].
-pub(crate) const THREE: &str = "web.service.consul";
+/// The name of [`Dataset::Small`].
+pub(crate) const SMALL_SERVICE: &str = "web.service.consul";
 
-/// The name of [`Part::Large`].
-pub(crate) const LARGE: &str = "large.service.consul";
+/// The name of [`Dataset::Large`].
+pub(crate) const LARGE_SERVICE: &str = "large.service.consul";
 
-/// The size of [`Part::Many`].
-pub(crate) const MANY: Many = Many { services: 10_000, instances_each: 10, nodes: 1_000 };
+/// The size of [`Dataset::DatasetSize`].
+pub(crate) const MANY_SERVICES: DatasetSize =
+    DatasetSize { services: 10_000, instances_each: 10, nodes: 1_000 };
 
-/// Instances of [`Part::Large`].
+/// Instances of [`Dataset::Large`].
 const LARGE_INSTANCES: usize = 1_300;
 
 /// Where all of them listen.
 const PORT: u16 = 8_080;
 
 /// What a zone begins with.
-const ZONE_HEAD: &str = "\
+const ZONE_HEADER: &str = "\
 $ORIGIN consul.
 $TTL 0
 @ SOA ns hostmaster 1 3600 600 86400 0

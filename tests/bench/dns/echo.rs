@@ -15,12 +15,12 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
     let port = socket.local_addr()?.port();
     writeln!(io::stdout(), "{port}")?;
     let fd = socket.as_raw_fd();
-    let mut buffers = vec![[0; DATAGRAM_BYTES_MAX]; BATCH];
-    let mut replies = vec![vec![0; size]; BATCH];
-    let mut inbox = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
-    let mut outbox = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
-    let mut sources = Vec::with_capacity(BATCH);
-    let mut lengths = Vec::with_capacity(BATCH);
+    let mut buffers = vec![[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE];
+    let mut replies = vec![vec![0; size]; BATCH_SIZE];
+    let mut inbox = MultiHeaders::<SockaddrIn>::preallocate(BATCH_SIZE, None);
+    let mut outbox = MultiHeaders::<SockaddrIn>::preallocate(BATCH_SIZE, None);
+    let mut sources = Vec::with_capacity(BATCH_SIZE);
+    let mut lengths = Vec::with_capacity(BATCH_SIZE);
     loop {
         sources.clear();
         lengths.clear();
@@ -33,14 +33,15 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
                 lengths.push(message.bytes);
             }
         }
-        let came = buffers.iter().zip(&lengths).map(|(b, length)| b.get(..*length).unwrap_or(&[]));
+        let queries =
+            buffers.iter().zip(&lengths).map(|(b, length)| b.get(..*length).unwrap_or(&[]));
         if 0 < size {
-            for (reply, query) in replies.iter_mut().zip(came.clone()) {
+            for (reply, query) in replies.iter_mut().zip(queries.clone()) {
                 let head = reply.len().min(query.len()).min(12);
                 reply.splice(..head, query.iter().take(head).copied());
             }
         }
-        let slices: Vec<_> = came
+        let slices: Vec<_> = queries
             .zip(&replies)
             .map(|(query, reply)| [IoSlice::new(if 0 < size { reply } else { query })])
             .collect();
@@ -57,7 +58,7 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
 }
 
 /// Datagrams that one call moves; lictor's number.
-const BATCH: usize = 32;
+const BATCH_SIZE: usize = 32;
 
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 

@@ -17,7 +17,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
-mod lines;
+mod scenarios;
 
 mod query;
 
@@ -37,7 +37,7 @@ mod register;
 
 mod table;
 
-mod running;
+mod external;
 
 use std::io;
 use std::net::SocketAddr;
@@ -46,19 +46,19 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::lines::Line;
-use crate::servers::Column;
+use crate::scenarios::Scenario;
+use crate::servers::ServerKind;
 
 /// Server CPU per DNS query, in nanoseconds, of several servers in one run.
 #[derive(Parser, Debug)]
 #[command(name = "dns")]
-struct Options {
+struct BenchOptions {
     /// Lines of the table, all by default
     #[arg(long, value_delimiter = ',', value_enum)]
-    only: Vec<Line>,
+    only: Vec<Scenario>,
     /// Its columns; all that are installed by default
     #[arg(long, value_delimiter = ',', value_enum)]
-    columns: Vec<Column>,
+    columns: Vec<ServerKind>,
     /// Time of one measurement
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
@@ -101,23 +101,23 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    let options = Options::parse();
+    let options = BenchOptions::parse();
     let result = match options.serve_echo {
         Some(bytes) => echo::serve(bytes),
         None if options.servers.is_empty() => table::measure(&options),
-        None => running::measure(&options),
+        None => external::measure(&options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
+        Err(error) => {
             use io::Write;
-            let _ = writeln!(io::stderr(), "error: {fault}");
+            let _ = writeln!(io::stderr(), "error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 /// An error in words.
-fn fault(words: impl Into<String>) -> io::Error {
-    io::Error::other(words.into())
+fn io_error(message: impl Into<String>) -> io::Error {
+    io::Error::other(message.into())
 }

@@ -2,8 +2,8 @@
 
 /// What an answer has to be.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Expected {
-    Same,
+pub(crate) enum ExpectedResponse {
+    Echo,
     /// So many bytes.
     Bytes(usize),
     Dns {
@@ -14,7 +14,7 @@ pub(crate) enum Expected {
 }
 
 /// A query for a name's records; with EDNS, as resolvers ask, unless it is plain.
-pub(crate) fn encode(name: &str, kind: u16, id: u16, is_plain: bool) -> Vec<u8> {
+pub(crate) fn encode(name: &str, qtype: u16, id: u16, is_plain: bool) -> Vec<u8> {
     let [id_high, id_low] = id.to_be_bytes();
     let additionals = u8::from(!is_plain);
     let recursion_desired = 1;
@@ -24,7 +24,7 @@ pub(crate) fn encode(name: &str, kind: u16, id: u16, is_plain: bool) -> Vec<u8> 
         query.extend(label.bytes());
     }
     query.push(0);
-    query.extend(kind.to_be_bytes());
+    query.extend(qtype.to_be_bytes());
     query.extend(CLASS_IN.to_be_bytes());
     if !is_plain {
         query.push(0);
@@ -37,11 +37,11 @@ pub(crate) fn encode(name: &str, kind: u16, id: u16, is_plain: bool) -> Vec<u8> 
 }
 
 /// Whether an answer is what it has to be. `sent` is the query, where it is known.
-pub(crate) fn is_right(answer: &[u8], sent: Option<&[u8]>, expected: Expected) -> bool {
+pub(crate) fn is_expected(answer: &[u8], sent: Option<&[u8]>, expected: ExpectedResponse) -> bool {
     let (rcode, answers_min) = match expected {
-        Expected::Same => return sent.is_none_or(|sent| sent == answer),
-        Expected::Bytes(bytes) => return answer.len() == bytes,
-        Expected::Dns { rcode, answers_min } => (rcode, answers_min),
+        ExpectedResponse::Echo => return sent.is_none_or(|sent| sent == answer),
+        ExpectedResponse::Bytes(bytes) => return answer.len() == bytes,
+        ExpectedResponse::Dns { rcode, answers_min } => (rcode, answers_min),
     };
     let Some(&[_, _, flags, flags_low, 0, 1, high, low, ..]) = answer.get(..12) else {
         return false;
@@ -49,8 +49,8 @@ pub(crate) fn is_right(answer: &[u8], sent: Option<&[u8]>, expected: Expected) -
     let is_response = flags & 0x80 != 0;
     // Name, type and class stand in the same place of both, and a query without EDNS ends with them.
     let question_end = sent.and_then(|sent| {
-        let name = sent.get(FIRST_LABEL..)?.iter().position(|&byte| byte == 0)?;
-        Some(FIRST_LABEL + name + 5)
+        let name = sent.get(FIRST_LABEL_OFFSET..)?.iter().position(|&byte| byte == 0)?;
+        Some(FIRST_LABEL_OFFSET + name + 5)
     });
     let is_same_question = match (sent, question_end) {
         (Some(sent), Some(end)) => sent.get(12..end) == answer.get(12..end),
@@ -64,7 +64,7 @@ pub(crate) fn is_right(answer: &[u8], sent: Option<&[u8]>, expected: Expected) -
 }
 
 /// The id of a message.
-pub(crate) fn id(message: &[u8]) -> usize {
+pub(crate) fn message_id(message: &[u8]) -> usize {
     match message {
         [high, low, ..] => usize::from(u16::from_be_bytes([*high, *low])),
         _ => 0,
@@ -72,7 +72,7 @@ pub(crate) fn id(message: &[u8]) -> usize {
 }
 
 /// Where a query's first label stands, behind its length.
-pub(crate) const FIRST_LABEL: usize = 13;
+pub(crate) const FIRST_LABEL_OFFSET: usize = 13;
 
 /// An address of IPv4.
 pub(crate) const TYPE_A: u16 = 1;

@@ -6,32 +6,32 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::fault;
+use crate::io_error;
 
 /// Waits until an agent can be written to.
 pub(crate) fn wait_for_leader(
     http: SocketAddr,
-    mut has_ended: impl FnMut() -> bool,
+    mut has_exited: impl FnMut() -> bool,
 ) -> io::Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let url = format!("http://{http}/v1/status/leader");
-    run(async move {
-        let client = client()?;
-        while begun.elapsed() < START_TIME_MAX && !has_ended() {
+    block_on(async move {
+        let client = http_client()?;
+        while started.elapsed() < START_TIMEOUT && !has_exited() {
             let leader = async { client.get(&url).send().await?.error_for_status()?.text().await };
             if leader.await.is_ok_and(|leader| leader.trim().len() > 2) {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(fault("an agent did not find a leader"))
+        Err(io_error("an agent did not find a leader"))
     })
 }
 
-pub(crate) fn put(http: SocketAddr, registrations: Vec<Value>) -> io::Result<()> {
+pub(crate) fn register_all(http: SocketAddr, registrations: Vec<Value>) -> io::Result<()> {
     let url = format!("http://{http}/v1/catalog/register");
-    run(async move {
-        let client = client()?;
+    block_on(async move {
+        let client = http_client()?;
         let mut tasks = tokio::task::JoinSet::new();
         let share = registrations.len().div_ceil(CONNECTIONS).max(1);
         for share in registrations.chunks(share) {
@@ -45,27 +45,27 @@ pub(crate) fn put(http: SocketAddr, registrations: Vec<Value>) -> io::Result<()>
             });
         }
         while let Some(done) = tasks.join_next().await {
-            done?.map_err(|error| fault(format!("a registration failed: {error}")))?;
+            done?.map_err(|error| io_error(format!("a registration failed: {error}")))?;
         }
         Ok(())
     })
 }
 
-fn run<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-fn client() -> io::Result<reqwest::Client> {
+fn http_client() -> io::Result<reqwest::Client> {
     // The client wants to know it although no connection is encrypted; a second time is no fault.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
         .no_proxy()
         .build()
-        .map_err(|error| fault(format!("the HTTP client: {error}")))
+        .map_err(|error| io_error(format!("the HTTP client: {error}")))
 }
 
 /// Connections that register side by side.
 const CONNECTIONS: usize = 64;
 
 /// How long an agent may take to start.
-const START_TIME_MAX: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,50 +6,50 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::fault;
-use crate::load::Tally;
-use crate::query::{self, Expected};
+use crate::io_error;
+use crate::load::LoadStats;
+use crate::query::{self, ExpectedResponse};
 
 /// Asks one thing on [`CONNECTIONS`] connections for a time, [`WINDOW`] queries in flight on each.
 pub(crate) fn run(
     target: SocketAddr,
     query: &[u8],
-    expected: Expected,
-    time: Duration,
-) -> io::Result<Tally> {
+    expected: ExpectedResponse,
+    duration: Duration,
+) -> io::Result<LoadStats> {
     let framed = frame(query);
-    let mut tally = Tally::default();
-    let mut lanes: Vec<_> =
-        (0..CONNECTIONS).map(|_| Lane::open(target)).collect::<Result<_, _>>()?;
-    let begun = Instant::now();
-    for lane in &mut lanes {
-        lane.stream.write_all(&framed.repeat(WINDOW))?;
-        lane.in_flight = WINDOW;
+    let mut stats = LoadStats::default();
+    let mut clients: Vec<_> =
+        (0..CONNECTIONS).map(|_| TcpClient::open(target)).collect::<Result<_, _>>()?;
+    let started = Instant::now();
+    for client in &mut clients {
+        client.stream.write_all(&framed.repeat(WINDOW))?;
+        client.in_flight = WINDOW;
     }
-    while lanes.iter().any(|lane| 0 < lane.in_flight) {
-        let is_asking = begun.elapsed() < time;
-        for lane in lanes.iter_mut().filter(|lane| 0 < lane.in_flight) {
-            let done = lane.receive(query, expected, &mut tally).and_then(|count| {
-                let next = if is_asking { count } else { 0 };
-                lane.stream.write_all(&framed.repeat(next))?;
-                lane.in_flight += next;
+    while clients.iter().any(|client| 0 < client.in_flight) {
+        let is_sending = started.elapsed() < duration;
+        for client in clients.iter_mut().filter(|client| 0 < client.in_flight) {
+            let done = client.receive(query, expected, &mut stats).and_then(|count| {
+                let next = if is_sending { count } else { 0 };
+                client.stream.write_all(&framed.repeat(next))?;
+                client.in_flight += next;
                 Ok(())
             });
             match done {
                 // Consul's library closes after 128 queries, whatever was asked behind them.
-                Err(error) if 0 < lane.answered && is_end(&error) => {
-                    tally.lost += lane.in_flight as u64;
-                    *lane = Lane::open(target)?;
-                    if is_asking {
-                        lane.stream.write_all(&framed.repeat(WINDOW))?;
-                        lane.in_flight = WINDOW;
+                Err(error) if 0 < client.answered && is_disconnect(&error) => {
+                    stats.lost += client.in_flight as u64;
+                    *client = TcpClient::open(target)?;
+                    if is_sending {
+                        client.stream.write_all(&framed.repeat(WINDOW))?;
+                        client.in_flight = WINDOW;
                     }
                 }
                 done => done?,
             }
         }
     }
-    Ok(tally)
+    Ok(stats)
 }
 
 /// Opens connections that ask once and then say nothing. They end with the result.
@@ -70,10 +70,10 @@ pub(crate) fn open_idle(
         socket.bind(&SocketAddr::from((source, 0)).into())?;
         socket.connect(&target.into())?;
         let mut stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(SILENCE_MAX))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.write_all(&framed)?;
         if stream.read(&mut answer)? == 0 {
-            return Err(fault(format!("the server closed connection {number}")));
+            return Err(io_error(format!("the server closed connection {number}")));
         }
         streams.push(stream);
     }
@@ -90,51 +90,56 @@ pub(crate) fn count_open(streams: &[TcpStream]) -> usize {
 }
 
 /// The median time of a query on a new connection.
-pub(crate) fn time_new(target: SocketAddr, query: &[u8]) -> io::Result<Duration> {
+pub(crate) fn time_new_connection(target: SocketAddr, query: &[u8]) -> io::Result<Duration> {
     let mut times = Vec::new();
     for _ in 0..101 {
-        let begun = Instant::now();
+        let started = Instant::now();
         drop(open_idle(target, query, 1)?);
-        times.push(begun.elapsed());
+        times.push(started.elapsed());
     }
     times.sort_unstable();
     Ok(times.get(times.len() / 2).copied().unwrap_or_default())
 }
 
 /// A connection with queries in flight.
-struct Lane {
+struct TcpClient {
     stream: TcpStream,
-    read: Vec<u8>,
+    buffer: Vec<u8>,
     in_flight: usize,
     answered: usize,
 }
 
-impl Lane {
+impl TcpClient {
     fn open(target: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(target)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(SILENCE_MAX))?;
-        Ok(Self { stream, read: Vec::new(), in_flight: 0, answered: 0 })
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        Ok(Self { stream, buffer: Vec::new(), in_flight: 0, answered: 0 })
     }
 
     /// Waits for answers, and takes those that are there; says how many.
-    fn receive(&mut self, sent: &[u8], expected: Expected, tally: &mut Tally) -> io::Result<usize> {
+    fn receive(
+        &mut self,
+        sent: &[u8],
+        expected: ExpectedResponse,
+        stats: &mut LoadStats,
+    ) -> io::Result<usize> {
         let mut chunk = [0; 16_384];
         let length = self.stream.read(&mut chunk)?;
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.read.extend_from_slice(chunk.get(..length).unwrap_or(&[]));
+        self.buffer.extend_from_slice(chunk.get(..length).unwrap_or(&[]));
         let (mut at, mut count) = (0, 0);
-        while let Some(&[high, low]) = self.read.get(at..at + 2) {
+        while let Some(&[high, low]) = self.buffer.get(at..at + 2) {
             let end = at + 2 + usize::from(u16::from_be_bytes([high, low]));
-            let Some(answer) = self.read.get(at + 2..end) else { break };
-            tally.bytes += answer.len() as u64;
-            tally.wrong += u64::from(!query::is_right(answer, Some(sent), expected));
+            let Some(answer) = self.buffer.get(at + 2..end) else { break };
+            stats.bytes += answer.len() as u64;
+            stats.invalid += u64::from(!query::is_expected(answer, Some(sent), expected));
             (at, count) = (end, count + 1);
         }
-        self.read.drain(..at);
-        tally.answers += count as u64;
+        self.buffer.drain(..at);
+        stats.answers += count as u64;
         self.answered += count;
         self.in_flight = self.in_flight.saturating_sub(count);
         Ok(count)
@@ -142,7 +147,7 @@ impl Lane {
 }
 
 /// Whether the server has closed a connection.
-fn is_end(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }
@@ -159,4 +164,4 @@ const CONNECTIONS: usize = 8;
 const WINDOW: usize = 32;
 
 /// How long an answer may take.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,29 +8,29 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::data::Part;
-use crate::lines::{Line, Queries};
-use crate::load::{self, Plan, Tally};
-use crate::process::{self, Usage};
-use crate::servers::{self, Column, Server};
-use crate::{Options, data, fault, register, stream};
+use crate::data::Dataset;
+use crate::load::{self, LoadPlan, LoadStats};
+use crate::process::{self, CpuUsage};
+use crate::scenarios::{QuerySource, Scenario};
+use crate::servers::{self, BenchServer, ServerKind};
+use crate::{BenchOptions, data, io_error, register, stream};
 
 #[derive(Clone, Copy)]
-struct Cell {
+struct Measurement {
     /// Server CPU per query, in nanoseconds.
     cpu_ns: f64,
     rate: f64,
     /// How many times the server was given the core, per thousand answers: near 1000/32 it waited for work.
-    turns: f64,
+    timeslices: f64,
     /// Memory of all idle connections, in KiB.
     idle_kib: Option<u64>,
 }
 
 /// A line of one column, over all rounds.
-struct Row {
-    line: Line,
+struct ResultRow {
+    scenario: Scenario,
     /// A column's measurements, one a round.
-    cells: Vec<(Column, Vec<Cell>)>,
+    measurements: Vec<(ServerKind, Vec<Measurement>)>,
     /// Bytes of an answer.
     answer_bytes: usize,
 }
@@ -38,210 +38,266 @@ struct Row {
 /// What is measured at once.
 #[derive(Clone, Copy)]
 struct Trial {
-    line: Line,
-    column: Column,
+    scenario: Scenario,
+    server_kind: ServerKind,
     /// What an answer-sized echo sends.
     answer_bytes: usize,
 }
 
 /// Measures what the options ask for and prints it.
-pub(crate) fn measure(options: &Options) -> io::Result<()> {
+pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     }
-    process::pin(options.client_core)?;
-    let lines = if options.only.is_empty() { Line::value_variants() } else { &options.only };
-    let columns: Vec<_> = match options.columns.as_slice() {
-        [] => Column::value_variants().iter().filter(|c| c.is_installed(options)).collect(),
-        columns => columns.iter().collect(),
+    process::pin_to_core(options.client_core)?;
+    let scenarios =
+        if options.only.is_empty() { Scenario::value_variants() } else { &options.only };
+    let server_kinds: Vec<_> = match options.columns.as_slice() {
+        [] => ServerKind::value_variants().iter().filter(|c| c.is_installed(options)).collect(),
+        server_kinds => server_kinds.iter().collect(),
     };
-    let parts = [Part::Three, Part::Large, Part::Many];
-    let parts: Vec<_> =
-        parts.into_iter().filter(|part| lines.iter().any(|line| line.part() == *part)).collect();
+    let datasets = [Dataset::Small, Dataset::Large, Dataset::DatasetSize];
+    let datasets: Vec<_> = datasets
+        .into_iter()
+        .filter(|dataset| scenarios.iter().any(|scenario| scenario.dataset() == *dataset))
+        .collect();
     let mut running = Vec::new();
-    for column in columns.iter().copied().filter(|column| **column != Column::EchoSized) {
-        let begun = Instant::now();
-        running.push((*column, servers::start(*column, options, &parts, 0)?));
-        note(&format!("{} is ready after {:.1?}", column.title(), begun.elapsed()));
+    for server_kind in
+        server_kinds.iter().copied().filter(|server_kind| **server_kind != ServerKind::EchoSized)
+    {
+        let started = Instant::now();
+        running.push((*server_kind, servers::start(*server_kind, options, &datasets, 0)?));
+        print_progress(&format!(
+            "{} is ready after {:.1?}",
+            server_kind.title(),
+            started.elapsed()
+        ));
     }
     let mut rows = Vec::new();
-    for line in lines {
-        let cells = columns.iter().map(|column| (**column, Vec::new())).collect();
-        rows.push(Row {
-            line: *line,
-            cells,
-            answer_bytes: answer_bytes(*line, &running, options)?,
+    for scenario in scenarios {
+        let measurements =
+            server_kinds.iter().map(|server_kind| (**server_kind, Vec::new())).collect();
+        rows.push(ResultRow {
+            scenario: *scenario,
+            measurements,
+            answer_bytes: probe_answer_size(*scenario, &running, options)?,
         });
     }
     let mut failed = 0;
     for round in 1..=options.rounds {
         for row in &mut rows {
-            let (line, answer_bytes) = (row.line, row.answer_bytes);
-            for (column, cells) in &mut row.cells {
-                let trial = Trial { line, column: *column, answer_bytes };
-                match cell(trial, &running, options) {
-                    Ok(Some(cell)) => {
-                        note(&shown(round, trial, &cell));
-                        cells.push(cell);
+            let (scenario, answer_bytes) = (row.scenario, row.answer_bytes);
+            for (server_kind, measurements) in &mut row.measurements {
+                let trial = Trial { scenario, server_kind: *server_kind, answer_bytes };
+                match run_trial(trial, &running, options) {
+                    Ok(Some(measurement)) => {
+                        print_progress(&format_progress(round, trial, &measurement));
+                        measurements.push(measurement);
                     }
                     Ok(None) => {}
                     Err(error) => {
                         failed += 1;
-                        note(&format!("{}, {}: {error}", line.title(), column.title()));
+                        print_progress(&format!(
+                            "{}, {}: {error}",
+                            scenario.title(),
+                            server_kind.title()
+                        ));
                     }
                 }
             }
         }
     }
-    print(&rows, options)?;
-    if 0 < failed { Err(fault(format!("{failed} measurements failed"))) } else { Ok(()) }
+    print_results(&rows, options)?;
+    if 0 < failed { Err(io_error(format!("{failed} measurements failed"))) } else { Ok(()) }
 }
 
 /// The mean size of an answer, as lictor makes them, or else the first that speaks DNS.
-fn answer_bytes(line: Line, running: &[(Column, Server)], options: &Options) -> io::Result<usize> {
-    let lictor = running.iter().find(|(column, _)| *column == Column::Lictor);
-    let Some((column, server)) = lictor.or(running.iter().find(|(column, _)| column.is_dns()))
+fn probe_answer_size(
+    scenario: Scenario,
+    running: &[(ServerKind, BenchServer)],
+    options: &BenchOptions,
+) -> io::Result<usize> {
+    let lictor = running.iter().find(|(server_kind, _)| *server_kind == ServerKind::Lictor);
+    let Some((server_kind, server)) =
+        lictor.or(running.iter().find(|(server_kind, _)| server_kind.is_dns()))
     else {
         return Ok(0);
     };
-    let trial = Trial { line, column: *column, answer_bytes: 0 };
-    let plan = Plan { time: PROBE, ..plan(trial, server, options) };
-    let tally = load::run(&line.queries(options.plain), &plan)?;
-    if tally.answers == 0 {
-        return Err(fault(format!("{} does not answer `{}`", column.title(), line.title())));
+    let trial = Trial { scenario, server_kind: *server_kind, answer_bytes: 0 };
+    let plan = LoadPlan { duration: PROBE_DURATION, ..load_plan(trial, server, options) };
+    let stats = load::run(&scenario.queries(options.plain), &plan)?;
+    if stats.answers == 0 {
+        return Err(io_error(format!(
+            "{} does not answer `{}`",
+            server_kind.title(),
+            scenario.title()
+        )));
     }
-    Ok(usize::try_from(tally.bytes / tally.answers).unwrap_or(0))
+    Ok(usize::try_from(stats.bytes / stats.answers).unwrap_or(0))
 }
 
-fn plan(trial: Trial, server: &Server, options: &Options) -> Plan {
+fn load_plan(trial: Trial, server: &BenchServer, options: &BenchOptions) -> LoadPlan {
     // Consul takes so long that a full window would be worked at for minutes after the end.
-    let is_slow = trial.column == Column::Consul;
-    Plan {
+    let is_slow = trial.server_kind == ServerKind::Consul;
+    LoadPlan {
         target: server.dns,
-        expected: trial.line.expected(trial.column, trial.answer_bytes),
+        expected: trial.scenario.expected_response(trial.server_kind, trial.answer_bytes),
         sockets: options.sockets,
         window: if is_slow { CONSUL_WINDOW } else { options.window },
-        time: Duration::from_secs_f64(options.seconds),
+        duration: Duration::from_secs_f64(options.seconds),
     }
 }
 
 /// One measurement; nothing where the column cannot do it.
-fn cell(trial: Trial, running: &[(Column, Server)], options: &Options) -> io::Result<Option<Cell>> {
-    let Trial { line, column, answer_bytes } = trial;
-    let is_stream = matches!(line, Line::Tcp | Line::Idle);
-    if is_stream && !column.is_dns() || column == Column::EchoSized && answer_bytes == 0 {
+fn run_trial(
+    trial: Trial,
+    running: &[(ServerKind, BenchServer)],
+    options: &BenchOptions,
+) -> io::Result<Option<Measurement>> {
+    let Trial { scenario, server_kind, answer_bytes } = trial;
+    let is_stream = matches!(scenario, Scenario::Tcp | Scenario::Idle);
+    if is_stream && !server_kind.is_dns()
+        || server_kind == ServerKind::EchoSized && answer_bytes == 0
+    {
         return Ok(None);
     }
     let own;
-    let server = if column == Column::EchoSized {
-        own = servers::start(column, options, &[], answer_bytes)?;
+    let server = if server_kind == ServerKind::EchoSized {
+        own = servers::start(server_kind, options, &[], answer_bytes)?;
         &own
-    } else if line == Line::Idle {
+    } else if scenario == Scenario::Idle {
         // One that had much to do before has memory left that it would use for them.
-        own = servers::start(column, options, &[line.part()], 0)?;
+        own = servers::start(server_kind, options, &[scenario.dataset()], 0)?;
         &own
     } else {
-        let found = running.iter().find(|(running, _)| *running == column);
-        found.map(|(_, server)| server).ok_or_else(|| fault("a server is missing"))?
+        let found = running.iter().find(|(running, _)| *running == server_kind);
+        found.map(|(_, server)| server).ok_or_else(|| io_error("a server is missing"))?
     };
-    let queries = line.queries(options.plain);
-    let plan = plan(trial, server, options);
-    match (line, &queries) {
-        (Line::Tcp, Queries::AnyOf(all)) => {
+    let queries = scenario.queries(options.plain);
+    let plan = load_plan(trial, server, options);
+    match (scenario, &queries) {
+        (Scenario::Tcp, QuerySource::Random(all)) => {
             let query = all.first().map_or(&[][..], Vec::as_slice);
-            let load = || stream::run(plan.target, query, plan.expected, plan.time);
-            observe(server, load).map(Some)
+            let load = || stream::run(plan.target, query, plan.expected, plan.duration);
+            measure_load(server, load).map(Some)
         }
-        (Line::Idle, Queries::AnyOf(all)) => {
+        (Scenario::Idle, QuerySource::Random(all)) => {
             let query = all.first().map_or(&[][..], Vec::as_slice);
-            idle(server, column, query).map(Some)
+            measure_idle_connections(server, server_kind, query).map(Some)
         }
-        (Line::Miss | Line::MissSrv, _) => misses(server, &queries, &plan).map(Some),
+        (Scenario::Miss | Scenario::MissSrv, _) => {
+            measure_cache_misses(server, &queries, &plan).map(Some)
+        }
         _ => {
-            load::run(&queries, &Plan { time: plan.time.min(WARM_UP), ..plan })?;
-            observe(server, || load::run(&queries, &plan)).map(Some)
+            load::run(&queries, &LoadPlan { duration: plan.duration.min(WARM_UP), ..plan })?;
+            measure_load(server, || load::run(&queries, &plan)).map(Some)
         }
     }
 }
 
 /// Runs a load and relates it to what the server took for it.
-fn observe(server: &Server, load: impl FnOnce() -> io::Result<Tally>) -> io::Result<Cell> {
-    let (before, begun) = (server.process.usage(), Instant::now());
-    let tally = load()?;
-    let (after, elapsed) = (server.process.usage(), begun.elapsed());
-    relate(before, after, elapsed, &tally)
+fn measure_load(
+    server: &BenchServer,
+    load: impl FnOnce() -> io::Result<LoadStats>,
+) -> io::Result<Measurement> {
+    let (before, started) = (server.process.usage(), Instant::now());
+    let stats = load()?;
+    let (after, elapsed) = (server.process.usage(), started.elapsed());
+    per_answer_cost(before, after, elapsed, &stats)
 }
 
-fn relate(before: Usage, after: Usage, elapsed: Duration, tally: &Tally) -> io::Result<Cell> {
-    if 0 < tally.wrong {
-        return Err(fault(format!("{} of {} answers are wrong", tally.wrong, tally.answers)));
+fn per_answer_cost(
+    before: CpuUsage,
+    after: CpuUsage,
+    elapsed: Duration,
+    stats: &LoadStats,
+) -> io::Result<Measurement> {
+    if 0 < stats.invalid {
+        return Err(io_error(format!("{} of {} answers are wrong", stats.invalid, stats.answers)));
     }
-    if 0 < tally.lost {
-        note(&format!("{} queries were not answered, {} were", tally.lost, tally.answers));
+    if 0 < stats.lost {
+        print_progress(&format!(
+            "{} queries were not answered, {} were",
+            stats.lost, stats.answers
+        ));
     }
-    let answers = tally.answers.max(1) as f64;
+    let answers = stats.answers.max(1) as f64;
     let cpu = after.cpu.saturating_sub(before.cpu);
-    Ok(Cell {
+    Ok(Measurement {
         cpu_ns: cpu.as_secs_f64() * 1e9 / answers,
         rate: answers / elapsed.as_secs_f64(),
-        turns: (after.turns.saturating_sub(before.turns)) as f64 * 1_000.0 / answers,
+        timeslices: (after.timeslices.saturating_sub(before.timeslices)) as f64 * 1_000.0 / answers,
         idle_kib: None,
     })
 }
 
 /// Asks for all services once after all have changed, again and again. Changing them is not measured.
-fn misses(server: &Server, queries: &Queries, plan: &Plan) -> io::Result<Cell> {
-    let (mut usage, mut elapsed, mut sum) = (Usage::default(), Duration::ZERO, Tally::default());
-    for turn in 0..MISS_TURNS {
+fn measure_cache_misses(
+    server: &BenchServer,
+    queries: &QuerySource,
+    plan: &LoadPlan,
+) -> io::Result<Measurement> {
+    let (mut usage, mut elapsed, mut sum) =
+        (CpuUsage::default(), Duration::ZERO, LoadStats::default());
+    for round in 0..MISS_ROUNDS {
         if let Some(http) = server.http {
-            register::put(http, data::changes(turn))?;
+            register::register_all(http, data::address_changes(round))?;
         }
-        let (before, begun) = (server.process.usage(), Instant::now());
-        let tally = load::run(queries, plan)?;
+        let (before, started) = (server.process.usage(), Instant::now());
+        let stats = load::run(queries, plan)?;
         let after = server.process.usage();
-        elapsed += begun.elapsed();
+        elapsed += started.elapsed();
         usage.cpu += after.cpu.saturating_sub(before.cpu);
-        usage.turns += after.turns.saturating_sub(before.turns);
-        sum.answers += tally.answers;
-        sum.lost += tally.lost;
-        sum.wrong += tally.wrong;
+        usage.timeslices += after.timeslices.saturating_sub(before.timeslices);
+        sum.answers += stats.answers;
+        sum.lost += stats.lost;
+        sum.invalid += stats.invalid;
     }
-    relate(Usage::default(), usage, elapsed, &sum)
+    per_answer_cost(CpuUsage::default(), usage, elapsed, &sum)
 }
 
 /// What connections cost that say nothing: memory, and time of others.
-fn idle(server: &Server, column: Column, query: &[u8]) -> io::Result<Cell> {
-    let alone = stream::time_new(server.dns, query)?;
+fn measure_idle_connections(
+    server: &BenchServer,
+    server_kind: ServerKind,
+    query: &[u8],
+) -> io::Result<Measurement> {
+    let baseline = stream::time_new_connection(server.dns, query)?;
     let before = server.process.resident_kib();
     let connections = stream::open_idle(server.dns, query, IDLE_CONNECTIONS)?;
     let after = server.process.resident_kib();
-    let crowded = stream::time_new(server.dns, query)?;
+    let loaded = stream::time_new_connection(server.dns, query)?;
     let open = stream::count_open(&connections);
-    let name = column.title();
-    note(&format!(
-        "{name}: a query on a new connection takes {alone:.0?}, beside {open} idle ones {crowded:.0?}"
+    let name = server_kind.title();
+    print_progress(&format!(
+        "{name}: a query on a new connection takes {baseline:.0?}, beside {open} idle ones {loaded:.0?}"
     ));
     let idle_kib = Some(after.saturating_sub(before));
-    Ok(Cell { cpu_ns: 0.0, rate: 0.0, turns: 0.0, idle_kib })
+    Ok(Measurement { cpu_ns: 0.0, rate: 0.0, timeslices: 0.0, idle_kib })
 }
 
 /// Prints the medians: nanoseconds per query of each column, and how lictor stands to the others.
-fn print(rows: &[Row], options: &Options) -> io::Result<()> {
+fn print_results(rows: &[ResultRow], options: &BenchOptions) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let columns: Vec<_> =
-        rows.iter().flat_map(|row| &row.cells).map(|(column, _)| *column).collect();
-    let columns = columns.get(..rows.first().map_or(0, |row| row.cells.len())).unwrap_or(&[]);
-    let others: Vec<_> = columns.iter().copied().filter(|c| *c != Column::Lictor).collect();
-    let has_lictor = others.len() < columns.len();
+    let server_kinds: Vec<_> = rows
+        .iter()
+        .flat_map(|row| &row.measurements)
+        .map(|(server_kind, _)| *server_kind)
+        .collect();
+    let server_kinds =
+        server_kinds.get(..rows.first().map_or(0, |row| row.measurements.len())).unwrap_or(&[]);
+    let others: Vec<_> =
+        server_kinds.iter().copied().filter(|c| *c != ServerKind::Lictor).collect();
+    let has_lictor = others.len() < server_kinds.len();
     let rounds = options.rounds;
     write!(out, "| server CPU per query, median of {rounds} | bytes |")?;
-    for column in columns {
-        write!(out, " {} |", column.title())?;
+    for server_kind in server_kinds {
+        write!(out, " {} |", server_kind.title())?;
     }
     for other in others.iter().filter(|_| has_lictor) {
         match other {
-            Column::Consul => write!(out, " Consul ÷ lictor |")?,
+            ServerKind::Consul => write!(out, " Consul ÷ lictor |")?,
             other => write!(out, " lictor ÷ {} |", other.title())?,
         }
     }
@@ -249,50 +305,57 @@ fn print(rows: &[Row], options: &Options) -> io::Result<()> {
     writeln!(
         out,
         "|---|{}",
-        "---:|".repeat(1 + columns.len() + usize::from(has_lictor) * others.len())
+        "---:|".repeat(1 + server_kinds.len() + usize::from(has_lictor) * others.len())
     )?;
     for row in rows {
-        write!(out, "| {} | {} |", row.line.title(), row.answer_bytes)?;
-        for column in columns {
-            write!(out, " {} |", row.median(*column).map_or("–".to_owned(), Cell::figure))?;
+        write!(out, "| {} | {} |", row.scenario.title(), row.answer_bytes)?;
+        for server_kind in server_kinds {
+            write!(
+                out,
+                " {} |",
+                row.median(*server_kind).map_or("–".to_owned(), Measurement::format_value)
+            )?;
         }
         for other in others.iter().filter(|_| has_lictor) {
-            let values = row.median(Column::Lictor).zip(row.median(*other));
+            let values = row.median(ServerKind::Lictor).zip(row.median(*other));
             let ratio = values.map(|(own, rival)| match other {
-                Column::Consul => format!("{:.0}", rival.value() / own.value()),
+                ServerKind::Consul => format!("{:.0}", rival.value() / own.value()),
                 _ => format!("{:.2}", own.value() / rival.value()),
             });
             write!(
                 out,
                 " {} |",
-                ratio.filter(|_| row.line != Line::Idle).unwrap_or("–".to_owned())
+                ratio.filter(|_| row.scenario != Scenario::Idle).unwrap_or("–".to_owned())
             )?;
         }
         writeln!(out)?;
     }
-    for row in rows.iter().filter(|row| row.line == Line::Tcp) {
-        for (column, cells) in &row.cells {
-            if let Some(cell) = middle(cells) {
-                writeln!(out, "TCP, {}: {:.0} queries/s", column.title(), cell.rate)?;
+    for row in rows.iter().filter(|row| row.scenario == Scenario::Tcp) {
+        for (server_kind, measurements) in &row.measurements {
+            if let Some(measurement) = median_measurement(measurements) {
+                writeln!(out, "TCP, {}: {:.0} queries/s", server_kind.title(), measurement.rate)?;
             }
         }
     }
     Ok(())
 }
 
-impl Row {
-    fn median(&self, column: Column) -> Option<Cell> {
-        self.cells.iter().find(|(known, _)| *known == column).and_then(|(_, cells)| middle(cells))
+impl ResultRow {
+    fn median(&self, server_kind: ServerKind) -> Option<Measurement> {
+        self.measurements
+            .iter()
+            .find(|(candidate, _)| *candidate == server_kind)
+            .and_then(|(_, measurements)| median_measurement(measurements))
     }
 }
 
-impl Cell {
+impl Measurement {
     /// What the line is about.
     fn value(self) -> f64 {
         self.idle_kib.map_or(self.cpu_ns, |kib| kib as f64)
     }
 
-    fn figure(self) -> String {
+    fn format_value(self) -> String {
         match self.idle_kib {
             Some(kib) => format!("{:.1} MiB", kib as f64 / 1024.0),
             None => format!("{:.0} ns", self.cpu_ns),
@@ -300,25 +363,28 @@ impl Cell {
     }
 }
 
-fn middle(cells: &[Cell]) -> Option<Cell> {
-    let mut cells = cells.to_vec();
-    cells.sort_by(|one, other| one.value().total_cmp(&other.value()));
-    cells.get(cells.len() / 2).copied()
+fn median_measurement(measurements: &[Measurement]) -> Option<Measurement> {
+    let mut measurements = measurements.to_vec();
+    measurements.sort_by(|one, other| one.value().total_cmp(&other.value()));
+    measurements.get(measurements.len() / 2).copied()
 }
 
-fn shown(round: usize, trial: Trial, cell: &Cell) -> String {
-    let (line, column, figure) = (trial.line.title(), trial.column.title(), cell.figure());
-    let Cell { rate, turns, .. } = cell;
-    format!("{round} {line:32} {column:20} {figure:>10} {rate:>9.0}/s {turns:>6.1} turns/1000")
+fn format_progress(round: usize, trial: Trial, measurement: &Measurement) -> String {
+    let (scenario, server_kind, formatted) =
+        (trial.scenario.title(), trial.server_kind.title(), measurement.format_value());
+    let Measurement { rate, timeslices, .. } = measurement;
+    format!(
+        "{round} {scenario:32} {server_kind:20} {formatted:>10} {rate:>9.0}/s {timeslices:>6.1} turns/1000"
+    )
 }
 
 /// Tells whoever waits how far it is.
-fn note(words: &str) {
-    let _ = writeln!(io::stderr(), "{words}");
+fn print_progress(message: &str) {
+    let _ = writeln!(io::stderr(), "{message}");
 }
 
 /// For so long is asked to see how long answers are.
-const PROBE: Duration = Duration::from_millis(100);
+const PROBE_DURATION: Duration = Duration::from_millis(100);
 
 /// Before a measurement, so long is asked without measuring.
 const WARM_UP: Duration = Duration::from_millis(200);
@@ -327,7 +393,7 @@ const WARM_UP: Duration = Duration::from_millis(200);
 const CONSUL_WINDOW: usize = 4;
 
 /// How many times all change and are asked for.
-const MISS_TURNS: usize = 5;
+const MISS_ROUNDS: usize = 5;
 
 /// Connections that say nothing.
 const IDLE_CONNECTIONS: usize = 5_000;

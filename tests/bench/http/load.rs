@@ -4,38 +4,38 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use crate::fault;
-use crate::wire::Crowd;
+use crate::io_error;
+use crate::wire::ConnectionPool;
 
-pub(crate) struct Tally {
+pub(crate) struct LoadStats {
     pub(crate) answers: u64,
     /// How long it took.
-    pub(crate) time: Duration,
+    pub(crate) elapsed: Duration,
 }
 
 /// Asks for some time. `request` makes the bytes of the one of a number.
 pub(crate) fn run(
     target: SocketAddr,
     connections: usize,
-    time: Duration,
+    duration: Duration,
     mut request: impl FnMut(u64) -> Vec<u8>,
-) -> io::Result<Tally> {
-    let mut crowd = Crowd::open(target, connections, &[Ipv4Addr::LOCALHOST])?;
+) -> io::Result<LoadStats> {
+    let mut pool = ConnectionPool::open(target, connections, &[Ipv4Addr::LOCALHOST])?;
     let mut number = 0;
-    for connection in &mut crowd.connections {
+    for connection in &mut pool.connections {
         connection.send(&request(number))?;
         number += 1;
     }
-    let (begun, mut answers) = (Instant::now(), 0);
-    while begun.elapsed() < time {
-        crowd.turn(100, |connection, _, status, _| {
+    let (started, mut answers) = (Instant::now(), 0);
+    while started.elapsed() < duration {
+        pool.poll(100, |connection, _, status, _| {
             if status != 200 {
-                return Err(fault(format!("an answer has the status {status}")));
+                return Err(io_error(format!("an answer has the status {status}")));
             }
             answers += 1;
             number += 1;
             connection.send(&request(number))
         })?;
     }
-    Ok(Tally { answers, time: begun.elapsed() })
+    Ok(LoadStats { answers, elapsed: started.elapsed() })
 }

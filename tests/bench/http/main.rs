@@ -19,7 +19,7 @@
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
 
-mod lines;
+mod scenarios;
 
 mod servers;
 
@@ -36,7 +36,7 @@ mod fill;
 
 mod table;
 
-mod running;
+mod external;
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,16 +45,16 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::lines::Line;
-use crate::running::Kind;
+use crate::external::RequestKind;
+use crate::scenarios::Scenario;
 
 /// The HTTP API beside Consul's, in one run.
 #[derive(Parser, Debug)]
 #[command(name = "http")]
-struct Options {
+struct BenchOptions {
     /// Lines of the table, all by default
     #[arg(long, value_delimiter = ',', value_enum)]
-    only: Vec<Line>,
+    only: Vec<Scenario>,
     /// Time of one throughput measurement
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
@@ -84,7 +84,7 @@ struct Options {
     servers: Vec<SocketAddr>,
     /// What to ask of `--servers`, all by default
     #[arg(long, value_delimiter = ',', value_enum, requires = "servers")]
-    requests: Vec<Kind>,
+    requests: Vec<RequestKind>,
     /// Connections to each of `--servers`, each with one request under way
     #[arg(long, value_delimiter = ',', default_value = "16")]
     connections: Vec<usize>,
@@ -94,24 +94,24 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    let options = Options::parse();
+    let options = BenchOptions::parse();
     let measured = if options.servers.is_empty() {
         table::measure(&options)
     } else {
-        running::measure(&options).map(|()| true)
+        external::measure(&options).map(|()| true)
     };
     match measured {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(2),
-        Err(fault) => {
+        Err(error) => {
             use io::Write;
-            let _ = writeln!(io::stderr(), "error: {fault}");
+            let _ = writeln!(io::stderr(), "error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 /// An error in words.
-fn fault(words: impl Into<String>) -> io::Error {
-    io::Error::other(words.into())
+fn io_error(message: impl Into<String>) -> io::Error {
+    io::Error::other(message.into())
 }

@@ -9,27 +9,27 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::process::{Process, free_port};
-use crate::wire::Connection;
-use crate::{Options, fault};
+use crate::process::{PinnedProcess, free_port};
+use crate::wire::HttpConnection;
+use crate::{BenchOptions, io_error};
 
 /// A column of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Column {
+pub(crate) enum ServerKind {
     Lictor,
     /// What it takes the place of.
     Consul,
 }
 
 /// A server that runs.
-pub(crate) struct Server {
-    pub(crate) process: Process,
+pub(crate) struct BenchServer {
+    pub(crate) process: PinnedProcess,
     /// Where its API is.
     pub(crate) http: SocketAddr,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Column {
+impl ServerKind {
     /// What the column is called.
     pub(crate) fn title(self) -> &'static str {
         match self {
@@ -41,7 +41,7 @@ impl Column {
 
 /// Where a server keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum StorageMode {
     Disk,
     /// In memory (`-dev`).
     Memory,
@@ -49,55 +49,55 @@ pub(crate) enum State {
 
 /// Starts a server, and waits until it can be written to.
 pub(crate) fn start(
-    column: Column,
-    state: State,
+    server_kind: ServerKind,
+    storage: StorageMode,
     cores: &str,
-    options: &Options,
-) -> io::Result<Server> {
-    let program: &Path = match (column, &options.consul) {
-        (Column::Lictor, _) => &options.lictor,
-        (Column::Consul, Some(consul)) => consul,
-        (Column::Consul, None) => return Err(fault("there is no Consul")),
+    options: &BenchOptions,
+) -> io::Result<BenchServer> {
+    let program: &Path = match (server_kind, &options.consul) {
+        (ServerKind::Lictor, _) => &options.lictor,
+        (ServerKind::Consul, Some(consul)) => consul,
+        (ServerKind::Consul, None) => return Err(io_error("there is no Consul")),
     };
-    let folder = tempfile::tempdir()?;
-    let settings = folder.path().join("bench.json");
+    let dir = tempfile::tempdir()?;
+    let config_file = dir.path().join("bench.json");
     fs::write(
-        &settings,
+        &config_file,
         format!("{{\"limits\": {{\"http_max_conns_per_client\": {CONNECTIONS_MAX}}}}}"),
     )?;
     let http_port = free_port()?;
-    let arguments = arguments(state, folder.path(), &settings, http_port)?;
-    let mut process = Process::start(cores, program, &arguments, Stdio::null())?;
+    let arguments = server_arguments(storage, dir.path(), &config_file, http_port)?;
+    let mut process = PinnedProcess::start(cores, program, &arguments, Stdio::null())?;
     let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http_port));
-    let begun = Instant::now();
-    while begun.elapsed() < START_TIME_MAX && !process.has_ended() {
+    let started = Instant::now();
+    while started.elapsed() < START_TIMEOUT && !process.has_exited() {
         if has_leader(http).unwrap_or(false) {
-            return Ok(Server { process, http, _folder: folder });
+            return Ok(BenchServer { process, http, _dir: dir });
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    Err(fault(format!("{} did not get ready", column.title())))
+    Err(io_error(format!("{} did not get ready", server_kind.title())))
 }
 
 fn has_leader(http: SocketAddr) -> io::Result<bool> {
-    let mut connection = Connection::open(http, Ipv4Addr::LOCALHOST)?;
+    let mut connection = HttpConnection::open(http, Ipv4Addr::LOCALHOST)?;
     let answer = connection.exchange("GET", "/v1/status/leader", "")?;
     Ok(answer.status == 200 && 4 < answer.body.len())
 }
 
 /// The command line that both understand.
-fn arguments(
-    state: State,
-    folder: &Path,
-    settings: &Path,
+fn server_arguments(
+    storage: StorageMode,
+    dir: &Path,
+    config_file: &Path,
     http_port: u16,
 ) -> io::Result<Vec<String>> {
     let common = ["agent", "-node", "bench", "-bind", "127.0.0.1"];
-    let kind: &[&str] = match state {
-        State::Disk => &["-server", "-bootstrap-expect", "1"],
-        State::Memory => &["-dev"],
+    let kind: &[&str] = match storage {
+        StorageMode::Disk => &["-server", "-bootstrap-expect", "1"],
+        StorageMode::Memory => &["-dev"],
     };
-    let mut words: Vec<String> = common.iter().chain(kind).map(|word| (*word).to_owned()).collect();
+    let mut args: Vec<String> = common.iter().chain(kind).map(|word| (*word).to_owned()).collect();
     let ports = [
         ("-http-port", http_port),
         ("-dns-port", free_port()?),
@@ -106,13 +106,13 @@ fn arguments(
         ("-serf-wan-port", free_port()?),
     ];
     for (flag, port) in ports {
-        words.extend([flag.to_owned(), port.to_string()]);
+        args.extend([flag.to_owned(), port.to_string()]);
     }
-    words.extend(["-config-file".to_owned(), settings.display().to_string()]);
-    if state == State::Disk {
-        words.extend(["-data-dir".to_owned(), folder.display().to_string()]);
+    args.extend(["-config-file".to_owned(), config_file.display().to_string()]);
+    if storage == StorageMode::Disk {
+        args.extend(["-data-dir".to_owned(), dir.display().to_string()]);
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Connections that one address may have: more than are opened, and as many as Consul takes where a process may
@@ -120,4 +120,4 @@ fn arguments(
 const CONNECTIONS_MAX: usize = 15_000;
 
 /// How long a server may take to start.
-const START_TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,176 +8,202 @@ use clap::ValueEnum;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 
-use crate::fill::{self, Way};
-use crate::lines::{Figure, Line};
-use crate::servers::{self, Column, Server, State};
-use crate::wire::{Connection, request};
-use crate::{Options, fault, load, process, watch};
+use crate::fill::{self, FillMethod};
+use crate::scenarios::{BenchMetric, Scenario};
+use crate::servers::{self, BenchServer, ServerKind, StorageMode};
+use crate::wire::{HttpConnection, encode_request};
+use crate::{BenchOptions, io_error, load, process, watch};
 
 /// A figure of one round.
-type Found = (Figure, f64);
+type MetricValue = (BenchMetric, f64);
 
 /// Measures what the options ask for and prints it. Returns whether all limits are kept.
-pub(crate) fn measure(options: &Options) -> io::Result<bool> {
+pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     }
-    process::pin(options.client_core)?;
-    let lines = if options.only.is_empty() { Line::value_variants() } else { &options.only };
-    let mut columns = vec![Column::Lictor];
-    columns.extend(options.consul.is_some().then_some(Column::Consul));
-    let mut are_kept = true;
-    say(
+    process::pin_to_core(options.client_core)?;
+    let scenarios =
+        if options.only.is_empty() { Scenario::value_variants() } else { &options.only };
+    let mut server_kinds = vec![ServerKind::Lictor];
+    server_kinds.extend(options.consul.is_some().then_some(ServerKind::Consul));
+    let mut are_met = true;
+    print_line(
         "| line | figure | lictor | Consul | ratio | limit | kept |\n|---|---|---|---|---|---|---|",
     );
-    for line in lines {
-        let mut found: Vec<(Column, Found)> = Vec::new();
+    for scenario in scenarios {
+        let mut measurements: Vec<(ServerKind, MetricValue)> = Vec::new();
         for round in 1..=options.rounds {
-            for column in &columns {
-                for figure in measure_line(*line, *column, options)? {
-                    let (name, value) = (figure.0.title(), figure.1);
-                    note(&format!(
+            for server_kind in &server_kinds {
+                for metric in measure_scenario(*scenario, *server_kind, options)? {
+                    let (name, value) = (metric.0.title(), metric.1);
+                    print_progress(&format!(
                         "{round}: {}, {}, {name}: {value:.1}",
-                        line.title(),
-                        column.title()
+                        scenario.title(),
+                        server_kind.title()
                     ));
-                    found.push((*column, figure));
+                    measurements.push((*server_kind, metric));
                 }
             }
         }
-        are_kept &= print(*line, &found);
+        are_met &= print_results(*scenario, &measurements);
     }
-    Ok(are_kept)
+    Ok(are_met)
 }
 
 /// One measurement of a line, in a server of its own: what one leaves behind must not weigh on the next.
-fn measure_line(line: Line, column: Column, options: &Options) -> io::Result<Vec<Found>> {
+fn measure_scenario(
+    scenario: Scenario,
+    server_kind: ServerKind,
+    options: &BenchOptions,
+) -> io::Result<Vec<MetricValue>> {
     // What waits for others' work, as watchers and registrations do, may have all cores.
     let one = options.server_core.to_string();
     let both = format!("{one},{}", options.client_core);
-    let cores = match line {
-        Line::Get16 | Line::Get128 | Line::Health => &one,
-        Line::Put | Line::Watch150 | Line::Watch150Disk | Line::Watch10k | Line::Fill => &both,
+    let cores = match scenario {
+        Scenario::Get16 | Scenario::Get128 | Scenario::Health => &one,
+        Scenario::Put
+        | Scenario::Watch150
+        | Scenario::Watch150Disk
+        | Scenario::Watch10k
+        | Scenario::Fill => &both,
     };
-    let server = servers::start(column, line.state(), cores, options)?;
-    match line {
-        Line::Get16 | Line::Get128 => {
-            let connections = if line == Line::Get16 { 16 } else { 128 };
-            must(&server, "/v1/kv/bench/key", "a value of some thirty-two bytes..")?;
-            let bytes = request("GET", "/v1/kv/bench/key", "");
-            throughput(&server, connections, options, |_| bytes.clone())
+    let server = servers::start(server_kind, scenario.storage(), cores, options)?;
+    match scenario {
+        Scenario::Get16 | Scenario::Get128 => {
+            let connections = if scenario == Scenario::Get16 { 16 } else { 128 };
+            put_expecting_ok(&server, "/v1/kv/bench/key", "a value of some thirty-two bytes..")?;
+            let bytes = encode_request("GET", "/v1/kv/bench/key", "");
+            measure_throughput(&server, connections, options, |_| bytes.clone())
         }
-        Line::Put => {
+        Scenario::Put => {
             let put = |number| {
-                request("PUT", &format!("/v1/kv/bench/{}", number % 1_000), "a value of some bytes")
+                encode_request(
+                    "PUT",
+                    &format!("/v1/kv/bench/{}", number % 1_000),
+                    "a value of some bytes",
+                )
             };
-            throughput(&server, 64, options, put)
+            measure_throughput(&server, 64, options, put)
         }
-        Line::Health => {
+        Scenario::Health => {
             for number in 0..10 {
                 let instance = json!({
                     "Node": format!("web-{number}"), "Address": format!("10.0.0.{number}"),
                     "Service": {"ID": "web", "Service": "web", "Tags": ["v1"], "Port": 8080},
                     "Check": {"CheckID": "web", "Name": "web", "Status": "passing", "ServiceID": "web"},
                 });
-                must(&server, "/v1/catalog/register", &instance.to_string())?;
+                put_expecting_ok(&server, "/v1/catalog/register", &instance.to_string())?;
             }
-            let bytes = request("GET", "/v1/health/service/web", "");
-            throughput(&server, 16, options, |_| bytes.clone())
+            let bytes = encode_request("GET", "/v1/health/service/web", "");
+            measure_throughput(&server, 16, options, |_| bytes.clone())
         }
-        Line::Watch150 | Line::Watch150Disk => {
+        Scenario::Watch150 | Scenario::Watch150Disk => {
             let watched = watch::run(&server, 150, 20)?;
-            Ok(vec![(Figure::Wake, watched.wake_ms)])
+            Ok(vec![(BenchMetric::WakeLatency, watched.wake_ms)])
         }
         // Some of a server's open files are for other things than HTTP.
-        Line::Watch10k if getrlimit(Resource::RLIMIT_NOFILE)?.1 < OPEN_FILES_FOR_10K => {
-            note("10,000 watchers are left out: a process may open too few files on this machine");
+        Scenario::Watch10k if getrlimit(Resource::RLIMIT_NOFILE)?.1 < OPEN_FILES_FOR_10K => {
+            print_progress(
+                "10,000 watchers are left out: a process may open too few files on this machine",
+            );
             Ok(Vec::new())
         }
-        Line::Watch10k => {
+        Scenario::Watch10k => {
             let watched = watch::run(&server, 10_000, 5)?;
-            Ok(vec![(Figure::Wake, watched.wake_ms), (Figure::WatcherMemory, watched.memory_mib)])
-        }
-        Line::Fill => {
-            let way = if options.one_by_one { Way::OneByOne } else { fill_way(options)? };
-            let filled = fill::run(&server, options.instances, way)?;
             Ok(vec![
-                (Figure::FillTime, filled.time_secs),
-                (Figure::InstanceMemory, filled.bytes_each),
+                (BenchMetric::WakeLatency, watched.wake_ms),
+                (BenchMetric::WatcherMemory, watched.memory_mib),
+            ])
+        }
+        Scenario::Fill => {
+            let method = if options.one_by_one {
+                FillMethod::OneByOne
+            } else {
+                common_fill_method(options)?
+            };
+            let filled = fill::run(&server, options.instances, method)?;
+            Ok(vec![
+                (BenchMetric::FillTime, filled.time_secs),
+                (BenchMetric::InstanceMemory, filled.bytes_per_instance),
             ])
         }
     }
 }
 
 /// Both are filled in the same way.
-fn fill_way(options: &Options) -> io::Result<Way> {
+fn common_fill_method(options: &BenchOptions) -> io::Result<FillMethod> {
     let core = options.server_core.to_string();
-    fill::way(&servers::start(Column::Lictor, State::Memory, &core, options)?)
+    fill::detect_method(&servers::start(ServerKind::Lictor, StorageMode::Memory, &core, options)?)
 }
 
-fn throughput(
-    server: &Server,
+fn measure_throughput(
+    server: &BenchServer,
     connections: usize,
-    options: &Options,
+    options: &BenchOptions,
     request: impl FnMut(u64) -> Vec<u8>,
-) -> io::Result<Vec<Found>> {
+) -> io::Result<Vec<MetricValue>> {
     let before = server.process.usage().cpu;
     let time = Duration::from_secs_f64(options.seconds);
-    let tally = load::run(server.http, connections, time, request)?;
+    let stats = load::run(server.http, connections, time, request)?;
     let cpu = server.process.usage().cpu.saturating_sub(before);
-    let answers = tally.answers.max(1) as f64;
-    let rate = answers / tally.time.as_secs_f64();
-    Ok(vec![(Figure::Rate, rate), (Figure::Cpu, cpu.as_secs_f64() * 1e6 / answers)])
+    let answers = stats.answers.max(1) as f64;
+    let rate = answers / stats.elapsed.as_secs_f64();
+    Ok(vec![(BenchMetric::Rate, rate), (BenchMetric::Cpu, cpu.as_secs_f64() * 1e6 / answers)])
 }
 
 /// A write that has to succeed.
-fn must(server: &Server, path: &str, body: &str) -> io::Result<()> {
-    let mut connection = Connection::open(server.http, Ipv4Addr::LOCALHOST)?;
+fn put_expecting_ok(server: &BenchServer, path: &str, body: &str) -> io::Result<()> {
+    let mut connection = HttpConnection::open(server.http, Ipv4Addr::LOCALHOST)?;
     match connection.exchange("PUT", path, body)?.status {
         200 => Ok(()),
-        status => Err(fault(format!("PUT {path}: {status}"))),
+        status => Err(io_error(format!("PUT {path}: {status}"))),
     }
 }
 
 /// Prints a line's figures. Returns whether their limits are kept.
-fn print(line: Line, found: &[(Column, Found)]) -> bool {
-    let mut are_kept = true;
-    for (figure, limit) in line.figures() {
-        let of = |column| median(found, column, *figure);
-        let Some(lictor) = of(Column::Lictor) else { continue };
-        let consul = of(Column::Consul);
-        let is_kept = limit.is_kept(lictor, consul);
-        are_kept &= is_kept != Some(false);
-        let shown =
+fn print_results(scenario: Scenario, measurements: &[(ServerKind, MetricValue)]) -> bool {
+    let mut are_met = true;
+    for (metric, goal) in scenario.metrics() {
+        let of = |server_kind| median(measurements, server_kind, *metric);
+        let Some(lictor) = of(ServerKind::Lictor) else { continue };
+        let consul = of(ServerKind::Consul);
+        let is_met = goal.is_met(lictor, consul);
+        are_met &= is_met != Some(false);
+        let format_value =
             |value: Option<f64>| value.map_or("–".to_owned(), |value| format!("{value:.1}"));
         let ratio = consul.map_or("–".to_owned(), |consul| format!("{:.2}", lictor / consul));
-        let kept = is_kept.map_or("–", |is_kept| if is_kept { "yes" } else { "NO" });
-        say(&format!(
-            "| {} | {} | {} | {} | {ratio} | {} | {kept} |",
-            line.title(),
-            figure.title(),
-            shown(Some(lictor)),
-            shown(consul),
-            limit.title()
+        let verdict = is_met.map_or("–", |is_met| if is_met { "yes" } else { "NO" });
+        print_line(&format!(
+            "| {} | {} | {} | {} | {ratio} | {} | {verdict} |",
+            scenario.title(),
+            metric.title(),
+            format_value(Some(lictor)),
+            format_value(consul),
+            goal.title()
         ));
     }
-    are_kept
+    are_met
 }
 
-fn median(found: &[(Column, Found)], column: Column, figure: Figure) -> Option<f64> {
-    let of = found.iter().filter(|(at, (kind, _))| *at == column && *kind == figure);
+fn median(
+    measurements: &[(ServerKind, MetricValue)],
+    server_kind: ServerKind,
+    metric: BenchMetric,
+) -> Option<f64> {
+    let of = measurements.iter().filter(|(at, (kind, _))| *at == server_kind && *kind == metric);
     let mut values: Vec<f64> = of.map(|(_, (_, value))| *value).collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
 }
 
-pub(crate) fn say(text: &str) {
+pub(crate) fn print_line(text: &str) {
     let _ = writeln!(io::stdout(), "{text}");
 }
 
 /// Tells what goes on.
-fn note(text: &str) {
+fn print_progress(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 

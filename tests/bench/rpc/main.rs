@@ -29,9 +29,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// Answers with what it gets.
-struct Echo;
+struct EchoHandler;
 
-impl RpcHandler for Echo {
+impl RpcHandler for EchoHandler {
     fn handle(&self, _method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         Box::pin(async { Ok(body) })
     }
@@ -41,17 +41,21 @@ impl RpcHandler for Echo {
 async fn main() -> io::Result<()> {
     let mut servers = JoinSet::new();
     let echo = serve_echo(&mut servers).await?;
-    let (client, agent) = serve_calls(&mut servers).await?;
+    let (client, agent) = serve_rpc(&mut servers).await?;
     println!("{:<12}{:<10}{:>12}{:>12}{:>8}", "callers", "bytes", "echo", "calls", "ratio");
     for (callers, bytes) in [(1, 16), (1, 64 * 1024), (64, 16), (64, 64 * 1024)] {
-        let (mut bare, mut called) = (Vec::new(), Vec::new());
+        let (mut echo_time, mut rpc_time) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            bare.push(exchange(echo, callers, bytes).await?);
-            called.push(call(&client, agent, callers, bytes).await?);
+            echo_time.push(measure_echo(echo, callers, bytes).await?);
+            rpc_time.push(measure_rpc(&client, agent, callers, bytes).await?);
         }
-        let [bare, called] = [bare, called].map(median);
-        let ratio = called / bare;
-        println!("{callers:<12}{bytes:<10}{:>12}{:>12}{ratio:>8.2}", shown(bare), shown(called));
+        let [echo_time, rpc_time] = [echo_time, rpc_time].map(median);
+        let ratio = rpc_time / echo_time;
+        println!(
+            "{callers:<12}{bytes:<10}{:>12}{:>12}{ratio:>8.2}",
+            format_micros(echo_time),
+            format_micros(rpc_time)
+        );
     }
     Ok(())
 }
@@ -76,16 +80,15 @@ async fn serve_echo(servers: &mut JoinSet<()>) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
-async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, SocketAddr)> {
+async fn serve_rpc(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let clients = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
-    let options =
-        RpcServerOptions { limiter: clients, on_disconnect: Arc::new(|_| {}), http: None };
+    let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
+    let options = RpcServerOptions { limiter, on_disconnect: Arc::new(|_| {}), http: None };
     servers.spawn(serve(
         listener,
         AgentTls::default(),
-        Arc::new(Echo),
+        Arc::new(EchoHandler),
         options,
         CancellationToken::new(),
     ));
@@ -95,20 +98,20 @@ async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, S
 }
 
 /// The time of one exchange, in seconds: of all of them, divided by their number.
-async fn exchange(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64> {
+async fn measure_echo(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64> {
     let mut tasks = JoinSet::new();
     for _ in 0..callers {
         let mut stream = TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
         tasks.spawn(async move {
             let (sent, mut received) = (vec![7; bytes], vec![0; bytes]);
-            let (begun, mut count) = (Instant::now(), 0_u32);
-            while begun.elapsed() < ROUND_TIME {
+            let (started, mut count) = (Instant::now(), 0_u32);
+            while started.elapsed() < ROUND_TIME {
                 stream.write_all(&sent).await?;
                 stream.read_exact(&mut received).await?;
                 count += 1;
             }
-            io::Result::Ok(f64::from(count) / begun.elapsed().as_secs_f64())
+            io::Result::Ok(f64::from(count) / started.elapsed().as_secs_f64())
         });
     }
     let rates = tasks.join_all().await.into_iter().collect::<io::Result<Vec<_>>>()?;
@@ -116,7 +119,7 @@ async fn exchange(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64>
 }
 
 /// The same for calls.
-async fn call(
+async fn measure_rpc(
     client: &Arc<RpcClient>,
     to: SocketAddr,
     callers: u32,
@@ -127,8 +130,8 @@ async fn call(
         let client = Arc::clone(client);
         tasks.spawn(async move {
             let body = Bytes::from(vec![7; bytes]);
-            let (begun, mut count) = (Instant::now(), 0_u32);
-            while begun.elapsed() < ROUND_TIME {
+            let (started, mut count) = (Instant::now(), 0_u32);
+            while started.elapsed() < ROUND_TIME {
                 let timeout = Duration::from_secs(5);
                 let body = body.clone();
                 let call =
@@ -137,7 +140,7 @@ async fn call(
                 assert_eq!(answer.len(), bytes);
                 count += 1;
             }
-            io::Result::Ok(f64::from(count) / begun.elapsed().as_secs_f64())
+            io::Result::Ok(f64::from(count) / started.elapsed().as_secs_f64())
         });
     }
     let rates = tasks.join_all().await.into_iter().collect::<io::Result<Vec<_>>>()?;
@@ -149,7 +152,7 @@ fn median(mut times: Vec<f64>) -> f64 {
     times.get(times.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-fn shown(seconds: f64) -> String {
+fn format_micros(seconds: f64) -> String {
     format!("{:.1} µs", seconds * 1e6)
 }
 

@@ -1,10 +1,10 @@
 //! Runs the Python tests of this directory: real clients and resolvers look up services in a network namespace.
 
-use crate::cluster::run_python_at;
-use crate::program::require;
+use crate::cluster::run_python_with;
+use crate::program::require_program;
 
 #[test]
-fn every_client_resolves_every_shape_of_service() {
+fn every_client_resolves_every_service_shape() {
     let programs = [
         ("dnsmasq", "dnsmasq-base"),
         ("gcc", "gcc"),
@@ -15,19 +15,19 @@ fn every_client_resolves_every_shape_of_service() {
         ("haproxy", "haproxy"),
         ("nginx", "nginx-light"),
     ];
-    run("test_matrix.py", &programs);
+    run_python_tests("test_matrix.py", &programs);
 }
 
 #[test]
-fn resolvers_accept_and_cache_negative_answers_of_any_forwarded_suffix() {
-    run("test_suffixes.py", &[]);
+fn resolvers_cache_negative_answers_for_forwarded_suffixes() {
+    run_python_tests("test_suffixes.py", &[]);
 }
 
 /// Uses Debian's Python, which has dnspython.
-fn run(file: &str, programs: &[(&str, &str)]) {
+fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     let common = [("ip", "iproute2"), ("named", "bind9"), ("unbound", "unbound")];
     for (program, package) in common.iter().chain(programs) {
-        require(program, package);
+        require_program(program, package);
     }
-    run_python_at("/usr/bin/python3".into(), "tests/compat/lookups", &[file]);
+    run_python_with("/usr/bin/python3".into(), "tests/compat/lookups", &[file]);
 }

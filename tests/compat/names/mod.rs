@@ -1,49 +1,49 @@
 //! Secondaries, clients of dynamic updates and of encrypted DNS, by the pages of the manual: the Python tests of this
 //! folder.
 
-use crate::cluster::run_python_at;
-use crate::program::require;
+use crate::cluster::run_python_with;
+use crate::program::require_program;
 
 /// Debian's Python has dnspython.
-fn hold(file: &str, programs: &[(&str, &str)]) {
+fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     for (program, package) in programs {
-        require(program, package);
+        require_program(program, package);
     }
-    run_python_at("/usr/bin/python3".into(), "tests/compat/names", &[file]);
+    run_python_with("/usr/bin/python3".into(), "tests/compat/names", &[file]);
 }
 
 #[test]
-fn secondaries_follow_the_catalog_and_outlive_it() {
-    hold(
+fn secondaries_track_catalog_and_survive_primary_loss() {
+    run_python_tests(
         "test_secondaries.py",
         &[("named", "bind9"), ("knotd", "knot"), ("nsd", "nsd"), ("unbound", "unbound")],
     );
 }
 
 #[test]
-fn updates_and_signatures_keep_to_their_rfcs() {
-    hold("test_updates.py", &[("nsupdate", "bind9-dnsutils")]);
+fn updates_and_tsig_conform_to_rfcs() {
+    run_python_tests("test_updates.py", &[("nsupdate", "bind9-dnsutils")]);
 }
 
 #[test]
 fn dynamic_zones_preserve_records_and_import_their_files() {
-    hold("test_dynamic_zones.py", &[("named-rrchecker", "bind9")]);
+    run_python_tests("test_dynamic_zones.py", &[("named-rrchecker", "bind9")]);
 }
 
 #[test]
-fn certbot_lego_and_kea_change_names() {
+fn certbot_lego_and_kea_update_records() {
     let programs = [
         ("certbot", "certbot"),
         ("lego", "lego"),
         ("pebble", "pebble"),
         ("kea-dhcp-ddns", "kea-dhcp-ddns-server"),
     ];
-    hold("test_clients.py", &programs);
+    run_python_tests("test_clients.py", &programs);
 }
 
 #[test]
-fn encrypted_questions_and_browsers_get_answers() {
-    hold(
+fn encrypted_dns_and_dns_sd_clients_get_answers() {
+    run_python_tests(
         "test_transports.py",
         &[("kdig", "knot-dnsutils"), ("chromium", "chromium"), ("avahi-browse", "avahi-utils")],
     );

@@ -2,21 +2,21 @@
 
 use crate::cluster::run_python;
 
-fn hold(name: &str) {
+fn run_python_tests(name: &str) {
     run_python("tests/compat/operating", &["-m", "unittest", name]);
 }
 
 #[test]
-fn deploys_lose_no_request() {
-    hold("test_deploys");
+fn deploys_lose_no_requests() {
+    run_python_tests("test_deploys");
 }
 
 #[test]
-fn agents_recall_the_night_and_the_missing_rules() {
-    hold("test_recall");
+fn agents_report_history_and_missing_acl_rules() {
+    run_python_tests("test_recall");
 }
 
 #[test]
-fn watches_syslog_statsd_and_bundles_outlive_their_faults() {
-    hold("test_outlets");
+fn watches_syslog_statsd_and_bundles_survive_failures() {
+    run_python_tests("test_outlets");
 }

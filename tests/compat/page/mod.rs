@@ -1,10 +1,10 @@
 //! The web page in Chromium, by the tests beside this file.
 
 use crate::cluster::run_python;
-use crate::program::require;
+use crate::program::require_program;
 
 #[test]
-fn the_page_works_in_a_browser() {
-    require("chromedriver", "chromium-driver");
+fn web_ui_works_in_a_browser() {
+    require_program("chromedriver", "chromium-driver");
     run_python("tests/compat/page", &["-m", "unittest"]);
 }

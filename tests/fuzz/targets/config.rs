@@ -6,12 +6,12 @@ use lictor_config::{ConfigSources, check_from_json, load, service_from_json};
 /// Reads bytes as whatever an operator or a client may hand in.
 pub(crate) fn config(bytes: &[u8]) {
     // A fault's text is never empty: somebody has to act on it.
-    for fault in [service_from_json(bytes).err(), check_from_json(bytes).err()].iter().flatten() {
-        assert!(!fault.0.is_empty());
+    for error in [service_from_json(bytes).err(), check_from_json(bytes).err()].iter().flatten() {
+        assert!(!error.0.is_empty());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for name in ["file.json", "file.hcl"] {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         fs::write(&path, bytes).unwrap();
         let sources =
             ConfigSources { dev: true, paths: vec![path.clone()], ..ConfigSources::default() };
@@ -19,7 +19,7 @@ pub(crate) fn config(bytes: &[u8]) {
         assert!(!refused.errors.is_empty() && !refused.to_string().is_empty());
         let lines = line_lengths(bytes);
         let path = path.display().to_string();
-        for place in refused.errors.iter().filter_map(|fault| fault.location.as_ref()) {
+        for place in refused.errors.iter().filter_map(|error| error.location.as_ref()) {
             // The whole file, or a flag's default.
             if place.line == 0 {
                 continue;

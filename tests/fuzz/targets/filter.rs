@@ -20,7 +20,7 @@ pub(crate) fn filter(bytes: &[u8]) {
                 }
                 filter.matches(item).expect("it is of the shape");
             }
-            Err(fault) => assert!(!fault.to_string().is_empty()),
+            Err(error) => assert!(!error.to_string().is_empty()),
         }
     }
 }

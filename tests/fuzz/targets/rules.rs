@@ -10,7 +10,7 @@ pub(crate) fn rules(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let rules = match parse_acl_rules(&text) {
         Ok(rules) => rules,
-        Err(fault) => return assert!(!fault.is_empty()),
+        Err(error) => return assert!(!error.is_empty()),
     };
     let translated = translate_acl_rules(&text).expect("it was understood");
     assert_eq!(parse_acl_rules(&translated), parse_legacy_acl_rules(&text), "{translated}");

@@ -23,11 +23,11 @@ pub(crate) fn template(bytes: &[u8]) {
     let kind = TemplateKind::NamePrefixMatch;
     let template = QueryTemplate { kind, regexp, remove_empty_tags: true };
     let query = PreparedQuery { template, ..query };
-    if let Err(fault) = query.validate() {
-        return assert!(!fault.to_string().is_empty());
+    if let Err(error) = query.validate() {
+        return assert!(!error.to_string().is_empty());
     }
-    if let Err(fault) = validate_template(&query) {
-        return assert!(!fault.to_string().is_empty());
+    if let Err(error) = validate_template(&query) {
+        return assert!(!error.to_string().is_empty());
     }
     let mut catalog = Catalog::default();
     let command = Command::PreparedQueryCreate(Box::new(query));
@@ -46,7 +46,7 @@ pub(crate) fn template(bytes: &[u8]) {
             }
             // No name at all, or one that is too long, finds nothing; letters may become others in capitals.
             Ok(None) => {}
-            Err(fault) => assert!(!fault.to_string().is_empty()),
+            Err(error) => assert!(!error.to_string().is_empty()),
         }
     }
 }

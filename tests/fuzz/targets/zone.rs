@@ -43,15 +43,15 @@ fn makes_many_records(bytes: &[u8]) -> bool {
 }
 
 /// Every fault has a place, and that is in the file or right behind its end.
-fn check_places(bytes: &[u8], faults: &[ConfigError]) {
+fn check_places(bytes: &[u8], errors: &[ConfigError]) {
     let lines = line_lengths(bytes);
-    for fault in faults {
-        let Some(place) = &fault.location else { panic!("nowhere: {fault}") };
-        assert_eq!(&*place.source, "zone", "{fault}");
+    for error in errors {
+        let Some(place) = &error.location else { panic!("nowhere: {error}") };
+        assert_eq!(&*place.source, "zone", "{error}");
         let letters = (place.line as usize).checked_sub(1).and_then(|line| lines.get(line));
-        let Some(letters) = letters else { panic!("not in {} lines: {fault}", lines.len()) };
+        let Some(letters) = letters else { panic!("not in {} lines: {error}", lines.len()) };
         let column = place.column as usize;
-        assert!(0 < column && column <= letters + 1, "not in {letters} letters: {fault}");
+        assert!(0 < column && column <= letters + 1, "not in {letters} letters: {error}");
     }
 }
 

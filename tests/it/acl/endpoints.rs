@@ -7,100 +7,110 @@ use std::fmt::Write as _;
 
 use fs_err as fs;
 
-use super::{MANAGEMENT, READER, Row, Table, WRITER, agent_with_acls};
-use crate::transcript::repository;
+use super::{
+    EndpointRow, EndpointTable, MANAGEMENT_TOKEN, READ_TOKEN, WRITE_TOKEN, agent_with_acls,
+};
+use crate::transcript::repository_root;
 
 /// The columns of the table, and the tokens that they stand for.
-const COLUMNS: [(&str, &str); 5] = [
+const TOKEN_COLUMNS: [(&str, &str); 5] = [
     ("none", ""),
     ("wrong", "99999999-9999-9999-9999-999999999999"),
-    ("read", READER),
-    ("write", WRITER),
-    ("management", MANAGEMENT),
+    ("read", READ_TOKEN),
+    ("write", WRITE_TOKEN),
+    ("management", MANAGEMENT_TOKEN),
 ];
 
 #[test]
-fn every_endpoint_answers_each_token_as_the_table_says() {
-    let given = std::env::var("LICTOR_HTTP_ADDR").ok();
-    let own = given.is_none().then(|| agent_with_acls(""));
-    let address = match (&given, &own) {
-        (Some(given), _) => given.parse().unwrap(),
-        (None, own) => own.as_ref().unwrap().http,
+fn endpoint_status_per_token_matches_table() {
+    let external_address = std::env::var("LICTOR_HTTP_ADDR").ok();
+    let local_agent = external_address.is_none().then(|| agent_with_acls(""));
+    let address = match (&external_address, &local_agent) {
+        (Some(external_address), _) => external_address.parse().unwrap(),
+        (None, local_agent) => local_agent.as_ref().unwrap().http,
     };
-    let table = Table::prepare(address);
+    let table = EndpointTable::load_and_set_up(address);
     let text = &table.text;
     let mut lines = Vec::new();
     for line in text.lines() {
-        let Some(row) = Row::parse(line) else {
+        let Some(row) = EndpointRow::parse(line) else {
             lines.push(line.to_owned());
             continue;
         };
         let mut cells = String::new();
-        for (place, (column, token)) in COLUMNS.iter().enumerate() {
-            let before = row.cells.get(place).copied().unwrap_or("?");
+        for (index, (column, token)) in TOKEN_COLUMNS.iter().enumerate() {
+            let before = row.cells.get(index).copied().unwrap_or("?");
             let cell = if before == "." {
                 before.to_owned()
             } else {
-                let request = table.request(&row.request.replace("$column", column));
-                let (status, body) = request.send(address, &shown(token));
+                let request = table.build_request(&row.request.replace("$column", column));
+                let (status, body) = request.send(address, &token_header(token));
                 let is_empty = matches!(body.trim(), "[]" | "null" | "{}");
-                let came = format!("{status}{}", if is_empty { "-" } else { "" });
-                merge(before, &came, given.is_some())
+                let actual = format!("{status}{}", if is_empty { "-" } else { "" });
+                merge_cell(before, &actual, external_address.is_some())
             };
             let _ = write!(cells, "{cell:10}");
         }
         lines.push(format!("{cells}{}", row.request));
     }
-    let came = lines.join("\n") + "\n";
+    let actual = lines.join("\n") + "\n";
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(Table::path(), came).unwrap();
+        fs::write(EndpointTable::path(), actual).unwrap();
         return;
     }
-    let differing = text.lines().zip(came.lines()).filter(|(wanted, came)| wanted != came);
-    let differing: String =
-        differing.map(|(wanted, came)| format!("wanted {wanted}\ncame   {came}\n")).collect();
+    let differing =
+        text.lines().zip(actual.lines()).filter(|(expected, actual)| expected != actual);
+    let differing: String = differing
+        .map(|(expected, actual)| format!("wanted {expected}\ncame   {actual}\n"))
+        .collect();
     assert!(differing.is_empty(), "{differing}");
 }
 
 /// A cell with what one of the two servers answered now: `ours/theirs`, or one word for both.
-fn merge(before: &str, came: &str, is_theirs: bool) -> String {
-    let (ours, theirs) = before.split_once('/').unwrap_or((before, before));
-    let (ours, theirs) = if is_theirs { (ours, came) } else { (came, theirs) };
-    if ours == theirs || theirs == "?" { ours.to_owned() } else { format!("{ours}/{theirs}") }
+fn merge_cell(before: &str, actual: &str, is_consul: bool) -> String {
+    let (lictor, consul) = before.split_once('/').unwrap_or((before, before));
+    let (lictor, consul) = if is_consul { (lictor, actual) } else { (actual, consul) };
+    if lictor == consul || consul == "?" { lictor.to_owned() } else { format!("{lictor}/{consul}") }
 }
 
 /// The lines of a head that show a token.
-fn shown(token: &str) -> String {
+fn token_header(token: &str) -> String {
     if token.is_empty() { String::new() } else { format!("X-Consul-Token: {token}\r\n") }
 }
 
 #[test]
-fn the_table_has_every_path_of_the_manual() {
-    let text = fs::read_to_string(Table::path()).unwrap();
-    let asked: Vec<&str> = text.lines().filter_map(Row::parse).map(|row| row.request).collect();
-    let asked = asked.iter().map(|request| request.split(' ').nth(1).unwrap());
-    let asked: Vec<&str> = asked.map(|path| path.split('?').next().unwrap()).collect();
-    let page = fs::read_to_string(repository().join("src/manual/http-api.md")).unwrap();
+fn table_covers_every_documented_path() {
+    let text = fs::read_to_string(EndpointTable::path()).unwrap();
+    let requested: Vec<&str> =
+        text.lines().filter_map(EndpointRow::parse).map(|row| row.request).collect();
+    let requested = requested.iter().map(|request| request.split(' ').nth(1).unwrap());
+    let requested: Vec<&str> = requested.map(|path| path.split('?').next().unwrap()).collect();
+    let page = fs::read_to_string(repository_root().join("src/manual/http-api.md")).unwrap();
     let rows = page.lines().filter(|line| line.starts_with("| `/v1/"));
     let paths = rows.flat_map(|row| row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2));
     let missing: Vec<&str> = paths
-        .filter(|path| !asked.iter().any(|asked| fits(path.split('?').next().unwrap(), asked)))
+        .filter(|path| {
+            !requested
+                .iter()
+                .any(|requested| matches_path_pattern(path.split('?').next().unwrap(), requested))
+        })
         .collect();
-    assert!(missing.is_empty(), "no line of {} asks {missing:?}", Table::path().display());
+    assert!(missing.is_empty(), "no line of {} asks {missing:?}", EndpointTable::path().display());
 }
 
 /// Whether a path is one that the manual means: a segment in capitals stands for any, and at the end for several; `…` stands
 /// for whatever follows.
-fn fits(pattern: &str, path: &str) -> bool {
+fn matches_path_pattern(pattern: &str, path: &str) -> bool {
     if let Some(start) = pattern.strip_suffix('…') {
         return path.starts_with(start);
     }
-    let is_any = |segment: &str| segment.chars().all(|c| c.is_ascii_uppercase());
+    let is_wildcard = |segment: &str| segment.chars().all(|c| c.is_ascii_uppercase());
     let (pattern, path): (Vec<_>, Vec<_>) =
         (pattern.split('/').collect(), path.split('/').collect());
-    let is_open = pattern.last().is_some_and(|last| is_any(last)) && pattern.len() < path.len();
+    let is_open =
+        pattern.last().is_some_and(|last| is_wildcard(last)) && pattern.len() < path.len();
     (is_open || pattern.len() == path.len())
         && pattern.iter().zip(&path).all(|(one, other)| {
-            one == other || (!one.is_empty() && is_any(one) && !other.is_empty())
+            one == other || (!one.is_empty() && is_wildcard(one) && !other.is_empty())
         })
 }

@@ -19,11 +19,11 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use super::{CRITICAL, PASSING, dig, register, until_check};
-use crate::harness::Agent;
+use super::{DNS_CRITICAL, DNS_PASSING, dig, register_service, wait_for_check};
+use crate::harness::TestAgent;
 
 /// A gRPC server with a health service, encrypted or not.
-struct Health {
+struct GrpcHealthServer {
     address: SocketAddr,
     /// The state that it tells, as protobuf numbers it.
     state: Arc<AtomicU8>,
@@ -33,23 +33,23 @@ struct Health {
 const SERVING: u8 = 1;
 const NOT_SERVING: u8 = 2;
 
-impl Health {
+impl GrpcHealthServer {
     fn start(acceptor: Option<TlsAcceptor>) -> Self {
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(AtomicU8::new(SERVING));
-        let told = Arc::clone(&state);
+        let serving_status = Arc::clone(&state);
         runtime.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, told) = (acceptor.clone(), Arc::clone(&told));
+                let (acceptor, serving_status) = (acceptor.clone(), Arc::clone(&serving_status));
                 connections.spawn(async move {
                     match acceptor {
-                        None => answer(stream, &told).await,
+                        None => serve_grpc_health(stream, &serving_status).await,
                         Some(acceptor) => {
                             if let Ok(stream) = acceptor.accept(stream).await {
-                                answer(stream, &told).await;
+                                serve_grpc_health(stream, &serving_status).await;
                             }
                         }
                     }
@@ -60,16 +60,16 @@ impl Health {
     }
 }
 
-async fn answer(
+async fn serve_grpc_health(
     stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
-    told: &AtomicU8,
+    serving_status: &AtomicU8,
 ) {
     let Ok(mut connection) = h2::server::handshake(stream).await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
         let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
         let mut stream = respond.send_response(head, false).unwrap();
-        let message = [0, 0, 0, 0, 2, 0x08, told.load(Ordering::SeqCst)];
+        let message = [0, 0, 0, 0, 2, 0x08, serving_status.load(Ordering::SeqCst)];
         stream.send_data(Bytes::copy_from_slice(&message), false).unwrap();
         let trailers = [("grpc-status".parse().unwrap(), "0".parse().unwrap())];
         stream.send_trailers(trailers.into_iter().collect()).unwrap();
@@ -80,9 +80,9 @@ const CERTIFICATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.
 const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example.key");
 
 /// Says of a unit what its name says.
-const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systemctl");
+const FAKE_SYSTEMCTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systemctl");
 
-fn acceptor() -> TlsAcceptor {
+fn tls_acceptor() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_file(CERTIFICATE).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -96,29 +96,30 @@ fn acceptor() -> TlsAcceptor {
 }
 
 #[test]
-fn a_grpc_service_leaves_dns_when_it_stops_serving_and_returns() {
-    let health = Health::start(None);
-    let agent = Agent::dev().start();
+fn grpc_serving_status_determines_dns_answer() {
+    let health = GrpcHealthServer::start(None);
+    let agent = TestAgent::dev().start();
     let target = format!("{}/pkg.Web", health.address);
     let check = json!({ "GRPC": target, "Interval": "1s" });
-    register(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
+    register_service(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
     let cases = [
-        (SERVING, "passing", PASSING),
-        (NOT_SERVING, "critical", CRITICAL),
-        (SERVING, "passing", PASSING),
+        (SERVING, "passing", DNS_PASSING),
+        (NOT_SERVING, "critical", DNS_CRITICAL),
+        (SERVING, "passing", DNS_PASSING),
     ];
     for (state, status, expected) in cases {
         health.state.store(state, Ordering::SeqCst);
-        until_check(&agent, "web", status);
+        wait_for_check(&agent, "web", status);
         assert_eq!(dig(&agent, "web.service.consul"), expected);
     }
 }
 
 #[test]
-fn a_certificate_counts_for_the_name_that_was_said() {
-    let health = Health::start(Some(acceptor()));
+fn certificate_is_verified_against_tls_server_name() {
+    let health = GrpcHealthServer::start(Some(tls_acceptor()));
     // Whom the machine trusts, here the server itself alone.
-    let agent = Agent::dev().under(["env", &format!("SSL_CERT_FILE={CERTIFICATE}")]).start();
+    let agent =
+        TestAgent::dev().with_wrapper(["env", &format!("SSL_CERT_FILE={CERTIFICATE}")]).start();
     let address = health.address.to_string();
     let name = "probe.example";
     let cases = [
@@ -139,95 +140,101 @@ fn a_certificate_counts_for_the_name_that_was_said() {
         if name == "plain" {
             check["Status"] = json!("passing");
         }
-        register(&agent, &json!({ "Name": name, "Port": 80, "Check": check }));
-        let output = until_check(&agent, name, status);
-        let is_about = |word| output.contains(word);
-        assert!(status == "passing" || name == "plain" || is_about("certificate"), "{output}");
+        register_service(&agent, &json!({ "Name": name, "Port": 80, "Check": check }));
+        let output = wait_for_check(&agent, name, status);
+        let mentions = |word| output.contains(word);
+        assert!(status == "passing" || name == "plain" || mentions("certificate"), "{output}");
     }
 }
 
 #[test]
-fn a_unit_of_systemd_speaks_by_its_state() {
-    let path = format!("PATH={SYSTEMCTL}:/usr/bin:/bin");
-    let agent = Agent::dev().under(["env", &path]).start();
+fn systemd_unit_state_sets_status() {
+    let path = format!("PATH={FAKE_SYSTEMCTL_DIR}:/usr/bin:/bin");
+    let agent = TestAgent::dev().with_wrapper(["env", &path]).start();
     let cases = [("active", "passing"), ("reloading", "warning"), ("failed", "critical")];
     for (state, status) in cases {
         let unit = format!("{state}.service");
         // Something else than what it is to become.
         let before = if status == "critical" { "passing" } else { "critical" };
         let check = json!({ "OSService": unit, "Interval": "1s", "Status": before });
-        register(&agent, &json!({ "Name": state, "Port": 80, "Check": check }));
-        let output = until_check(&agent, state, status);
+        register_service(&agent, &json!({ "Name": state, "Port": 80, "Check": check }));
+        let output = wait_for_check(&agent, state, status);
         assert_eq!(output, format!("Service \"{unit}\" is {state}"));
     }
-    assert_eq!(dig(&agent, "active.service.consul"), PASSING);
-    assert_eq!(dig(&agent, "failed.service.consul"), CRITICAL);
+    assert_eq!(dig(&agent, "active.service.consul"), DNS_PASSING);
+    assert_eq!(dig(&agent, "failed.service.consul"), DNS_CRITICAL);
 }
 
 /// A Docker at a socket, whose programs end as the number in a file says.
-fn docker(socket: &Path, code: &Path) {
+fn start_fake_docker(socket: &Path, code: &Path) {
     let (listener, code) = (UnixListener::bind(socket).unwrap(), code.to_owned());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut request = Vec::new();
             let mut buffer = [0; 1024];
             // Each body is one object, and only the last call has none.
-            let is_whole = |request: &[u8]| {
+            let is_complete = |request: &[u8]| {
                 let end: &[u8] = if request.starts_with(b"POST ") { b"}" } else { b"\r\n\r\n" };
                 request.ends_with(end)
             };
-            while !is_whole(&request) {
+            while !is_complete(&request) {
                 match stream.read(&mut buffer).unwrap_or(0) {
                     0 => break,
                     count => request.extend_from_slice(&buffer[..count]),
                 }
             }
             let request = String::from_utf8_lossy(&request).into_owned();
-            let answer = if request.contains("/start ") {
+            let response = if request.contains("/start ") {
                 "HTTP/1.1 200 OK\r\n\r\n\x01\0\0\0\0\0\0\x05said\n".to_owned()
             } else {
                 let code = fs::read_to_string(&code).unwrap();
                 let body = format!(r#"{{"Id":"e1","ExitCode":{code},"Running":false}}"#);
                 format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
             };
-            let _ = stream.write_all(answer.as_bytes());
+            let _ = stream.write_all(response.as_bytes());
         }
     });
 }
 
 #[test]
-fn a_program_in_a_container_speaks_by_its_exit_code() {
+fn docker_exit_code_sets_status() {
     let dir = tempfile::tempdir().unwrap();
     let (socket, code) = (dir.path().join("docker.sock"), dir.path().join("code"));
     fs::write(&code, "0").unwrap();
-    docker(&socket, &code);
+    start_fake_docker(&socket, &code);
     let host = format!("DOCKER_HOST=unix://{}", socket.display());
-    let agent = Agent::dev().under(["env", &host]).args(["-enable-script-checks"]).start();
+    let agent =
+        TestAgent::dev().with_wrapper(["env", &host]).args(["-enable-script-checks"]).start();
     let check = json!({ "DockerContainerID": "web", "Args": ["check"], "Interval": "1s" });
-    register(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
-    let cases = [("0", "passing", PASSING), ("1", "warning", PASSING), ("7", "critical", CRITICAL)];
+    register_service(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
+    let cases = [
+        ("0", "passing", DNS_PASSING),
+        ("1", "warning", DNS_PASSING),
+        ("7", "critical", DNS_CRITICAL),
+    ];
     for (exit, status, expected) in cases {
         // Moved into place, so that nobody finds it half-written.
-        let beside = dir.path().join("beside");
-        fs::write(&beside, exit).unwrap();
-        fs::rename(&beside, &code).unwrap();
-        assert_eq!(until_check(&agent, "web", status), "said\n");
+        let temp_file = dir.path().join("beside");
+        fs::write(&temp_file, exit).unwrap();
+        fs::rename(&temp_file, &code).unwrap();
+        assert_eq!(wait_for_check(&agent, "web", status), "said\n");
         assert_eq!(dig(&agent, "web.service.consul"), expected);
     }
 }
 
 #[test]
-fn programs_in_containers_come_only_from_where_scripts_may() {
+fn docker_checks_require_script_checks_flag() {
     let dir = tempfile::tempdir().unwrap();
     let check = json!({ "name": "s", "docker_container_id": "c", "args": ["a"], "interval": "1s" });
     fs::write(dir.path().join("s.json"), json!({ "check": check }).to_string()).unwrap();
-    let (status, output) = Agent::dev().args(["-config-dir"]).args([dir.path()]).fail();
+    let (status, output) =
+        TestAgent::dev().args(["-config-dir"]).args([dir.path()]).expect_start_failure();
     assert_eq!(status.code(), Some(1));
     assert!(
         output.contains("s.json:1:10: check `s` runs a program, and scripts are disabled"),
         "{output}"
     );
-    let local = Agent::dev().args(["-enable-local-script-checks"]).start();
+    let local = TestAgent::dev().args(["-enable-local-script-checks"]).start();
     let check = json!({ "Name": "x", "DockerContainerID": "c", "Args": ["a"], "Interval": "1s" });
     let (status, body) =
         local.http("PUT", "/v1/agent/check/register", check.to_string().as_bytes());

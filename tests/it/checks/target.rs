@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-pub(super) struct Target {
+pub(super) struct HttpTarget {
     pub(super) address: SocketAddr,
     /// The code that it answers with.
     code: Arc<AtomicU16>,
@@ -19,10 +19,10 @@ pub(super) struct Target {
     pub(super) requests: Receiver<String>,
 }
 
-impl Target {
+impl HttpTarget {
     /// One that speaks plainly.
     pub(super) fn plain() -> Self {
-        Self::serve(|stream, code, seen| answer(stream, code, &seen))
+        Self::serve(|stream, code, request_sender| handle_request(stream, code, &request_sender))
     }
 
     /// One that speaks TLS, with a certificate that nobody vouches for.
@@ -38,34 +38,34 @@ impl Target {
             .with_single_cert(vec![certificate], key)
             .unwrap();
         let config = Arc::new(config);
-        Self::serve(move |stream, code, seen| {
+        Self::serve(move |stream, code, request_sender| {
             let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
-            answer(StreamOwned::new(connection, stream), code, &seen);
+            handle_request(StreamOwned::new(connection, stream), code, &request_sender);
         })
     }
 
-    fn serve(one: impl Fn(TcpStream, u16, Sender<String>) + Send + 'static) -> Self {
+    fn serve(handler: impl Fn(TcpStream, u16, Sender<String>) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let code = Arc::new(AtomicU16::new(200));
-        let (seen, requests) = channel();
-        let now = Arc::clone(&code);
+        let (request_sender, requests) = channel();
+        let current_code = Arc::clone(&code);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                one(stream, now.load(Ordering::SeqCst), seen.clone());
+                handler(stream, current_code.load(Ordering::SeqCst), request_sender.clone());
             }
         });
         Self { address, code, requests }
     }
 
     /// Has it answer with another code.
-    pub(super) fn say(&self, code: u16) {
+    pub(super) fn set_status(&self, code: u16) {
         self.code.store(code, Ordering::SeqCst);
     }
 }
 
 /// Reads a request and answers it. A client that goes away meanwhile is its own test's business.
-fn answer(stream: impl Read + Write, code: u16, seen: &Sender<String>) {
+fn handle_request(stream: impl Read + Write, code: u16, request_sender: &Sender<String>) {
     let mut stream = BufReader::new(stream);
     let mut request = String::new();
     while !request.ends_with("\r\n\r\n") {
@@ -82,7 +82,7 @@ fn answer(stream: impl Read + Write, code: u16, seen: &Sender<String>) {
         return;
     }
     request.push_str(&String::from_utf8_lossy(&body));
-    let _ = seen.send(request);
+    let _ = request_sender.send(request);
     let stream = stream.get_mut();
     let head = format!("HTTP/1.1 {code} So\r\nConnection: close\r\nContent-Length: 4\r\n\r\nsaid");
     let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.flush());

@@ -13,29 +13,30 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use super::target::Target;
-use super::{TELL_OUTPUTS, register, until, until_check};
-use crate::harness::Agent;
+use super::target::HttpTarget;
+use super::{SYNC_OUTPUT_ARGS, register_service, wait_for_check, wait_for_json};
+use crate::harness::TestAgent;
 
 #[test]
 fn the_server_name_is_sent_and_verified() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new("system");
-    let (tls, plain) = (ca.serve(None), Target::plain());
+    let (tls, plain) = (ca.serve(None), HttpTarget::plain());
     // Accepts connections, and never answers.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let agent = Agent::dev().under(ca.as_system_root(dir.path())).args(TELL_OUTPUTS).start();
+    let agent =
+        TestAgent::dev().with_wrapper(ca.as_system_root(dir.path())).args(SYNC_OUTPUT_ARGS).start();
     let https = format!("https://{tls}/");
     let other_host = format!("https://localhost:{}/", ca.serve(None).port());
-    let named = |url: &str| json!({ "HTTP": url, "TLSServerName": NAME });
+    let named = |url: &str| json!({ "HTTP": url, "TLSServerName": SERVER_NAME });
     let tcp = |address: SocketAddr, name: &str, skip_verify: bool| json!({ "TCP": address, "TCPUseTLS": true, "TLSServerName": name, "TLSSkipVerify": skip_verify });
     let cases = [
-        (named(&https), "passing", format!("SNI {NAME}, Host: {tls}")),
-        (named(&format!("{https}to//")), "passing", format!("SNI {NAME}, Host: {tls}")),
+        (named(&https), "passing", format!("SNI {SERVER_NAME}, Host: {tls}")),
+        (named(&format!("{https}to//")), "passing", format!("SNI {SERVER_NAME}, Host: {tls}")),
         (
             named(&format!("{https}to/{other_host}")),
             "passing",
-            format!("SNI {NAME}, Host: localhost"),
+            format!("SNI {SERVER_NAME}, Host: localhost"),
         ),
         (named(&format!("http://{}/", plain.address)), "passing", "200".into()),
         (json!({ "HTTP": https }), "critical", "not valid for name".into()),
@@ -46,7 +47,7 @@ fn the_server_name_is_sent_and_verified() {
             "SNI b.test".into(),
         ),
         (json!({ "HTTP": other_host, "TLSSkipVerify": true }), "passing", "SNI localhost".into()),
-        (tcp(tls, NAME, false), "passing", format!("TCP+TLS connect {tls}: Success")),
+        (tcp(tls, SERVER_NAME, false), "passing", format!("TCP+TLS connect {tls}: Success")),
         (tcp(tls, "", true), "passing", "Success".into()),
         (tcp(tls, "", false), "critical", "not valid for name".into()),
         (tcp(tls, "b.test", false), "critical", "b.test".into()),
@@ -59,9 +60,9 @@ fn the_server_name_is_sent_and_verified() {
     hanging["Timeout"] = json!("100ms");
     register_check(&agent, "hanging", hanging);
     for (number, (_, status, text)) in cases.iter().enumerate() {
-        until_result(&agent, &format!("s{number}"), status, text);
+        wait_for_check_output(&agent, &format!("s{number}"), status, text);
     }
-    until_result(&agent, "hanging", "critical", "i/o timeout after 100ms");
+    wait_for_check_output(&agent, "hanging", "critical", "i/o timeout after 100ms");
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn tls_options_from_the_cli_survive_a_restart() {
     let tls = ca.serve(None);
     let file = dir.path().join("services.json");
     let service = |name: &str, mut check: Value| {
-        check["tls_server_name"] = json!(NAME);
+        check["tls_server_name"] = json!(SERVER_NAME);
         check["interval"] = json!("1s");
         json!({ "name": name, "check": check })
     };
@@ -81,8 +82,8 @@ fn tls_options_from_the_cli_survive_a_restart() {
     ];
     fs::write(&file, json!({ "services": services }).to_string()).unwrap();
     let start = |root: &TestCa| {
-        let server = Agent::server(&dir.path().join("data"));
-        server.under(root.as_system_root(dir.path())).args(TELL_OUTPUTS).start()
+        let server = TestAgent::server(&dir.path().join("data"));
+        server.with_wrapper(root.as_system_root(dir.path())).args(SYNC_OUTPUT_ARGS).start()
     };
     let mut agent = start(&ca);
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
@@ -91,18 +92,18 @@ fn tls_options_from_the_cli_survive_a_restart() {
     // Results survive restarts too, so each start has to change them.
     for (status, next_root) in [("passing", &TestCa::new("other")), ("critical", &ca)] {
         for service in ["http", "tcp"] {
-            until_check(&agent, service, status);
+            wait_for_check(&agent, service, status);
         }
         agent.signal(Signal::SIGTERM);
         assert!(agent.wait().0.success());
         agent = start(next_root);
     }
-    until_result(&agent, "http", "passing", &format!("SNI {NAME}"));
-    until_result(&agent, "tcp", "passing", "TCP+TLS");
+    wait_for_check_output(&agent, "http", "passing", &format!("SNI {SERVER_NAME}"));
+    wait_for_check_output(&agent, "tcp", "passing", "TCP+TLS");
 }
 
 #[test]
-fn checks_use_the_agents_certificates_when_enabled_and_follow_reloads() {
+fn checks_use_agent_certificates_and_follow_reloads() {
     let dir = tempfile::tempdir().unwrap();
     let [system, old, new] = ["system", "old", "new"].map(TestCa::new);
     let config = dir.path().join("agent.json");
@@ -118,13 +119,14 @@ fn checks_use_the_agents_certificates_when_enabled_and_follow_reloads() {
         fs::write(&config, settings.to_string()).unwrap();
     };
     configure(true, &old, &old);
-    let agent = Agent::dev().under(system.as_system_root(dir.path())).args(TELL_OUTPUTS);
+    let agent =
+        TestAgent::dev().with_wrapper(system.as_system_root(dir.path())).args(SYNC_OUTPUT_ARGS);
     let agent = agent.args(["-config-file"]).args([&config]).start();
-    let https = |at: SocketAddr| json!({ "HTTP": format!("https://{at}/"), "TLSServerName": NAME });
+    let https = |address: SocketAddr| json!({ "HTTP": format!("https://{address}/"), "TLSServerName": SERVER_NAME });
     register_check(&agent, "public", https(system.serve(None)));
     register_check(&agent, "old", https(old.serve(Some(&old))));
     register_check(&agent, "new", https(new.serve(Some(&new))));
-    let tcp = json!({ "TCP": new.serve(None), "TCPUseTLS": true, "TLSServerName": NAME });
+    let tcp = json!({ "TCP": new.serve(None), "TCPUseTLS": true, "TLSServerName": SERVER_NAME });
     register_check(&agent, "tcp", tcp);
     let mut unverified = https(new.serve(Some(&new)));
     unverified["TLSSkipVerify"] = json!(true);
@@ -132,7 +134,7 @@ fn checks_use_the_agents_certificates_when_enabled_and_follow_reloads() {
     let expect_passing = |passing: &[&str]| {
         for service in ["public", "old", "new", "tcp", "unverified"] {
             let status = if passing.contains(&service) { "passing" } else { "critical" };
-            until_result(&agent, service, status, "");
+            wait_for_check_output(&agent, service, status, "");
         }
     };
     expect_passing(&["public", "old"]);
@@ -144,19 +146,19 @@ fn checks_use_the_agents_certificates_when_enabled_and_follow_reloads() {
         (false, &new, &new, &["public"]),
     ] {
         configure(is_enabled, trusted, issuer);
-        agent.must("PUT", "/v1/agent/reload", "");
+        agent.http_ok("PUT", "/v1/agent/reload", "");
         expect_passing(passing);
     }
 }
 
-fn register_check(agent: &Agent, service: &str, mut check: Value) {
+fn register_check(agent: &TestAgent, service: &str, mut check: Value) {
     check["Interval"] = json!("1s");
-    register(agent, &json!({ "Name": service, "Check": check }));
+    register_service(agent, &json!({ "Name": service, "Check": check }));
 }
 
 /// Waits until the check of a service has run, and has this status and this text in its output.
-fn until_result(agent: &Agent, service: &str, status: &str, text: &str) {
-    until(agent, &format!("/v1/health/checks/{service}"), |checks| {
+fn wait_for_check_output(agent: &TestAgent, service: &str, status: &str, text: &str) {
+    wait_for_json(agent, &format!("/v1/health/checks/{service}"), |checks| {
         let output = checks[0]["Output"].as_str().unwrap_or_default();
         checks[0]["Status"] == status && !output.is_empty() && output.contains(text)
     });
@@ -172,10 +174,10 @@ impl TestCa {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Issues a certificate for [`NAME`].
+    /// Issues a certificate for [`SERVER_NAME`].
     fn issue(&self) -> (rcgen::Certificate, KeyPair) {
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new([NAME.to_owned()]).unwrap();
+        let params = CertificateParams::new([SERVER_NAME.to_owned()]).unwrap();
         (params.signed_by(&key, &self.0).unwrap(), key)
     }
 
@@ -229,4 +231,4 @@ fn respond(mut stream: StreamOwned<ServerConnection, TcpStream>) {
 }
 
 /// The only name in the certificates of the test servers.
-const NAME: &str = "web.example.test";
+const SERVER_NAME: &str = "web.example.test";

@@ -6,15 +6,15 @@ use lictor_dns::responder::upstream::UpstreamQuery;
 use lictor_dns::responder::{DnsTransport, QueryOptions, build_query};
 use lictor_dns::zone::{NoIncludes, Rrset, ZoneOutcome, parse, parse_zone_name};
 
-pub(super) struct File {
+pub(super) struct ConformanceFile {
     /// What is to be done, each with its line, from 1.
-    pub(super) steps: Vec<(usize, Step)>,
+    pub(super) steps: Vec<(usize, ConformanceStep)>,
     /// What each question expects, normalised text.
     pub(super) expected: Vec<String>,
 }
 
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum ConformanceStep {
     Config {
         key: String,
         value: String,
@@ -24,14 +24,14 @@ pub(super) enum Step {
         text: String,
     },
     /// What a recursor says to a question.
-    Recursor(Script),
+    Recursor(ScriptedAnswer),
     /// How long ago the catalog was last current, in seconds.
     Age(u64),
     Node {
         name: String,
         address: String,
-        meta: Pairs,
-        tagged: Pairs,
+        meta: KeyValuePairs,
+        tagged: KeyValuePairs,
     },
     Service(Box<ServiceLine>),
     Check {
@@ -40,19 +40,19 @@ pub(super) enum Step {
         service: Option<String>,
         status: String,
     },
-    Query(Box<QueryLine>),
-    Ask(Question),
+    PreparedQuery(Box<PreparedQueryLine>),
+    Question(QuestionLine),
 }
 
 /// Keys and values, in their order.
-pub(super) type Pairs = Vec<(String, String)>;
+pub(super) type KeyValuePairs = Vec<(String, String)>;
 
 /// What a recursor says to a question.
 #[derive(Clone, Debug)]
-pub(super) struct Script {
+pub(super) struct ScriptedAnswer {
     /// The name that is asked for.
     pub(super) name: Name,
-    pub(super) kind: RecordType,
+    pub(super) qtype: RecordType,
     /// Whether it says so only to who wants DNSSEC records.
     pub(super) dnssec_ok: bool,
     /// Its code; nothing where it never answers.
@@ -61,13 +61,13 @@ pub(super) struct Script {
     pub(super) sections: [Vec<Record>; 3],
 }
 
-impl Script {
+impl ScriptedAnswer {
     /// What is said to a question: nothing that is known of it is SERVFAIL, as `None` says here.
-    pub(super) fn of<'s>(scripts: &'s [Self], ask: &UpstreamQuery) -> Option<&'s Self> {
-        let is_asked = |script: &&Self| script.name == ask.name && script.kind == ask.qtype;
-        let mut asked = scripts.iter().filter(is_asked);
-        let exact = asked.clone().find(|script| script.dnssec_ok == ask.dnssec_ok);
-        exact.or_else(|| asked.find(|script| !script.dnssec_ok))
+    pub(super) fn find<'s>(scripts: &'s [Self], query: &UpstreamQuery) -> Option<&'s Self> {
+        let is_match = |script: &&Self| script.name == query.name && script.qtype == query.qtype;
+        let mut candidates = scripts.iter().filter(is_match);
+        let exact = candidates.clone().find(|script| script.dnssec_ok == query.dnssec_ok);
+        exact.or_else(|| candidates.find(|script| !script.dnssec_ok))
     }
 }
 
@@ -83,13 +83,13 @@ pub(super) struct ServiceLine {
     pub(super) address: Option<String>,
     pub(super) tags: Vec<String>,
     /// Its addresses by tag.
-    pub(super) tagged: Pairs,
+    pub(super) tagged_addresses: KeyValuePairs,
     pub(super) weights: Option<(u16, u16)>,
-    pub(super) meta: Pairs,
+    pub(super) meta: KeyValuePairs,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct QueryLine {
+pub(super) struct PreparedQueryLine {
     /// What it is asked by.
     pub(super) name: String,
     /// The service that it means.
@@ -103,9 +103,9 @@ pub(super) struct QueryLine {
     pub(super) tags: Vec<String>,
     /// Whom instances shall be near to.
     pub(super) near: String,
-    pub(super) node_meta: Pairs,
+    pub(super) node_meta: KeyValuePairs,
     /// A check that does not count.
-    pub(super) ignored: Vec<String>,
+    pub(super) ignored_checks: Vec<String>,
     /// Whether warning instances are left out.
     pub(super) is_only_passing: bool,
     /// Whether proxies are meant.
@@ -114,39 +114,42 @@ pub(super) struct QueryLine {
 
 /// A message to send.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct QuestionLine {
     pub(super) bytes: Vec<u8>,
     /// How it is sent.
     pub(super) transport: DnsTransport,
     /// Whether chance decides which records are told.
-    pub(super) is_some: bool,
+    pub(super) is_random_subset: bool,
 }
 
-impl File {
+impl ConformanceFile {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut file = Self { steps: Vec::new(), expected: Vec::new() };
-        let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim_end()));
+        let lines =
+            text.lines().enumerate().map(|(line_number, line)| (line_number + 1, line.trim_end()));
         let mut lines = lines.peekable();
-        while let Some((at, line)) = lines.next() {
+        while let Some((line_number, line)) = lines.next() {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let mut step = parse_step(line).map_err(|fault| format!("{at}: {fault}"))?;
-            let is_first = file.steps.iter().all(|(_, step)| is_setting(step));
-            if is_setting(&step) && !is_first {
+            let mut step = parse_step(line).map_err(|error| format!("{line_number}: {error}"))?;
+            let is_first = file.steps.iter().all(|(_, step)| is_startup_step(step));
+            if is_startup_step(&step) && !is_first {
                 let word = line.split(' ').next().unwrap_or_default();
-                return Err(format!("{at}: `{word}` stands before everything else"));
+                return Err(format!("{line_number}: `{word}` stands before everything else"));
             }
-            while let Some((at, line)) = lines.next_if(|(_, line)| line.starts_with(INDENT)) {
+            while let Some((line_number, line)) =
+                lines.next_if(|(_, line)| line.starts_with(INDENT))
+            {
                 let line = line.strip_prefix(INDENT).unwrap_or(line);
-                step.add(line).map_err(|fault| format!("{at}: {fault}"))?;
+                step.add_indented_line(line).map_err(|error| format!("{line_number}: {error}"))?;
             }
-            if matches!(step, Step::Ask(_)) {
+            if matches!(step, ConformanceStep::Question(_)) {
                 let block =
                     lines.by_ref().map(|(_, line)| line).take_while(|line| !line.is_empty());
                 file.expected.push(block.fold(String::new(), |text, line| text + line + "\n"));
             }
-            file.steps.push((at, step));
+            file.steps.push((line_number, step));
         }
         if file.expected.is_empty() {
             return Err("0: no question is asked".to_owned());
@@ -156,13 +159,18 @@ impl File {
 }
 
 /// Whether it is what a running agent has to know at its start.
-fn is_setting(step: &Step) -> bool {
-    matches!(step, Step::Config { .. } | Step::Zone { .. } | Step::Recursor(_))
+fn is_startup_step(step: &ConformanceStep) -> bool {
+    matches!(
+        step,
+        ConformanceStep::Config { .. }
+            | ConformanceStep::Zone { .. }
+            | ConformanceStep::Recursor(_)
+    )
 }
 
-impl Step {
+impl ConformanceStep {
     /// Takes a line that is indented below it.
-    fn add(&mut self, line: &str) -> Result<(), String> {
+    fn add_indented_line(&mut self, line: &str) -> Result<(), String> {
         match self {
             Self::Zone { text, .. } => {
                 text.extend([line, "\n"]);
@@ -170,8 +178,8 @@ impl Step {
             }
             Self::Recursor(script) => {
                 let (word, record) = line.split_once(' ').unwrap_or((line, ""));
-                let known = SECTIONS.iter().position(|section| *section == word);
-                let section = known.ok_or(format!("`{word}` is no section"))?;
+                let position = SECTIONS.iter().position(|section| *section == word);
+                let section = position.ok_or(format!("`{word}` is no section"))?;
                 script.sections[section].push(parse_record(record)?);
                 Ok(())
             }
@@ -185,19 +193,20 @@ fn parse_record(line: &str) -> Result<Record, String> {
     let mut words = line.split(' ');
     let (owner, ttl) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let name = parse_zone_name(owner).ok_or(format!("`{owner}` is no name"))?;
-    let ttl: u32 = number("TTL", ttl)?;
+    let ttl: u32 = parse_number("TTL", ttl)?;
     // It is read as a record of a zone in which it can stand.
-    let kind = words.nth(1);
-    let text = match kind {
+    let qtype = words.nth(1);
+    let text = match qtype {
         Some("SOA") => format!("{line}\n{owner} {ttl} IN NS ns.invalid.\n"),
         Some("NS") if owner == "." => format!(". 1 IN SOA . . 1 1 1 1 1\n{line}\n"),
         _ => format!(". 1 IN SOA . . 1 1 1 1 1\n. 1 IN NS ns.invalid.\n{line}\n"),
     };
     let parsed = parse("record", text.as_bytes(), None, &mut NoIncludes);
-    let zone = parsed.map_err(|refused| format!("`{line}` is no record: {}", refused.errors[0]))?;
+    let zone = parsed
+        .map_err(|parse_error| format!("`{line}` is no record: {}", parse_error.errors[0]))?;
     let data = |set: &Rrset| set.data().first().cloned();
     let data = match zone.zone.lookup(&name, RecordType::ANY).outcome {
-        _ if kind == Some("SOA") => data(zone.zone.soa()),
+        _ if qtype == Some("SOA") => data(zone.zone.soa()),
         ZoneOutcome::Data(set) => data(set),
         ZoneOutcome::Referral(referral) => data(referral.ns),
         _ => None,
@@ -206,20 +215,22 @@ fn parse_record(line: &str) -> Result<Record, String> {
     Ok(Record::from_rdata(name, ttl, data))
 }
 
-fn parse_step(line: &str) -> Result<Step, String> {
-    let words = split(line)?;
+fn parse_step(line: &str) -> Result<ConformanceStep, String> {
+    let words = split_words(line)?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["config", key @ .., "=", value] => {
-            Ok(Step::Config { key: key.join(" "), value: (*value).to_owned() })
+            Ok(ConformanceStep::Config { key: key.join(" "), value: (*value).to_owned() })
         }
         ["config", ..] => Err("a setting needs `KEY = VALUE`".to_owned()),
-        ["zone", apex] => Ok(Step::Zone { apex: (*apex).to_owned(), text: String::new() }),
+        ["zone", apex] => {
+            Ok(ConformanceStep::Zone { apex: (*apex).to_owned(), text: String::new() })
+        }
         ["zone", ..] => Err("a zone needs its name, and its records below".to_owned()),
-        ["recursor", name, kind, rest @ ..] => parse_recursor(name, kind, rest),
+        ["recursor", name, qtype, rest @ ..] => parse_recursor(name, qtype, rest),
         ["recursor", ..] => Err("a recursor needs the name and type that it is asked".to_owned()),
-        ["age", seconds] => Ok(Step::Age(number("age", seconds)?)),
-        ["node", name, address, pairs @ ..] => Ok(Step::Node {
+        ["age", seconds] => Ok(ConformanceStep::Age(parse_number("age", seconds)?)),
+        ["node", name, address, pairs @ ..] => Ok(ConformanceStep::Node {
             name: (*name).to_owned(),
             address: (*address).to_owned(),
             meta: parse_pairs("meta", pairs)?,
@@ -230,26 +241,26 @@ fn parse_step(line: &str) -> Result<Step, String> {
         ["service", ..] => Err("a service needs `NAME on NODE`".to_owned()),
         ["check", id, "on", node, rest @ .., status] => parse_check(id, node, rest, status),
         ["check", ..] => Err("a check needs `ID on NODE [service=ID] STATUS`".to_owned()),
-        ["query", name, "for", service, rest @ ..] => parse_query(name, service, rest),
+        ["query", name, "for", service, rest @ ..] => parse_prepared_query(name, service, rest),
         ["query", ..] => Err("a query needs `NAME for SERVICE`".to_owned()),
         ["?", "raw", rest @ ..] => parse_raw(rest),
-        ["?", name, kind, options @ ..] => parse_question(name, kind, options),
+        ["?", name, qtype, options @ ..] => parse_question(name, qtype, options),
         ["?", ..] => Err("a question needs a name and a type".to_owned()),
-        [first, ..] => Err(format!("`{first}` begins no line; known are `{LINES}`")),
+        [first, ..] => Err(format!("`{first}` begins no line; known are `{KEYWORDS}`")),
         [] => Err("an empty line".to_owned()),
     }
 }
 
 /// Splits at blanks that are not between double quotes.
-fn split(line: &str) -> Result<Vec<String>, String> {
+fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = String::new();
     let mut is_quoted = false;
-    for letter in line.chars() {
-        match letter {
+    for character in line.chars() {
+        match character {
             '"' => is_quoted = !is_quoted,
             ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
-            _ => word.push(letter),
+            _ => word.push(character),
         }
     }
     words.push(word);
@@ -261,7 +272,7 @@ fn split(line: &str) -> Result<Vec<String>, String> {
 }
 
 /// The pairs behind one of the two words.
-fn parse_pairs(wanted: &str, words: &[&str]) -> Result<Pairs, String> {
+fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
     let mut pairs = Vec::new();
     for pair in words.chunks(2) {
         let [word @ ("meta" | "tagged"), entry] = pair else {
@@ -269,22 +280,23 @@ fn parse_pairs(wanted: &str, words: &[&str]) -> Result<Pairs, String> {
                 .to_owned());
         };
         let (key, value) = entry.split_once('=').ok_or(format!("`{entry}` is no `KEY=VALUE`"))?;
-        if *word == wanted {
+        if *word == keyword {
             pairs.push((key.to_owned(), value.to_owned()));
         }
     }
     Ok(pairs)
 }
 
-fn parse_recursor(name: &str, kind: &str, words: &[&str]) -> Result<Step, String> {
-    let asked = build_query(name, kind, &QueryOptions::default(), ID);
-    let asked = asked.map_err(|fault| fault.to_string())?;
-    let asked = hickory_proto::op::Message::from_vec(&asked).map_err(|fault| fault.to_string())?;
-    let question = asked.queries.first().ok_or("no question")?;
-    let (name, kind) = (question.name().clone(), question.query_type());
+fn parse_recursor(name: &str, qtype: &str, words: &[&str]) -> Result<ConformanceStep, String> {
+    let candidates = build_query(name, qtype, &QueryOptions::default(), QUERY_ID);
+    let candidates = candidates.map_err(|error| error.to_string())?;
+    let candidates =
+        hickory_proto::op::Message::from_vec(&candidates).map_err(|error| error.to_string())?;
+    let question = candidates.queries.first().ok_or("no question")?;
+    let (name, qtype) = (question.name().clone(), question.query_type());
     let sections = [const { Vec::new() }; 3];
     let rcode = Some(ResponseCode::NoError);
-    let mut script = Script { name, kind, dnssec_ok: false, rcode, sections };
+    let mut script = ScriptedAnswer { name, qtype, dnssec_ok: false, rcode, sections };
     for word in words {
         match *word {
             "+do" => script.dnssec_ok = true,
@@ -295,36 +307,42 @@ fn parse_recursor(name: &str, kind: &str, words: &[&str]) -> Result<Step, String
             _ => return Err(format!("a recursor does not say `{word}`")),
         }
     }
-    Ok(Step::Recursor(script))
+    Ok(ConformanceStep::Recursor(script))
 }
 
-fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<Step, String> {
+fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<ConformanceStep, String> {
     let mut service =
         ServiceLine { name: name.to_owned(), node: node.to_owned(), ..ServiceLine::default() };
     for word in rest {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
         match key {
             "id" => service.id = Some(value.to_owned()),
-            "port" => service.port = number(key, value)?,
+            "port" => service.port = parse_number(key, value)?,
             "addr" => service.address = Some(value.to_owned()),
             "tags" => service.tags = value.split(',').map(str::to_owned).collect(),
             "tagged" | "meta" => {
                 let (name, text) =
                     value.split_once('=').ok_or(format!("`{value}` is no `KEY=VALUE`"))?;
-                let pairs = if key == "meta" { &mut service.meta } else { &mut service.tagged };
+                let pairs =
+                    if key == "meta" { &mut service.meta } else { &mut service.tagged_addresses };
                 pairs.push((name.to_owned(), text.to_owned()));
             }
             "weight" => {
                 let (passing, warning) = value.split_once('/').unwrap_or((value, "1"));
-                service.weights = Some((number(key, passing)?, number(key, warning)?));
+                service.weights = Some((parse_number(key, passing)?, parse_number(key, warning)?));
             }
             _ => return Err(format!("a service has no `{key}`")),
         }
     }
-    Ok(Step::Service(Box::new(service)))
+    Ok(ConformanceStep::Service(Box::new(service)))
 }
 
-fn parse_check(id: &str, node: &str, rest: &[&str], status: &str) -> Result<Step, String> {
+fn parse_check(
+    id: &str,
+    node: &str,
+    rest: &[&str],
+    status: &str,
+) -> Result<ConformanceStep, String> {
     let service = match rest {
         [] => None,
         [word] => Some(word.strip_prefix("service=").ok_or(format!("a check has no `{word}`"))?),
@@ -333,7 +351,7 @@ fn parse_check(id: &str, node: &str, rest: &[&str], status: &str) -> Result<Step
     if lictor_base::model::health::HealthStatus::parse(status).is_none() {
         return Err(format!("`{status}` is no status"));
     }
-    Ok(Step::Check {
+    Ok(ConformanceStep::Check {
         id: id.to_owned(),
         node: node.to_owned(),
         service: service.map(str::to_owned),
@@ -341,10 +359,14 @@ fn parse_check(id: &str, node: &str, rest: &[&str], status: &str) -> Result<Step
     })
 }
 
-fn parse_query(name: &str, service: &str, rest: &[&str]) -> Result<Step, String> {
+fn parse_prepared_query(
+    name: &str,
+    service: &str,
+    rest: &[&str],
+) -> Result<ConformanceStep, String> {
     let name = if name == "-" { "" } else { name };
     let (name, service) = (name.to_owned(), service.to_owned());
-    let mut query = QueryLine { name, service, ..QueryLine::default() };
+    let mut query = PreparedQueryLine { name, service, ..PreparedQueryLine::default() };
     for word in rest {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
         match key {
@@ -358,16 +380,16 @@ fn parse_query(name: &str, service: &str, rest: &[&str]) -> Result<Step, String>
                     value.split_once('=').ok_or(format!("`{value}` is no `KEY=VALUE`"))?;
                 query.node_meta.push((key.to_owned(), value.to_owned()));
             }
-            "ignore" => query.ignored.push(value.to_owned()),
+            "ignore" => query.ignored_checks.push(value.to_owned()),
             "passing" => query.is_only_passing = true,
             "connect" => query.is_mesh = true,
             _ => return Err(format!("a query has no `{key}`")),
         }
     }
-    Ok(Step::Query(Box::new(query)))
+    Ok(ConformanceStep::PreparedQuery(Box::new(query)))
 }
 
-fn parse_raw(words: &[&str]) -> Result<Step, String> {
+fn parse_raw(words: &[&str]) -> Result<ConformanceStep, String> {
     let mut transport = DnsTransport::Udp;
     let mut bytes = Vec::new();
     for word in words {
@@ -376,61 +398,61 @@ fn parse_raw(words: &[&str]) -> Result<Step, String> {
             hex => bytes.extend(parse_hex(hex)?),
         }
     }
-    Ok(Step::Ask(Question { bytes, transport, is_some: false }))
+    Ok(ConformanceStep::Question(QuestionLine { bytes, transport, is_random_subset: false }))
 }
 
 fn parse_hex(hex: &str) -> Result<Vec<u8>, String> {
-    let fault = || format!("`{hex}` is no even number of hexadecimal digits");
+    let error = || format!("`{hex}` is no even number of hexadecimal digits");
     let pairs = hex.as_bytes().chunks(2);
     let byte = |pair: &[u8]| {
         let text = std::str::from_utf8(pair).ok().filter(|text| text.len() == 2)?;
         u8::from_str_radix(text, 16).ok()
     };
-    pairs.map(|pair| byte(pair).ok_or_else(fault)).collect()
+    pairs.map(|pair| byte(pair).ok_or_else(error)).collect()
 }
 
-fn parse_question(name: &str, kind: &str, words: &[&str]) -> Result<Step, String> {
+fn parse_question(name: &str, qtype: &str, words: &[&str]) -> Result<ConformanceStep, String> {
     let mut options = QueryOptions::default();
     let mut transport = DnsTransport::Udp;
-    let mut is_some = false;
+    let mut is_random_subset = false;
     for word in words {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
         let edns = options.edns.clone().unwrap_or_default();
         match key {
             "+tcp" => transport = DnsTransport::Tcp,
-            "+some" => is_some = true,
+            "+some" => is_random_subset = true,
             "+norec" => options.recursion_desired = false,
             "+cd" => options.checking_disabled = true,
             "+ad" => options.authentic_data = true,
             "+zflag" => options.reserved = true,
-            "+opcode" => options.opcode = number(key, value)?,
-            "+class" => options.class = number(key, value)?,
+            "+opcode" => options.opcode = parse_number(key, value)?,
+            "+class" => options.class = parse_number(key, value)?,
             "+noedns" => options.edns = None,
             "+do" | "+edns" | "+ednsversion" | "+ednsflags" | "+ednsopt" => {
                 let edns = options.edns.insert(edns);
                 match key {
                     "+do" => edns.dnssec_ok = true,
-                    "+edns" => edns.udp_size = number(key, value)?,
-                    "+ednsversion" => edns.version = number(key, value)?,
-                    "+ednsflags" => edns.flags = flags(value)?,
+                    "+edns" => edns.udp_size = parse_number(key, value)?,
+                    "+ednsversion" => edns.version = parse_number(key, value)?,
+                    "+ednsflags" => edns.flags = parse_flags(value)?,
                     _ => {
                         let (code, hex) = value.split_once(':').unwrap_or((value, ""));
-                        edns.options.push((number(key, code)?, parse_hex(hex)?));
+                        edns.options.push((parse_number(key, code)?, parse_hex(hex)?));
                     }
                 }
             }
             _ => return Err(format!("there is no option `{key}`")),
         }
     }
-    let bytes = build_query(name, kind, &options, ID).map_err(|fault| fault.to_string())?;
-    Ok(Step::Ask(Question { bytes, transport, is_some }))
+    let bytes = build_query(name, qtype, &options, QUERY_ID).map_err(|error| error.to_string())?;
+    Ok(ConformanceStep::Question(QuestionLine { bytes, transport, is_random_subset }))
 }
 
-fn number<N: std::str::FromStr>(key: &str, value: &str) -> Result<N, String> {
+fn parse_number<N: std::str::FromStr>(key: &str, value: &str) -> Result<N, String> {
     value.parse().map_err(|_| format!("`{value}` is no number for `{key}`"))
 }
 
-fn flags(value: &str) -> Result<u16, String> {
+fn parse_flags(value: &str) -> Result<u16, String> {
     let digits = value.strip_prefix("0x").unwrap_or(value);
     u16::from_str_radix(digits, 16).map_err(|_| format!("`{value}` is no hexadecimal number"))
 }
@@ -442,6 +464,6 @@ const INDENT: &str = "  ";
 const SECTIONS: [&str; 3] = ["answer", "authority", "additional"];
 
 /// The words that a line begins with.
-const LINES: &str = "config zone recursor age node service check query ?";
+const KEYWORDS: &str = "config zone recursor age node service check query ?";
 
-const ID: u16 = 0x1c70;
+const QUERY_ID: u16 = 0x1c70;

@@ -39,52 +39,52 @@
 //!
 //! `UPDATE_EXPECT=1` rewrites the expectations; reading the difference is the review.
 //!
-//! [`file`] only reads; [`world`] answers in this process, which is what the expectations are compared with;
+//! [`file`] only reads; [`in_process`] answers in this process, which is what the expectations are compared with;
 //! [`live`] registers the same with the real program and asks it the same over UDP and TCP.
 
 use std::path::Path;
 
 mod file;
 
-mod agent;
+mod client_agent;
 
-mod world;
+mod in_process;
 
 mod recursor;
 
 mod live;
 
-mod robust;
+mod robustness;
 
-mod outside;
+mod upstream;
 
-mod counted;
+mod metrics;
 
-mod streams;
+mod tcp;
 
-use self::file::File;
-pub(crate) use self::live::ask_udp;
-use self::live::differences;
-use self::world::World;
+use self::file::ConformanceFile;
+use self::in_process::InProcessServer;
+use self::live::compare_with_live_agent;
+pub(crate) use self::live::query_udp;
 
 /// Holds a file against the code, and the running program against both.
-fn hold(path: &Path) {
+fn check_file(path: &Path) {
     let text = fs_err::read_to_string(path).unwrap();
     let name = path.file_name().unwrap().to_string_lossy();
-    let answered = run(&text).unwrap_or_else(|fault| panic!("{name}:{fault}"));
+    let outcome = run_in_process(&text).unwrap_or_else(|error| panic!("{name}:{error}"));
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs_err::write(path, answered.rewritten).unwrap();
+        fs_err::write(path, outcome.rewritten).unwrap();
     } else {
-        let faults = answered.differences.iter().map(|fault| format!("{name}:{fault}"));
-        assert!(answered.differences.is_empty(), "\n{}", faults.collect::<String>());
+        let errors = outcome.differences.iter().map(|error| format!("{name}:{error}"));
+        assert!(outcome.differences.is_empty(), "\n{}", errors.collect::<String>());
     }
-    let faults = differences(&File::parse(&text).unwrap());
-    let faults: String = faults.iter().map(|fault| format!("{name}:{fault}\n")).collect();
-    assert!(faults.is_empty(), "\n{faults}");
+    let errors = compare_with_live_agent(&ConformanceFile::parse(&text).unwrap());
+    let errors: String = errors.iter().map(|error| format!("{name}:{error}\n")).collect();
+    assert!(errors.is_empty(), "\n{errors}");
 }
 
 mod files {
-    each_file! { "tests/dns", "dns", super::hold,
+    each_file! { "tests/dns", "dns", super::check_file,
         consul_a_record_limit consul_addr consul_age consul_aliases consul_alt_domain consul_apex
         consul_apex_bare consul_apex_servers consul_clients_allowed consul_clients_denied
         consul_disable_compression consul_domain consul_enable_truncate consul_enable_truncate_on
@@ -105,7 +105,7 @@ mod files {
 }
 
 /// What came of a file.
-struct Answered {
+struct FileOutcome {
     /// Where an answer is not what the file says, each with line and both texts.
     differences: Vec<String>,
     /// The file with the answers that came.
@@ -113,12 +113,12 @@ struct Answered {
 }
 
 /// Asks all questions of a file in-process.
-fn run(text: &str) -> Result<Answered, String> {
-    let file = File::parse(text)?;
-    let mut world = World::new().map_err(|fault| fault.to_string())?;
+fn run_in_process(text: &str) -> Result<FileOutcome, String> {
+    let file = ConformanceFile::parse(text)?;
+    let mut server = InProcessServer::new().map_err(|error| error.to_string())?;
     let mut answers = Vec::new();
     for (line, step) in &file.steps {
-        let answer = world.perform(step).map_err(|fault| format!("{line}: {fault}"))?;
+        let answer = server.run_step(step).map_err(|error| format!("{line}: {error}"))?;
         answers.extend(answer.map(|answer| (*line, answer)));
     }
     let mut differences = Vec::new();
@@ -130,22 +130,22 @@ fn run(text: &str) -> Result<Answered, String> {
             differences.push(difference);
         }
     }
-    Ok(Answered { differences, rewritten: rewrite(text, &answers) })
+    Ok(FileOutcome { differences, rewritten: rewrite_expectations(text, &answers) })
 }
 
 /// Puts answers in the place of what a file expects.
-fn rewrite(text: &str, answers: &[(usize, String)]) -> String {
+fn rewrite_expectations(text: &str, answers: &[(usize, String)]) -> String {
     let mut rewritten = String::new();
     let mut answers = answers.iter().peekable();
     let mut is_expectation = false;
-    for (at, line) in text.lines().enumerate() {
+    for (index, line) in text.lines().enumerate() {
         is_expectation &= !line.trim().is_empty();
         if is_expectation {
             continue;
         }
         rewritten.push_str(line);
         rewritten.push('\n');
-        if let Some((_, answer)) = answers.next_if(|(asked_at, _)| *asked_at == at + 1) {
+        if let Some((_, answer)) = answers.next_if(|(query_line, _)| *query_line == index + 1) {
             rewritten.push_str(answer);
             is_expectation = true;
         }
@@ -154,33 +154,36 @@ fn rewrite(text: &str, answers: &[(usize, String)]) -> String {
 }
 
 /// Runs a text and says what the runner says of it.
-fn verdict(text: &str) -> String {
-    match run(text) {
-        Ok(answered) if answered.differences.is_empty() => "holds".to_owned(),
-        Ok(answered) => answered.differences.concat(),
-        Err(fault) => fault,
+fn run_and_summarize(text: &str) -> String {
+    match run_in_process(text) {
+        Ok(outcome) if outcome.differences.is_empty() => "holds".to_owned(),
+        Ok(outcome) => outcome.differences.concat(),
+        Err(error) => error,
     }
 }
 
 #[test]
-fn a_wrong_expectation_fails() {
+fn wrong_expectation_fails() {
     let text = "node n1 192.0.2.1\n\n? n1.node.consul A\nstatus NXDOMAIN\n";
-    let said = verdict(text);
-    assert!(said.starts_with("3: another answer than expected\n--- expected\nstatus NXDOMAIN\n"));
-    assert!(said.contains("answer n1.node.consul. 0 IN A 192.0.2.1"), "{said}");
+    let summary = run_and_summarize(text);
+    assert!(
+        summary.starts_with("3: another answer than expected\n--- expected\nstatus NXDOMAIN\n")
+    );
+    assert!(summary.contains("answer n1.node.consul. 0 IN A 192.0.2.1"), "{summary}");
 }
 
 #[test]
-fn a_rewritten_file_holds() {
+fn rewritten_file_passes() {
     let text = "node n1 192.0.2.1\n\n? n1.node.consul A\nstatus NXDOMAIN\n\n# End.\n";
-    let rewritten = run(text).unwrap().rewritten;
-    assert_eq!(verdict(&rewritten), "holds");
+    let rewritten = run_in_process(text).unwrap().rewritten;
+    assert_eq!(run_and_summarize(&rewritten), "holds");
     assert!(rewritten.ends_with("\n\n# End.\n"), "{rewritten}");
 }
 
 #[test]
 fn malformed_files_fail_with_their_line() {
-    let check = |text: &str, expected: &str| assert_eq!(verdict(text), expected, "{text}");
+    let check =
+        |text: &str, expected: &str| assert_eq!(run_and_summarize(text), expected, "{text}");
     check("node n1 192.0.2.1\n", "0: no question is asked");
     check(
         "nod n1",

@@ -10,58 +10,63 @@ use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use lictor_dns::responder::DnsTransport;
 use lictor_dns::responder::upstream::UpstreamQuery;
 
-use super::file::Script;
+use super::file::ScriptedAnswer;
 
 /// The recursor; dropping it ends it.
-pub(super) struct Recursor {
+pub(super) struct FakeRecursor {
     pub(super) address: SocketAddr,
     /// Whether it is over.
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 /// A query, and how it came.
-pub(super) struct Heard {
+pub(super) struct ReceivedQuery {
     pub(super) query: Message,
     pub(super) transport: DnsTransport,
 }
 
-impl Recursor {
+impl FakeRecursor {
     /// A recursor that says what scripts say.
-    pub(super) fn scripted(scripts: Vec<Script>) -> Self {
-        Self::start(move |heard| answer(&scripts, &heard.query))
+    pub(super) fn scripted(scripts: Vec<ScriptedAnswer>) -> Self {
+        Self::start(move |received| scripted_reply(&scripts, &received.query))
     }
 
     /// A recursor that sends what a function makes of each query, where it makes something. Loop probes are
     /// answered as by somebody who asks the root: there is no such name.
-    pub(super) fn start(make: impl Fn(&Heard) -> Option<Message> + Send + Sync + 'static) -> Self {
-        Self::start_raw(move |heard| Some(bytes(&make(heard)?, heard)))
+    pub(super) fn start(
+        handler: impl Fn(&ReceivedQuery) -> Option<Message> + Send + Sync + 'static,
+    ) -> Self {
+        Self::start_raw(move |received| Some(encode_reply(&handler(received)?, received)))
     }
 
     /// The same, of bytes.
     pub(super) fn start_raw(
-        make: impl Fn(&Heard) -> Option<Vec<u8>> + Send + Sync + 'static,
+        handler: impl Fn(&ReceivedQuery) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Self {
-        let (socket, listener) = sockets();
+        let (socket, listener) = bind_udp_and_tcp();
         let address = socket.local_addr().unwrap();
-        let is_over = Arc::new(AtomicBool::new(false));
-        let make = Arc::new(move |heard: &Heard| {
-            if is_probe(&heard.query) {
-                return Some(bytes(&reply(&heard.query, ResponseCode::NXDomain), heard));
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let handler = Arc::new(move |received: &ReceivedQuery| {
+            if is_loop_probe(&received.query) {
+                return Some(encode_reply(
+                    &empty_reply(&received.query, ResponseCode::NXDomain),
+                    received,
+                ));
             }
-            make(heard)
+            handler(received)
         });
-        let (over, other) = (Arc::clone(&is_over), Arc::clone(&make));
-        let udp = std::thread::spawn(move || serve_udp(&socket, &over, &*make));
-        let over = Arc::clone(&is_over);
-        let tcp = std::thread::spawn(move || serve_tcp(&listener, &over, &*other));
-        Self { address, is_over, threads: vec![udp, tcp] }
+        let (stop_flag, tcp_handler) = (Arc::clone(&is_stopped), Arc::clone(&handler));
+        let udp = std::thread::spawn(move || serve_udp(&socket, &stop_flag, &*handler));
+        let stop_flag = Arc::clone(&is_stopped);
+        let tcp = std::thread::spawn(move || serve_tcp(&listener, &stop_flag, &*tcp_handler));
+        Self { address, is_stopped, threads: vec![udp, tcp] }
     }
 }
 
-impl Drop for Recursor {
+impl Drop for FakeRecursor {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.is_stopped.store(true, Ordering::SeqCst);
         // Both wait for something to come.
         let waker = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         waker.send_to(&[], self.address).unwrap();
@@ -74,7 +79,7 @@ impl Drop for Recursor {
 }
 
 /// Sockets of both kinds with one port.
-fn sockets() -> (UdpSocket, TcpListener) {
+fn bind_udp_and_tcp() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()) {
@@ -83,15 +88,19 @@ fn sockets() -> (UdpSocket, TcpListener) {
     }
 }
 
-fn serve_udp(socket: &UdpSocket, is_over: &AtomicBool, make: &dyn Fn(&Heard) -> Option<Vec<u8>>) {
+fn serve_udp(
+    socket: &UdpSocket,
+    is_stopped: &AtomicBool,
+    handler: &dyn Fn(&ReceivedQuery) -> Option<Vec<u8>>,
+) {
     let mut buffer = vec![0; 65_535];
     while let Ok((length, client)) = socket.recv_from(&mut buffer) {
-        if is_over.load(Ordering::SeqCst) {
+        if is_stopped.load(Ordering::SeqCst) {
             return;
         }
         let query = Message::from_vec(&buffer[..length]).expect("the agent sends queries");
-        let heard = Heard { query, transport: DnsTransport::Udp };
-        if let Some(reply) = make(&heard) {
+        let received = ReceivedQuery { query, transport: DnsTransport::Udp };
+        if let Some(reply) = handler(&received) {
             // A client that gave up is no fault of the recursor's.
             let _ = socket.send_to(&reply, client);
         }
@@ -100,11 +109,11 @@ fn serve_udp(socket: &UdpSocket, is_over: &AtomicBool, make: &dyn Fn(&Heard) -> 
 
 fn serve_tcp(
     listener: &TcpListener,
-    is_over: &AtomicBool,
-    make: &dyn Fn(&Heard) -> Option<Vec<u8>>,
+    is_stopped: &AtomicBool,
+    handler: &dyn Fn(&ReceivedQuery) -> Option<Vec<u8>>,
 ) {
     while let Ok((mut stream, _)) = listener.accept() {
-        if is_over.load(Ordering::SeqCst) {
+        if is_stopped.load(Ordering::SeqCst) {
             return;
         }
         let mut length = [0; 2];
@@ -112,31 +121,31 @@ fn serve_tcp(
         let mut buffer = vec![0; usize::from(u16::from_be_bytes(length))];
         stream.read_exact(&mut buffer).expect("a message");
         let query = Message::from_vec(&buffer).expect("the agent sends queries");
-        let heard = Heard { query, transport: DnsTransport::Tcp };
-        if let Some(reply) = make(&heard) {
+        let received = ReceivedQuery { query, transport: DnsTransport::Tcp };
+        if let Some(reply) = handler(&received) {
             let length = u16::try_from(reply.len()).expect("a message");
             let _ = stream.write_all(&[&length.to_be_bytes()[..], &reply].concat());
         }
     }
 }
 
-fn is_probe(query: &Message) -> bool {
-    query.queries[0].name().to_lowercase().to_ascii().ends_with(PROBES)
+fn is_loop_probe(query: &Message) -> bool {
+    query.queries[0].name().to_lowercase().to_ascii().ends_with(LOOP_PROBE_SUFFIX)
 }
 
 /// What scripts say to a query.
-fn answer(scripts: &[Script], query: &Message) -> Option<Message> {
+fn scripted_reply(scripts: &[ScriptedAnswer], query: &Message) -> Option<Message> {
     let question = &query.queries[0];
-    let ask = UpstreamQuery {
+    let upstream_query = UpstreamQuery {
         name: question.name().clone(),
         qtype: question.query_type(),
         dnssec_ok: query.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok),
         checking_disabled: query.metadata.checking_disabled,
     };
-    let Some(script) = Script::of(scripts, &ask) else {
-        return Some(reply(query, ResponseCode::ServFail));
+    let Some(script) = ScriptedAnswer::find(scripts, &upstream_query) else {
+        return Some(empty_reply(query, ResponseCode::ServFail));
     };
-    let mut message = reply(query, script.rcode?);
+    let mut message = empty_reply(query, script.rcode?);
     let [answers, authorities, additionals] = script.sections.clone();
     message.insert_answers(answers);
     message.insert_authorities(authorities);
@@ -145,7 +154,7 @@ fn answer(scripts: &[Script], query: &Message) -> Option<Message> {
 }
 
 /// A reply with nothing but the question, whose letters are repeated.
-pub(super) fn reply(query: &Message, rcode: ResponseCode) -> Message {
+pub(super) fn empty_reply(query: &Message, rcode: ResponseCode) -> Message {
     let mut message = Message::new(query.metadata.id, MessageType::Response, OpCode::Query);
     message.metadata.recursion_desired = true;
     message.metadata.recursion_available = true;
@@ -156,16 +165,16 @@ pub(super) fn reply(query: &Message, rcode: ResponseCode) -> Message {
 }
 
 /// The bytes of a reply; what does not fit into a datagram is cut.
-fn bytes(message: &Message, heard: &Heard) -> Vec<u8> {
+fn encode_reply(message: &Message, received: &ReceivedQuery) -> Vec<u8> {
     let bytes = message.to_vec().unwrap();
-    let size_max = usize::from(heard.query.max_payload());
-    if heard.transport == DnsTransport::Tcp || bytes.len() <= size_max {
+    let size_max = usize::from(received.query.max_payload());
+    if received.transport == DnsTransport::Tcp || bytes.len() <= size_max {
         return bytes;
     }
-    let mut cut = reply(&heard.query, message.metadata.response_code);
-    cut.metadata.truncation = true;
-    cut.to_vec().unwrap()
+    let mut truncated = empty_reply(&received.query, message.metadata.response_code);
+    truncated.metadata.truncation = true;
+    truncated.to_vec().unwrap()
 }
 
 /// What the names of loop probes end with.
-const PROBES: &str = ".lictor-loop-probe.example.com.";
+const LOOP_PROBE_SUFFIX: &str = ".lictor-loop-probe.example.com.";

@@ -34,105 +34,112 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::harness::Agent;
+use crate::harness::TestAgent;
 
 /// Runs one file against a server.
 ///
 /// # Errors
 /// A text that names file and line and shows what was wanted and what came.
-pub(crate) fn run_file(path: &Path, address: SocketAddr) -> Result<(), String> {
-    let text = fs_err::read_to_string(path).map_err(|fault| fault.to_string())?;
-    let (rewritten, faults) = run_text(&text, address);
-    if faults.is_empty() {
+pub(crate) fn run_http_file(path: &Path, address: SocketAddr) -> Result<(), String> {
+    let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
+    let (rewritten, errors) = run_steps(&text, address);
+    if errors.is_empty() {
         return Ok(());
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        return fs_err::write(path, rewritten).map_err(|fault| fault.to_string());
+        return fs_err::write(path, rewritten).map_err(|error| error.to_string());
     }
-    Err(faults.iter().map(|fault| format!("{}:{fault}\n", path.display())).collect())
+    Err(errors.iter().map(|error| format!("{}:{error}\n", path.display())).collect())
 }
 
 /// Runs all steps; gives the text with what differs rewritten, and the differences.
-fn run_text(text: &str, address: SocketAddr) -> (String, Vec<String>) {
-    let mut session = Session { address, captures: BTreeMap::new(), background: Vec::new() };
-    let (mut steps, mut faults) = (Vec::new(), Vec::new());
+fn run_steps(text: &str, address: SocketAddr) -> (String, Vec<String>) {
+    let mut session = StepRunner { address, captures: BTreeMap::new(), background: Vec::new() };
+    let (mut steps, mut errors) = (Vec::new(), Vec::new());
     let mut line = 1;
     for step in text.split("\n====\n") {
-        match session.step(step) {
+        match session.run_step(step) {
             Ok(None) => steps.push(step.to_owned()),
-            Ok(Some((rewritten, fault))) => {
-                faults.push(format!("{line}: {fault}"));
+            Ok(Some((rewritten, error))) => {
+                errors.push(format!("{line}: {error}"));
                 steps.push(rewritten);
             }
-            Err(fault) => {
-                faults.push(format!("{line}: {fault}"));
+            Err(error) => {
+                errors.push(format!("{line}: {error}"));
                 steps.push(step.to_owned());
             }
         }
         line += step.lines().count() + 1;
     }
-    (steps.join("\n====\n"), faults)
+    (steps.join("\n====\n"), errors)
 }
 
 /// What a run remembers from step to step.
-struct Session {
+struct StepRunner {
     address: SocketAddr,
     captures: BTreeMap<String, String>,
     /// Requests whose answer nobody has looked at yet.
-    background: Vec<JoinHandle<Result<Answer, String>>>,
+    background: Vec<JoinHandle<Result<ParsedResponse, String>>>,
 }
 
 /// An answer, taken apart.
 #[derive(Clone, Debug, Default)]
-struct Answer {
+struct ParsedResponse {
     status: String,
     headers: Vec<(String, String)>,
     body: String,
 }
 
-impl Session {
+impl StepRunner {
     /// Runs a step. What differs comes back as the rewritten step and a text.
-    fn step(&mut self, step: &str) -> Result<Option<(String, String)>, String> {
-        let begin = step.lines().take_while(|l| l.starts_with('#') || l.is_empty()).count();
-        let comments: String = step.lines().take(begin).fold(String::new(), |t, l| t + l + "\n");
-        let rest = step.lines().skip(begin).collect::<Vec<_>>().join("\n");
+    fn run_step(&mut self, step: &str) -> Result<Option<(String, String)>, String> {
+        let start = step.lines().take_while(|l| l.starts_with('#') || l.is_empty()).count();
+        let comments: String = step.lines().take(start).fold(String::new(), |t, l| t + l + "\n");
+        let rest = step.lines().skip(start).collect::<Vec<_>>().join("\n");
         if rest.is_empty() {
             return Ok(None);
         }
         if let Some(request) = rest.strip_prefix("& ") {
-            let bytes = self.request(request, "");
+            let bytes = self.encode_request(request, "");
             let address = self.address;
-            let ask = move || ask(address, &bytes, BLOCKING_TIMEOUT, is_whole);
-            self.background.push(std::thread::spawn(ask));
+            let send =
+                move || send_and_read(address, &bytes, BLOCKING_TIMEOUT, is_complete_response);
+            self.background.push(std::thread::spawn(send));
             return Ok(None);
         }
-        let (request, wanted) = match rest.split_once("\n----") {
-            Some((request, wanted)) => (request, wanted.trim_start_matches('\n')),
+        let (request, expected) = match rest.split_once("\n----") {
+            Some((request, expected)) => (request, expected.trim_start_matches('\n')),
             None => return Err(format!("no `----` in the step\n{rest}")),
         };
-        let answer = if request == "wait" {
+        let response = if request == "wait" {
             if self.background.is_empty() {
                 return Err("`wait` without a request in the background".to_owned());
             }
             self.background.remove(0).join().map_err(|_| "the background panicked".to_owned())??
         } else if let Some(bytes) = request.strip_prefix("raw\n") {
-            ask(self.address, &unescape(bytes)?, RAW_TIMEOUT, never)?
+            send_and_read(self.address, &unescape(bytes)?, RAW_TIMEOUT, is_never_complete)?
         } else {
-            ask(self.address, &self.request(request, CLOSE), BLOCKING_TIMEOUT, never)?
+            send_and_read(
+                self.address,
+                &self.encode_request(request, CLOSE_HEADER),
+                BLOCKING_TIMEOUT,
+                is_never_complete,
+            )?
         };
-        let (shown, is_same) = self.compare(wanted.trim_end_matches('\n'), &answer);
+        let (rendered, is_same) = self.compare_response(expected.trim_end_matches('\n'), &response);
         if is_same {
             return Ok(None);
         }
-        let fault = format!("{request}\n--- wanted\n{}\n--- came\n{shown}\n", wanted.trim_end());
-        Ok(Some((format!("{comments}{request}\n----\n{shown}"), fault)))
+        let error =
+            format!("{request}\n--- wanted\n{}\n--- came\n{rendered}\n", expected.trim_end());
+        Ok(Some((format!("{comments}{request}\n----\n{rendered}"), error)))
     }
 
     /// The bytes of a request that stands in a file, with another header.
-    fn request(&self, text: &str, header: &str) -> Vec<u8> {
-        let text = self.fill(text);
+    fn encode_request(&self, text: &str, header: &str) -> Vec<u8> {
+        let text = self.substitute_captures(text);
         let (head, body) = text.split_once("\n\n").unwrap_or((&text, ""));
-        let body = repeat(body);
+        let body = expand_repeat(body);
         let mut lines = head.lines();
         let line = lines.next().unwrap_or_default();
         let mut bytes = format!("{line} HTTP/1.1\r\nHost: test\r\n{header}");
@@ -146,7 +153,7 @@ impl Session {
     }
 
     /// Puts captures in the place of their names.
-    fn fill(&self, text: &str) -> String {
+    fn substitute_captures(&self, text: &str) -> String {
         // Longer names first, so that `$ab` is not read as `$a` and a `b`.
         let mut names: Vec<_> = self.captures.iter().collect();
         names.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
@@ -154,78 +161,82 @@ impl Session {
     }
 
     /// Shows an answer the way that the file wants it, placeholders kept where they fit.
-    fn compare(&mut self, wanted: &str, answer: &Answer) -> (String, bool) {
-        let (head, body) = wanted.split_once("\n\n").unwrap_or((wanted, ""));
+    fn compare_response(&mut self, expected: &str, response: &ParsedResponse) -> (String, bool) {
+        let (head, body) = expected.split_once("\n\n").unwrap_or((expected, ""));
         let mut lines = head.lines();
-        let mut is_same = lines.next() == Some(answer.status.as_str());
-        let mut shown = format!("{}\n", answer.status);
+        let mut is_same = lines.next() == Some(response.status.as_str());
+        let mut rendered = format!("{}\n", response.status);
         for line in lines {
-            let (line, fits) = self.compare_header(line, answer);
-            is_same &= fits;
+            let (line, is_match) = self.compare_header(line, response);
+            is_same &= is_match;
             if !line.is_empty() {
-                let _ = writeln!(shown, "{line}");
+                let _ = writeln!(rendered, "{line}");
             }
         }
-        let came = answer.body.strip_suffix('\n').unwrap_or(&answer.body);
-        let came_lines: Vec<&str> = came.lines().collect();
-        if self.compare_body(&self.fill(body), &came_lines) {
+        let actual = response.body.strip_suffix('\n').unwrap_or(&response.body);
+        let actual_lines: Vec<&str> = actual.lines().collect();
+        if self.compare_body(&self.substitute_captures(body), &actual_lines) {
             if !body.is_empty() {
-                let _ = write!(shown, "\n{body}");
+                let _ = write!(rendered, "\n{body}");
             }
         } else {
             is_same = false;
-            if !came.is_empty() {
-                let _ = write!(shown, "\n{came}");
+            if !actual.is_empty() {
+                let _ = write!(rendered, "\n{actual}");
             }
         }
-        (shown.trim_end_matches('\n').to_owned(), is_same)
+        (rendered.trim_end_matches('\n').to_owned(), is_same)
     }
 
     /// Whether a body fits; if so, captures what it has in the place of names.
-    fn compare_body(&mut self, wanted: &str, came: &[&str]) -> bool {
+    fn compare_body(&mut self, expected: &str, actual: &[&str]) -> bool {
         let (mut lines, mut captures) = (Vec::new(), Vec::new());
-        for line in wanted.lines() {
+        for line in expected.lines() {
             let Some((before, name, after)) = split_capture(line) else {
                 lines.push(line.to_owned());
                 continue;
             };
-            let value = came.iter().find_map(|l| l.strip_prefix(before)?.strip_suffix(after));
+            let value = actual.iter().find_map(|l| l.strip_prefix(before)?.strip_suffix(after));
             captures.push((name.to_owned(), value.unwrap_or_default().to_owned()));
             lines.push(format!("{before}{}{after}", value.unwrap_or_default()));
         }
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-        let is_same = fit_lines(&lines, came);
+        let is_same = matches_line_patterns(&lines, actual);
         if is_same {
             self.captures.extend(captures);
         }
         is_same
     }
 
-    fn compare_header(&mut self, line: &str, answer: &Answer) -> (String, bool) {
+    fn compare_header(&mut self, line: &str, response: &ParsedResponse) -> (String, bool) {
         if let Some(name) = line.strip_prefix('!') {
-            let found = answer.header(name);
+            let found = response.header(name);
             return found.map_or((line.to_owned(), true), |v| (format!("{name}: {v}"), false));
         }
-        let (name, wanted) = line.split_once(": ").unwrap_or((line, ""));
-        let came = match name {
-            "Newline" => Some(if answer.body.ends_with('\n') { "yes" } else { "no" }),
-            _ => answer.header(name),
+        let (name, expected) = line.split_once(": ").unwrap_or((line, ""));
+        let actual = match name {
+            "Newline" => Some(if response.body.ends_with('\n') { "yes" } else { "no" }),
+            _ => response.header(name),
         };
-        let Some(came) = came else { return (format!("!{name}"), false) };
-        let is_same = if let Some(capture) = wanted.strip_prefix(">$") {
+        let Some(actual) = actual else { return (format!("!{name}"), false) };
+        let is_same = if let Some(capture) = expected.strip_prefix(">$") {
             let before = self.captures.get(capture).and_then(|text| text.parse::<u64>().ok());
-            came.parse().ok().zip(before).is_some_and(|(after, before): (u64, u64)| before < after)
-        } else if let Some(capture) = wanted.strip_prefix('$') {
-            self.captures.entry(capture.to_owned()).or_insert_with(|| came.to_owned()) == came
+            actual
+                .parse()
+                .ok()
+                .zip(before)
+                .is_some_and(|(after, before): (u64, u64)| before < after)
+        } else if let Some(capture) = expected.strip_prefix('$') {
+            self.captures.entry(capture.to_owned()).or_insert_with(|| actual.to_owned()) == actual
         } else {
-            fit(wanted, came)
+            matches_pattern(expected, actual)
         };
-        let shown = if is_same { line.to_owned() } else { format!("{name}: {came}") };
-        (shown, is_same)
+        let rendered = if is_same { line.to_owned() } else { format!("{name}: {actual}") };
+        (rendered, is_same)
     }
 }
 
-impl Answer {
+impl ParsedResponse {
     fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(found, _)| found.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
@@ -233,15 +244,15 @@ impl Answer {
 }
 
 /// Whether lines fit, where `*` alone stands for any number of them.
-fn fit_lines(wanted: &[&str], came: &[&str]) -> bool {
-    match wanted.split_first() {
-        None => came.is_empty(),
+fn matches_line_patterns(expected: &[&str], actual: &[&str]) -> bool {
+    match expected.split_first() {
+        None => actual.is_empty(),
         Some((first, rest)) if first.trim() == "*" => {
-            (0..=came.len()).any(|skipped| fit_lines(rest, &came[skipped..]))
+            (0..=actual.len()).any(|skipped| matches_line_patterns(rest, &actual[skipped..]))
         }
-        Some((first, rest)) => came
-            .split_first()
-            .is_some_and(|(line, others)| fit(first, line) && fit_lines(rest, others)),
+        Some((first, rest)) => actual.split_first().is_some_and(|(line, others)| {
+            matches_pattern(first, line) && matches_line_patterns(rest, others)
+        }),
     }
 }
 
@@ -254,20 +265,20 @@ fn split_capture(line: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Whether a text fits, where `*` stands for any text.
-fn fit(wanted: &str, came: &str) -> bool {
-    match wanted.split_once('*') {
-        None => wanted == came,
-        Some((before, after)) => came.strip_prefix(before).is_some_and(|rest| {
+fn matches_pattern(expected: &str, actual: &str) -> bool {
+    match expected.split_once('*') {
+        None => expected == actual,
+        Some((before, after)) => actual.strip_prefix(before).is_some_and(|rest| {
             rest.char_indices()
-                .map(|(at, _)| at)
+                .map(|(offset, _)| offset)
                 .chain([rest.len()])
-                .any(|at| fit(after, &rest[at..]))
+                .any(|offset| matches_pattern(after, &rest[offset..]))
         }),
     }
 }
 
 /// Writes `<repeat x 3>` out.
-fn repeat(body: &str) -> String {
+fn expand_repeat(body: &str) -> String {
     let words = body.strip_prefix("<repeat ").and_then(|rest| rest.strip_suffix('>'));
     let words = words.and_then(|words| words.rsplit_once(' '));
     match words.and_then(|(text, count)| Some(text.repeat(count.parse().ok()?))) {
@@ -301,35 +312,35 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Sends bytes and reads what comes back, until it is enough, the end, or nothing comes any more.
-fn ask(
+fn send_and_read(
     address: SocketAddr,
     request: &[u8],
     timeout: Duration,
-    is_enough: fn(&[u8]) -> bool,
-) -> Result<Answer, String> {
-    let fault = |e: std::io::Error| format!("{address}: {e}");
-    let mut stream = TcpStream::connect(address).map_err(fault)?;
-    stream.set_read_timeout(Some(timeout)).map_err(fault)?;
+    is_complete: fn(&[u8]) -> bool,
+) -> Result<ParsedResponse, String> {
+    let error = |e: std::io::Error| format!("{address}: {e}");
+    let mut stream = TcpStream::connect(address).map_err(error)?;
+    stream.set_read_timeout(Some(timeout)).map_err(error)?;
     // A server that refuses a body early may close before all of it is sent; its answer counts.
     let _ = stream.write_all(request);
-    let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
-    while !is_enough(&bytes) {
-        match stream.read(&mut piece) {
-            Ok(count @ 1..) => bytes.extend_from_slice(&piece[..count]),
+    let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+    while !is_complete(&bytes) {
+        match stream.read(&mut buffer) {
+            Ok(count @ 1..) => bytes.extend_from_slice(&buffer[..count]),
             Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
             Ok(0) | Err(_) => break,
         }
     }
-    parse(&bytes)
+    parse_response(&bytes)
 }
 
 /// Of a connection that its server closes, nothing is enough but the end.
-fn never(_: &[u8]) -> bool {
+fn is_never_complete(_: &[u8]) -> bool {
     false
 }
 
 /// Whether an answer is there to its end. Nothing may follow: none was asked for.
-fn is_whole(bytes: &[u8]) -> bool {
+fn is_complete_response(bytes: &[u8]) -> bool {
     let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { return false };
     let head = String::from_utf8_lossy(&bytes[..end]).to_ascii_lowercase();
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
@@ -339,10 +350,10 @@ fn is_whole(bytes: &[u8]) -> bool {
     }
 }
 
-fn parse(bytes: &[u8]) -> Result<Answer, String> {
+fn parse_response(bytes: &[u8]) -> Result<ParsedResponse, String> {
     if bytes.is_empty() {
         // A closed connection is an answer too.
-        return Ok(Answer { status: "closed".to_owned(), ..Answer::default() });
+        return Ok(ParsedResponse { status: "closed".to_owned(), ..ParsedResponse::default() });
     }
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
     let end = end.ok_or_else(|| format!("no HTTP: {:?}", String::from_utf8_lossy(bytes)))?;
@@ -351,15 +362,15 @@ fn parse(bytes: &[u8]) -> Result<Answer, String> {
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
     let pairs = lines.filter_map(|line| line.split_once(':'));
     let headers = pairs.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect();
-    let mut answer = Answer { status: status.to_owned(), headers, body: String::new() };
+    let mut response = ParsedResponse { status: status.to_owned(), headers, body: String::new() };
     let body = &bytes[end + 4..];
-    let is_chunked = answer.header("Transfer-Encoding") == Some("chunked");
-    let body = if is_chunked { unchunk(body)? } else { body.to_vec() };
-    answer.body = String::from_utf8_lossy(&body).into_owned();
-    Ok(answer)
+    let is_chunked = response.header("Transfer-Encoding") == Some("chunked");
+    let body = if is_chunked { decode_chunked(body)? } else { body.to_vec() };
+    response.body = String::from_utf8_lossy(&body).into_owned();
+    Ok(response)
 }
 
-fn unchunk(mut rest: &[u8]) -> Result<Vec<u8>, String> {
+fn decode_chunked(mut rest: &[u8]) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     loop {
         let end = rest.windows(2).position(|window| window == b"\r\n").ok_or("a cut chunk")?;
@@ -375,13 +386,13 @@ fn unchunk(mut rest: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// A header: nothing is asked on the same connection afterwards.
-const CLOSE: &str = "Connection: close\r\n";
+const CLOSE_HEADER: &str = "Connection: close\r\n";
 
 /// How a file begins that does not hold at an agent that is no server. The reason follows.
-const ONLY_AT_SERVERS: &str = "# Only at a server: ";
+const SERVER_ONLY_PREFIX: &str = "# Only at a server: ";
 
 /// How a line begins that has the HCL for the file's agents.
-const SETTINGS: &str = "# Settings: ";
+const SETTINGS_PREFIX: &str = "# Settings: ";
 
 /// How long an answer may take, a blocking query's included.
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -391,22 +402,22 @@ const RAW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a file against an agent of its own, since it may leave its mark on the cluster, and then against one that is no
 /// server: clients need not know which one they ask.
-fn hold(path: &Path) {
-    static GIVEN: Mutex<()> = Mutex::new(());
-    let run = |address| run_file(path, address).unwrap_or_else(|faults| panic!("\n{faults}"));
-    if let Ok(given) = std::env::var("LICTOR_HTTP_ADDR") {
-        let _alone = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-        return run(given.parse().unwrap());
+fn check_file(path: &Path) {
+    static EXTERNAL_SERVER_LOCK: Mutex<()> = Mutex::new(());
+    let run = |address| run_http_file(path, address).unwrap_or_else(|errors| panic!("\n{errors}"));
+    if let Ok(external_address) = std::env::var("LICTOR_HTTP_ADDR") {
+        let _guard = EXTERNAL_SERVER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        return run(external_address.parse().unwrap());
     }
-    run(Agent::dev().args(settings(path)).start().http);
-    if !fs_err::read_to_string(path).unwrap().starts_with(ONLY_AT_SERVERS) {
-        let server = Agent::dev().args(["-node", "s1"]).args(settings(path)).start();
-        run(server.used_by("n1").args(settings(path)).start().http);
+    run(TestAgent::dev().args(settings_args(path)).start().http);
+    if !fs_err::read_to_string(path).unwrap().starts_with(SERVER_ONLY_PREFIX) {
+        let server = TestAgent::dev().args(["-node", "s1"]).args(settings_args(path)).start();
+        run(server.client_agent("n1").args(settings_args(path)).start().http);
     }
 }
 
 mod files {
-    each_file! { "tests/http", "http", super::hold,
+    each_file! { "tests/http", "http", super::check_file,
         absent_indexes acl acl_disabled acl_habits acl_legacy acl_login address_spelling agent_check_kinds
         agent_check_numbers agent_checks agent_health agent_host agent_maintenance agent_members
         agent_metrics agent_monitor agent_register agent_self agent_service_hash agent_services
@@ -423,10 +434,10 @@ mod files {
 }
 
 /// The flags for the configuration that a file asks for in a comment.
-fn settings(path: &Path) -> Vec<String> {
+fn settings_args(path: &Path) -> Vec<String> {
     let text = fs_err::read_to_string(path).unwrap();
-    let stated = text.lines().filter_map(|line| line.strip_prefix(SETTINGS));
-    stated.flat_map(|hcl| ["-hcl".to_owned(), hcl.to_owned()]).collect()
+    let fragments = text.lines().filter_map(|line| line.strip_prefix(SETTINGS_PREFIX));
+    fragments.flat_map(|hcl| ["-hcl".to_owned(), hcl.to_owned()]).collect()
 }
 
 mod tests;

@@ -2,10 +2,10 @@
 
 use std::io::{Read, Write};
 
-use super::run_text;
+use super::run_steps;
 
 /// Runs a file's text against a server that gives one answer, as often as it is asked.
-fn against(text: &str, answer: &'static str) -> (String, Vec<String>) {
+fn run_against_stub(text: &str, response: &'static str) -> (String, Vec<String>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -13,25 +13,25 @@ fn against(text: &str, answer: &'static str) -> (String, Vec<String>) {
             let mut stream = stream.unwrap();
             let mut head = [0; 1024];
             let _ = stream.read(&mut head);
-            let _ = stream.write_all(answer.as_bytes());
+            let _ = stream.write_all(response.as_bytes());
         }
     });
-    run_text(text, address)
+    run_steps(text, address)
 }
 
-const ANSWER: &str = "HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nContent-Length: 5\r\n\r\ntrue\n";
+const RESPONSE: &str = "HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nContent-Length: 5\r\n\r\ntrue\n";
 
 #[test]
-fn a_file_that_fits_has_no_faults() {
+fn matching_file_has_no_errors() {
     let text = "# why\nGET /a\n----\n200\nx-consul-index: $i\nNewline: yes\n!Other\n\ntr*\n====\nGET /b?index=$i\n----\n200\nX-Consul-Index: $i\n\n*\n";
-    let (rewritten, faults) = against(text, ANSWER);
-    assert_eq!(faults, Vec::<String>::new());
+    let (rewritten, errors) = run_against_stub(text, RESPONSE);
+    assert_eq!(errors, Vec::<String>::new());
     assert_eq!(rewritten, text);
 }
 
 #[test]
-fn every_kind_of_difference_is_a_fault() {
-    for wanted in [
+fn every_kind_of_mismatch_is_an_error() {
+    for expected in [
         "201\n\ntrue",
         "200\n\nfalse",
         "200\n\ntrue\nmore",
@@ -42,34 +42,34 @@ fn every_kind_of_difference_is_a_fault() {
         "200\nNewline: no\n\ntrue",
         "200\nX-Consul-Index: $i\nX-Consul-Index: >$i\n\ntrue",
     ] {
-        let (_, faults) = against(&format!("GET /a\n----\n{wanted}"), ANSWER);
-        assert_eq!(faults.len(), 1, "{wanted}");
+        let (_, errors) = run_against_stub(&format!("GET /a\n----\n{expected}"), RESPONSE);
+        assert_eq!(errors.len(), 1, "{expected}");
     }
 }
 
 #[test]
-fn broken_steps_are_faults() {
+fn malformed_steps_are_errors() {
     for text in ["GET /a", "wait\n----\n200", "raw\n\\q\n----\n200"] {
-        let (_, faults) = against(text, ANSWER);
-        assert_eq!(faults.len(), 1, "{text}");
+        let (_, errors) = run_against_stub(text, RESPONSE);
+        assert_eq!(errors.len(), 1, "{text}");
     }
-    let (_, faults) = against("GET /a\n----\n200", "no http");
-    assert_eq!(faults.len(), 1);
+    let (_, errors) = run_against_stub("GET /a\n----\n200", "no http");
+    assert_eq!(errors.len(), 1);
 }
 
 #[test]
-fn a_difference_is_rewritten_and_placeholders_stay() {
+fn mismatch_is_rewritten_and_placeholders_remain() {
     let text = "# why\nGET /a\n----\n404\nX-Consul-Index: *\n\nfalse";
-    let (rewritten, _) = against(text, ANSWER);
+    let (rewritten, _) = run_against_stub(text, RESPONSE);
     assert_eq!(rewritten, "# why\nGET /a\n----\n200\nX-Consul-Index: *\n\ntrue");
-    let (_, faults) = against(&rewritten, ANSWER);
-    assert_eq!(faults, Vec::<String>::new());
+    let (_, errors) = run_against_stub(&rewritten, RESPONSE);
+    assert_eq!(errors, Vec::<String>::new());
 }
 
 #[test]
-fn chunks_are_joined() {
-    let answer =
+fn chunked_body_is_decoded() {
+    let response =
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\ntru\r\n1\r\ne\r\n0\r\n\r\n";
-    let (_, faults) = against("& GET /b\n====\nwait\n----\n200\n\ntrue", answer);
-    assert_eq!(faults, Vec::<String>::new());
+    let (_, errors) = run_against_stub("& GET /b\n====\nwait\n----\n200\n\ntrue", response);
+    assert_eq!(errors, Vec::<String>::new());
 }

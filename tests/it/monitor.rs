@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use fs_err as fs;
 
-use crate::harness::{Agent, wait_until};
+use crate::harness::{TestAgent, wait_until};
 
 /// A client that watches an agent's log.
-struct Monitor {
+struct LogMonitor {
     child: Child,
     lines: Receiver<String>,
 }
 
-impl Monitor {
+impl LogMonitor {
     /// Returns once it watches.
-    fn start(agent: &Agent) -> Self {
+    fn start(agent: &TestAgent) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_lictor"))
             .args(["monitor", "-http-addr", &agent.http.to_string()])
             .stdout(Stdio::piped())
@@ -34,7 +34,7 @@ impl Monitor {
         wait_until("the monitor prints a line", || {
             let has_line = lines.try_recv().is_ok();
             if !has_line {
-                agent.must("PUT", "/v1/agent/reload", "");
+                agent.http_ok("PUT", "/v1/agent/reload", "");
             }
             has_line
         });
@@ -42,9 +42,9 @@ impl Monitor {
     }
 
     /// Waits for a line that is this one behind its time.
-    fn expect(&self, expected: &str) {
+    fn expect_line(&self, expected: &str) {
         let mut skipped = Vec::new();
-        while let Ok(line) = self.lines.recv_timeout(HANG) {
+        while let Ok(line) = self.lines.recv_timeout(LINE_TIMEOUT) {
             let (_, text) = line.split_once(' ').unwrap_or_default();
             if text == expected {
                 return;
@@ -55,7 +55,7 @@ impl Monitor {
     }
 }
 
-impl Drop for Monitor {
+impl Drop for LogMonitor {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -63,40 +63,42 @@ impl Drop for Monitor {
 }
 
 #[test]
-fn each_step_of_an_operator_is_a_line_for_who_watches() {
+fn monitor_logs_each_operator_action() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("filed.json");
     fs::write(&file, r#"{"service":{"name":"filed","port":1}}"#).unwrap();
-    let agent = Agent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    let log = Monitor::start(&agent);
-    let put = |path: &str, body: &str| agent.must("PUT", path, body);
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let log = LogMonitor::start(&agent);
+    let put = |path: &str, body: &str| agent.http_ok("PUT", path, body);
 
     let web = r#"{"Name":"web","ID":"web-1","Port":80,"Check":{"CheckID":"alive","TTL":"1h"}}"#;
     put("/v1/agent/service/register", web);
-    log.expect("[INFO]  agent: Registered service: service=web-1 name=web port=80 checks=1 by=api");
-    log.expect("[INFO]  agent: Synced service: service=web-1");
+    log.expect_line(
+        "[INFO]  agent: Registered service: service=web-1 name=web port=80 checks=1 by=api",
+    );
+    log.expect_line("[INFO]  agent: Synced service: service=web-1");
     // What a check says cannot look like a line of its own.
     put("/v1/agent/check/fail/alive?note=%22no%22%20room%0A2026-01-01T00:00:00Z%20[INFO]", "");
-    log.expect(
+    log.expect_line(
         r#"[WARN]  agent: Check is now critical: check=alive service=web-1 status=critical output="\"no\" room""#,
     );
     put("/v1/agent/check/pass/alive", "");
-    log.expect(
+    log.expect_line(
         "[INFO]  agent: Check is now passing: check=alive service=web-1 status=passing was=critical",
     );
 
     put("/v1/agent/service/maintenance/web-1?enable=true&reason=new%20disk", "");
-    log.expect(
+    log.expect_line(
         r#"[INFO]  agent: Service entered maintenance mode: service=web-1 reason="new disk""#,
     );
     put("/v1/agent/service/maintenance/web-1?enable=false", "");
-    log.expect("[INFO]  agent: Service left maintenance mode: service=web-1");
+    log.expect_line("[INFO]  agent: Service left maintenance mode: service=web-1");
 
     let changed = r#"{"service":{"name":"filed","port":2},"dns_config":{"only_passing":true}}"#;
     fs::write(&file, changed).unwrap();
     put("/v1/agent/reload", "");
-    log.expect("[INFO]  agent: Changed service: service=filed changed=port by=file");
-    log.expect(
+    log.expect_line("[INFO]  agent: Changed service: service=filed changed=port by=file");
+    log.expect_line(
         "[INFO]  agent: configuration reloaded: services_added=0 services_changed=1 services_removed=0 \
          settings=DNSOnlyPassing",
     );
@@ -105,15 +107,15 @@ fn each_step_of_an_operator_is_a_line_for_who_watches() {
         "/v1/catalog/register",
         r#"{"Node":"ext","Address":"192.0.2.1","Service":{"Service":"db"}}"#,
     );
-    log.expect("[INFO]  agent.server: Registered node: node=ext address=192.0.2.1 by=catalog");
-    log.expect(
+    log.expect_line("[INFO]  agent.server: Registered node: node=ext address=192.0.2.1 by=catalog");
+    log.expect_line(
         "[INFO]  agent.server: Registered service: service=db name=db port=0 node=ext by=catalog",
     );
 
     put("/v1/agent/service/deregister/web-1", "");
-    log.expect("[INFO]  agent: Removed service: service=web-1 by=api");
-    log.expect("[INFO]  agent: Deregistered service: service=web-1");
+    log.expect_line("[INFO]  agent: Removed service: service=web-1 by=api");
+    log.expect_line("[INFO]  agent: Deregistered service: service=web-1");
 }
 
 /// How long nothing new may come before the test is given up. No test depends on it but a hanging one.
-const HANG: Duration = Duration::from_secs(60);
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -18,61 +18,67 @@ use lictor_dns::responder::{
 use lictor_state::catalog::{ExcerptKey, View};
 
 /// What the agent got for one question.
-struct Agent<'s> {
+struct FakeClientAgent<'s> {
     server: &'s QueryContext<'s>,
     client: IpAddr,
     excerpts: ExcerptStore,
     missing: Vec<ExcerptKey>,
-    served: Vec<(UpstreamQuery, UpstreamResult)>,
+    server_results: Vec<(UpstreamQuery, UpstreamResult)>,
 }
 
 /// What an agent answers that asks such a server, as [`text::normalize`] shows it, and whether the server answered for it.
 /// Recursors are asked by `server.outside`; `fetch` has it know what they say.
-pub(super) fn ask_agent(
+pub(super) fn query_client_agent(
     server: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
     rng: &fastrand::Rng,
     fetch: impl Fn(UpstreamQuery),
 ) -> (String, bool) {
     let (excerpts, client) = (ExcerptStore::default(), incoming.source.ip());
-    let mut agent = Agent { server, client, excerpts, missing: Vec::new(), served: Vec::new() };
+    let mut agent = FakeClientAgent {
+        server,
+        client,
+        excerpts,
+        missing: Vec::new(),
+        server_results: Vec::new(),
+    };
     // An agent follows its own node from the start.
-    agent.follow(ExcerptKey::Node(server.config.node.clone()));
+    agent.subscribe(ExcerptKey::Node(server.config.node.clone()));
     let agent = RefCell::new(agent);
     loop {
         let view = agent.borrow().excerpts.view();
-        let outside = AgentOutside(&agent);
-        let known = QueryContext { view: &view, upstream: &outside, ..*server };
+        let upstream = ClientAgentUpstream(&agent);
+        let context = QueryContext { view: &view, upstream: &upstream, ..*server };
         let (mut worker, mut bytes) = (DnsWorker::without_cache(rng.clone()), Vec::new());
-        let lacks = match respond(&known, incoming, &mut worker, &mut bytes) {
+        let lookups = match respond(&context, incoming, &mut worker, &mut bytes) {
             QueryDisposition::ForPrimary => panic!("this agent has no keys"),
             QueryDisposition::Ignore => return ("ignored\n".to_owned(), false),
             QueryDisposition::Reply(_) => {
-                let is_served = !agent.borrow().served.is_empty();
-                return (text::normalize(&text::format_message(&bytes)), is_served);
+                let is_from_server = !agent.borrow().server_results.is_empty();
+                return (text::normalize(&text::format_message(&bytes)), is_from_server);
             }
-            QueryDisposition::Fetch(lacks) => lacks,
+            QueryDisposition::Fetch(lookups) => lookups,
         };
-        for (place, lack) in lacks.iter().enumerate() {
+        for (index, lookup) in lookups.iter().enumerate() {
             // Both addresses of a host lack the same.
-            if lacks[..place].contains(lack) {
+            if lookups[..index].contains(lookup) {
                 continue;
             }
-            match lack.clone() {
-                PendingLookup::Recursor(ask) => fetch(ask),
-                PendingLookup::Excerpt(key) => agent.borrow_mut().follow(key),
-                PendingLookup::Server(ask)
-                | PendingLookup::Datacenter(_, ask)
-                | PendingLookup::Failover(.., ask) => {
-                    agent.borrow_mut().ask(ask);
+            match lookup.clone() {
+                PendingLookup::Recursor(upstream_query) => fetch(upstream_query),
+                PendingLookup::Excerpt(key) => agent.borrow_mut().subscribe(key),
+                PendingLookup::Server(upstream_query)
+                | PendingLookup::Datacenter(_, upstream_query)
+                | PendingLookup::Failover(.., upstream_query) => {
+                    agent.borrow_mut().query_server(upstream_query);
                 }
             }
         }
     }
 }
 
-impl Agent<'_> {
-    fn follow(&mut self, key: ExcerptKey) {
+impl FakeClientAgent<'_> {
+    fn subscribe(&mut self, key: ExcerptKey) {
         assert!(!self.missing.contains(&key), "{key:?} is asked for twice");
         let excerpt = self.server.view.excerpt(&key, Revision(0));
         if excerpt.nodes.is_empty() {
@@ -82,34 +88,45 @@ impl Agent<'_> {
         }
     }
 
-    fn ask(&mut self, ask: UpstreamQuery) {
-        assert!(self.served.iter().all(|(asked, _)| *asked != ask), "{ask:?} is asked twice");
-        let query = ServerQuery::new(&ask).unwrap();
+    fn query_server(&mut self, upstream_query: UpstreamQuery) {
+        assert!(
+            self.server_results.iter().all(|(sent, _)| *sent != upstream_query),
+            "{upstream_query:?} is asked twice"
+        );
+        let query = ServerQuery::new(&upstream_query).unwrap();
         let source = (self.client, 53).into();
         let incoming = IncomingQuery { bytes: query.bytes(), transport: DnsTransport::Tcp, source };
         let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
         let mut reply = Vec::new();
-        let outgoing = respond(self.server, &incoming, &mut worker, &mut reply);
-        assert!(matches!(outgoing, QueryDisposition::Reply(_)), "{outgoing:?}");
-        let told = query.parse_reply(&reply).map(|told| UpstreamResult::Answered(Arc::new(told)));
-        self.served.push((ask, told.unwrap_or(UpstreamResult::Failed(UpstreamError::Useless))));
+        let disposition = respond(self.server, &incoming, &mut worker, &mut reply);
+        assert!(matches!(disposition, QueryDisposition::Reply(_)), "{disposition:?}");
+        let answer =
+            query.parse_reply(&reply).map(|answer| UpstreamResult::Answered(Arc::new(answer)));
+        self.server_results.push((
+            upstream_query,
+            answer.unwrap_or(UpstreamResult::Failed(UpstreamError::Useless)),
+        ));
     }
 }
 
-struct AgentOutside<'a, 's>(&'a RefCell<Agent<'s>>);
+struct ClientAgentUpstream<'a, 's>(&'a RefCell<FakeClientAgent<'s>>);
 
-impl UpstreamSource for AgentOutside<'_, '_> {
-    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
-        self.0.borrow().server.upstream.recursor_result(ask)
+impl UpstreamSource for ClientAgentUpstream<'_, '_> {
+    fn recursor_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {
+        self.0.borrow().server.upstream.recursor_result(upstream_query)
     }
 
     fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.0.borrow().missing.contains(key).then_some(ExcerptMiss::NotFound)
     }
 
-    fn server_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
+    fn server_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {
         let agent = self.0.borrow();
-        agent.served.iter().find(|(asked, _)| asked == ask).map(|(_, fetched)| fetched.clone())
+        agent
+            .server_results
+            .iter()
+            .find(|(sent, _)| sent == upstream_query)
+            .map(|(_, result)| result.clone())
     }
 
     fn can_reach_datacenter(&self, _: &str) -> bool {
@@ -119,7 +136,7 @@ impl UpstreamSource for AgentOutside<'_, '_> {
 
 /// The empty View of an agent is no reason to say nothing.
 #[test]
-fn the_view_of_an_agent_is_ready_and_has_nothing() {
+fn empty_client_view_is_ready_but_incomplete() {
     let view: View = ExcerptStore::default().view();
     assert!(view.is_ready() && !view.is_complete() && !view.covers_service("web"));
 }

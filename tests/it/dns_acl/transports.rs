@@ -11,10 +11,10 @@ use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::harness::Agent;
+use crate::harness::TestAgent;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Transport {
+pub(super) enum TestTransport {
     Udp,
     Tcp,
     Tls,
@@ -22,11 +22,11 @@ pub(super) enum Transport {
     Quic,
 }
 
-impl Transport {
+impl TestTransport {
     pub(super) const ALL: [Self; 5] = [Self::Udp, Self::Tcp, Self::Tls, Self::Https, Self::Quic];
 
     /// Returns the reply. The message's id has to be zero, as QUIC demands.
-    pub(super) async fn exchange(self, agent: &Agent, from: IpAddr, message: &[u8]) -> Vec<u8> {
+    pub(super) async fn exchange(self, agent: &TestAgent, from: IpAddr, message: &[u8]) -> Vec<u8> {
         let to = self.address(agent);
         match self {
             Self::Udp => {
@@ -37,14 +37,14 @@ impl Transport {
                 reply.truncate(length);
                 reply
             }
-            Self::Tcp => over_stream(connect(from, to).await, message).await,
-            Self::Tls => over_stream(connect_tls(from, to).await, message).await,
-            Self::Https => over_http(connect_tls(from, to).await, message).await,
-            Self::Quic => over_quic(from, to, message).await,
+            Self::Tcp => exchange_over_stream(connect(from, to).await, message).await,
+            Self::Tls => exchange_over_stream(connect_tls(from, to).await, message).await,
+            Self::Https => exchange_over_https(connect_tls(from, to).await, message).await,
+            Self::Quic => exchange_over_quic(from, to, message).await,
         }
     }
 
-    fn address(self, agent: &Agent) -> SocketAddr {
+    fn address(self, agent: &TestAgent) -> SocketAddr {
         let (line, prefix) = match self {
             Self::Udp | Self::Tcp => return agent.dns,
             Self::Tls => ("network=tls", "address="),
@@ -69,21 +69,24 @@ async fn connect_tls(from: IpAddr, to: SocketAddr) -> TlsStream<TcpStream> {
     connector.connect("localhost".try_into().unwrap(), connect(from, to).await).await.unwrap()
 }
 
-fn framed(message: &[u8]) -> Vec<u8> {
+fn with_length_prefix(message: &[u8]) -> Vec<u8> {
     [&u16::try_from(message.len()).unwrap().to_be_bytes()[..], message].concat()
 }
 
-async fn over_stream(mut stream: impl AsyncRead + AsyncWrite + Unpin, message: &[u8]) -> Vec<u8> {
-    stream.write_all(&framed(message)).await.unwrap();
+async fn exchange_over_stream(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    message: &[u8],
+) -> Vec<u8> {
+    stream.write_all(&with_length_prefix(message)).await.unwrap();
     let mut reply = vec![0; stream.read_u16().await.unwrap().into()];
     stream.read_exact(&mut reply).await.unwrap();
     reply
 }
 
 /// The HTTP statuses of a query over HTTP/1.1 and over HTTP/2.
-pub(super) async fn https_statuses(agent: &Agent, from: IpAddr, message: &[u8]) -> [u16; 2] {
-    let to = Transport::Https.address(agent);
-    let response = post(connect_tls(from, to).await, message).await;
+pub(super) async fn https_statuses(agent: &TestAgent, from: IpAddr, message: &[u8]) -> [u16; 2] {
+    let to = TestTransport::Https.address(agent);
+    let response = post_dns_query(connect_tls(from, to).await, message).await;
     let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let connector = TlsConnector::from(Arc::new(tls));
@@ -101,7 +104,7 @@ pub(super) async fn https_statuses(agent: &Agent, from: IpAddr, message: &[u8]) 
     ]
 }
 
-async fn post(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
+async fn post_dns_query(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
     let head = format!(
         "POST /dns-query HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
          Content-Type: application/dns-message\r\nContent-Length: {}\r\n\r\n",
@@ -114,21 +117,21 @@ async fn post(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
     response
 }
 
-async fn over_http(stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
-    let mut response = post(stream, message).await;
+async fn exchange_over_https(stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
+    let mut response = post_dns_query(stream, message).await;
     assert!(response.starts_with(b"HTTP/1.1 200"), "{}", response.escape_ascii());
     let head_end = response.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
     response.split_off(head_end + 4)
 }
 
-async fn over_quic(from: IpAddr, to: SocketAddr, message: &[u8]) -> Vec<u8> {
+async fn exchange_over_quic(from: IpAddr, to: SocketAddr, message: &[u8]) -> Vec<u8> {
     let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
     tls.alpn_protocols = vec![b"doq".to_vec()];
     let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
     let endpoint = Endpoint::client((from, 0).into()).unwrap();
     let connection = endpoint.connect_with(config, to, "localhost").unwrap().await.unwrap();
     let (mut sending, mut receiving) = connection.open_bi().await.unwrap();
-    sending.write_all(&framed(message)).await.unwrap();
+    sending.write_all(&with_length_prefix(message)).await.unwrap();
     sending.finish().unwrap();
     receiving.read_to_end(1 << 17).await.unwrap().split_off(2)
 }

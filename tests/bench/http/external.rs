@@ -7,13 +7,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::ValueEnum;
 use serde_json::json;
 
-use crate::table::say;
-use crate::wire::{Connection, request};
-use crate::{Options, fault, load};
+use crate::table::print_line;
+use crate::wire::{HttpConnection, encode_request};
+use crate::{BenchOptions, io_error, load};
 
 /// What is asked of them over and over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum RequestKind {
     /// One of a thousand keys is written, each time with another value.
     Put,
     /// A key is read.
@@ -25,50 +25,57 @@ pub(crate) enum Kind {
 }
 
 /// Measures each server by itself, one after the other. `cluster.py` reads what this prints.
-pub(crate) fn measure(options: &Options) -> io::Result<()> {
+pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     let names: Vec<String> = options.servers.iter().map(SocketAddr::to_string).collect();
-    say(&format!("| requests | connections | {} |", names.join(" | ")));
-    say(&format!("|---|---|{}", "---|".repeat(names.len())));
+    print_line(&format!("| requests | connections | {} |", names.join(" | ")));
+    print_line(&format!("|---|---|{}", "---|".repeat(names.len())));
     let kinds =
-        if options.requests.is_empty() { Kind::value_variants() } else { &options.requests };
+        if options.requests.is_empty() { RequestKind::value_variants() } else { &options.requests };
     for kind in kinds {
         for connections in &options.connections {
             let rates = options.servers.iter().map(|server| {
-                let rate = rate(*kind, *server, *connections, options.seconds)?;
+                let rate = measure_rate(*kind, *server, *connections, options.seconds)?;
                 Ok(format!("{rate:.0}"))
             });
             let rates = rates.collect::<io::Result<Vec<String>>>()?.join(" | ");
             let title = kind.to_possible_value().map(|value| value.get_name().to_owned());
-            say(&format!("| {} | {connections} | {rates} |", title.unwrap_or_default()));
+            print_line(&format!("| {} | {connections} | {rates} |", title.unwrap_or_default()));
         }
     }
     Ok(())
 }
 
-fn rate(kind: Kind, server: SocketAddr, connections: usize, seconds: f64) -> io::Result<f64> {
+fn measure_rate(
+    kind: RequestKind,
+    server: SocketAddr,
+    connections: usize,
+    seconds: f64,
+) -> io::Result<f64> {
     // A write that changes nothing may cost less than others: no two runs write the same values.
     let since = SystemTime::now().duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
     let run = since.as_micros();
     let make = |number: u64| match kind {
-        Kind::Put => {
-            request("PUT", &format!("{KEY}{}", number % 1_000), &format!("{run}-{number}"))
+        RequestKind::Put => {
+            encode_request("PUT", &format!("{KEY}{}", number % 1_000), &format!("{run}-{number}"))
         }
-        Kind::Get => request("GET", KEY, ""),
-        Kind::Stale => request("GET", &format!("{KEY}?stale"), ""),
-        Kind::Register => request("PUT", "/v1/catalog/register", &instance(number, run)),
+        RequestKind::Get => encode_request("GET", KEY, ""),
+        RequestKind::Stale => encode_request("GET", &format!("{KEY}?stale"), ""),
+        RequestKind::Register => {
+            encode_request("PUT", "/v1/catalog/register", &instance_json(number, run))
+        }
     };
-    let status = Connection::open(server, Ipv4Addr::LOCALHOST)?
+    let status = HttpConnection::open(server, Ipv4Addr::LOCALHOST)?
         .exchange("PUT", KEY, "a value of some thirty-two bytes..")?
         .status;
     if status != 200 {
-        return Err(fault(format!("{server} does not take a write: {status}")));
+        return Err(io_error(format!("{server} does not take a write: {status}")));
     }
-    let tally = load::run(server, connections, Duration::from_secs_f64(seconds), make)?;
-    Ok(tally.answers as f64 / tally.time.as_secs_f64())
+    let stats = load::run(server, connections, Duration::from_secs_f64(seconds), make)?;
+    Ok(stats.answers as f64 / stats.elapsed.as_secs_f64())
 }
 
 /// One of a thousand instances, changed.
-fn instance(number: u64, run: u128) -> String {
+fn instance_json(number: u64, run: u128) -> String {
     let number = number % 1_000;
     let id = format!("bench-{number}");
     json!({

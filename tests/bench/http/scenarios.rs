@@ -2,11 +2,11 @@
 
 use clap::ValueEnum;
 
-use crate::servers::State;
+use crate::servers::StorageMode;
 
 /// A line of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Line {
+pub(crate) enum Scenario {
     /// One key is read over 16 connections.
     Get16,
     /// The same over 128.
@@ -27,12 +27,12 @@ pub(crate) enum Line {
 
 /// A number of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Figure {
+pub(crate) enum BenchMetric {
     Rate,
     /// Server CPU an answer, in microseconds.
     Cpu,
     /// Milliseconds from the write until the last watcher has its answer.
-    Wake,
+    WakeLatency,
     /// Memory that the watchers cost, in MiB.
     WatcherMemory,
     /// Seconds until all instances were there.
@@ -43,30 +43,30 @@ pub(crate) enum Figure {
 
 /// What a figure has to keep.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Limit {
+pub(crate) enum PerformanceGoal {
     /// At least so many times Consul's.
-    TimesConsul(f64),
+    AtLeastTimesConsul(f64),
     /// At most such a part of Consul's.
-    PartOfConsul(f64),
+    AtMostTimesConsul(f64),
     /// At most so much, whatever Consul says.
     AtMost(f64),
     /// None: it is told for whoever wants to know.
     None,
 }
 
-impl Line {
+impl Scenario {
     /// Where its servers keep their state.
-    pub(crate) fn state(self) -> State {
+    pub(crate) fn storage(self) -> StorageMode {
         match self {
             // What is left of a wake-up without the disk's part in it.
-            Self::Watch150 => State::Memory,
+            Self::Watch150 => StorageMode::Memory,
             Self::Get16
             | Self::Get128
             | Self::Put
             | Self::Health
             | Self::Watch150Disk
             | Self::Watch10k
-            | Self::Fill => State::Disk,
+            | Self::Fill => StorageMode::Disk,
         }
     }
 
@@ -85,32 +85,38 @@ impl Line {
     }
 
     /// Its figures, and what each has to keep.
-    pub(crate) fn figures(self) -> &'static [(Figure, Limit)] {
+    pub(crate) fn metrics(self) -> &'static [(BenchMetric, PerformanceGoal)] {
         match self {
-            Self::Get16 | Self::Get128 | Self::Put => {
-                &[(Figure::Rate, Limit::TimesConsul(3.0)), (Figure::Cpu, Limit::None)]
+            Self::Get16 | Self::Get128 | Self::Put => &[
+                (BenchMetric::Rate, PerformanceGoal::AtLeastTimesConsul(3.0)),
+                (BenchMetric::Cpu, PerformanceGoal::None),
+            ],
+            Self::Health => &[
+                (BenchMetric::Rate, PerformanceGoal::AtLeastTimesConsul(4.0)),
+                (BenchMetric::Cpu, PerformanceGoal::None),
+            ],
+            Self::Watch150 | Self::Watch150Disk => {
+                &[(BenchMetric::WakeLatency, PerformanceGoal::AtMostTimesConsul(1.0))]
             }
-            Self::Health => &[(Figure::Rate, Limit::TimesConsul(4.0)), (Figure::Cpu, Limit::None)],
-            Self::Watch150 | Self::Watch150Disk => &[(Figure::Wake, Limit::PartOfConsul(1.0))],
             Self::Watch10k => &[
-                (Figure::Wake, Limit::AtMost(250.0)),
-                (Figure::WatcherMemory, Limit::AtMost(300.0)),
+                (BenchMetric::WakeLatency, PerformanceGoal::AtMost(250.0)),
+                (BenchMetric::WatcherMemory, PerformanceGoal::AtMost(300.0)),
             ],
             Self::Fill => &[
-                (Figure::FillTime, Limit::PartOfConsul(1.0)),
-                (Figure::InstanceMemory, Limit::PartOfConsul(0.2)),
+                (BenchMetric::FillTime, PerformanceGoal::AtMostTimesConsul(1.0)),
+                (BenchMetric::InstanceMemory, PerformanceGoal::AtMostTimesConsul(0.2)),
             ],
         }
     }
 }
 
-impl Figure {
+impl BenchMetric {
     /// What it is, with its unit.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Rate => "answers/s",
             Self::Cpu => "server CPU, µs/answer",
-            Self::Wake => "last one woken, ms",
+            Self::WakeLatency => "last one woken, ms",
             Self::WatcherMemory => "memory, MiB",
             Self::FillTime => "time, s",
             Self::InstanceMemory => "memory, bytes/instance",
@@ -118,23 +124,23 @@ impl Figure {
     }
 }
 
-impl Limit {
+impl PerformanceGoal {
     /// What it says, for people.
     pub(crate) fn title(self) -> String {
         match self {
-            Self::TimesConsul(times) => format!("≥ {times:.0} × Consul"),
-            Self::PartOfConsul(part) => format!("≤ {part:.2} × Consul"),
-            Self::AtMost(most) => format!("≤ {most:.0}"),
+            Self::AtLeastTimesConsul(times) => format!("≥ {times:.0} × Consul"),
+            Self::AtMostTimesConsul(factor) => format!("≤ {factor:.2} × Consul"),
+            Self::AtMost(max) => format!("≤ {max:.0}"),
             Self::None => "–".to_owned(),
         }
     }
 
     /// Whether it is kept; nothing where nobody can say.
-    pub(crate) fn is_kept(self, lictor: f64, consul: Option<f64>) -> Option<bool> {
+    pub(crate) fn is_met(self, lictor: f64, consul: Option<f64>) -> Option<bool> {
         match self {
-            Self::TimesConsul(times) => consul.map(|consul| times * consul <= lictor),
-            Self::PartOfConsul(part) => consul.map(|consul| lictor <= part * consul),
-            Self::AtMost(most) => Some(lictor <= most),
+            Self::AtLeastTimesConsul(times) => consul.map(|consul| times * consul <= lictor),
+            Self::AtMostTimesConsul(factor) => consul.map(|consul| lictor <= factor * consul),
+            Self::AtMost(max) => Some(lictor <= max),
             Self::None => None,
         }
     }

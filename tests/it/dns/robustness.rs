@@ -9,32 +9,32 @@ use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::live::{ask_tcp, ask_udp};
-use crate::harness::Agent;
+use super::live::{query_tcp, query_udp};
+use crate::harness::TestAgent;
 
-pub(super) fn question() -> Vec<u8> {
+pub(super) fn node_query() -> Vec<u8> {
     build_query("n1.node.consul", "A", &QueryOptions::default(), 0x1c70).unwrap()
 }
 
-/// Whether an answer is the one to [`question`].
-pub(super) fn is_good(answer: &[u8]) -> bool {
+/// Whether an answer is the one to [`node_query`].
+pub(super) fn is_node_answer(answer: &[u8]) -> bool {
     text::format_message(answer).contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n")
 }
 
-pub(super) fn assert_answers(agent: &Agent) {
-    assert!(is_good(&ask_udp(agent.dns, &question()).unwrap()));
-    assert!(is_good(&ask_tcp(agent.dns, &question()).unwrap()));
+pub(super) fn assert_answers(agent: &TestAgent) {
+    assert!(is_node_answer(&query_udp(agent.dns, &node_query()).unwrap()));
+    assert!(is_node_answer(&query_tcp(agent.dns, &node_query()).unwrap()));
 }
 
 pub(super) fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(HANG)).unwrap();
+    stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
 
 /// A message as it stands on a stream.
-pub(super) fn framed(message: &[u8]) -> Vec<u8> {
+pub(super) fn with_length_prefix(message: &[u8]) -> Vec<u8> {
     let length = u16::try_from(message.len()).unwrap();
     [&length.to_be_bytes()[..], message].concat()
 }
@@ -48,14 +48,14 @@ pub(super) fn read_message(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 /// Longer than any answer takes; only a test that hangs waits for it.
-pub(super) const HANG: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn broken_streams_end_and_harm_nobody() {
-    let agent = Agent::dev().start();
-    let whole = framed(&question());
-    let half = whole[..20].to_vec();
-    let long = framed(&vec![0; 65_535]);
+fn malformed_streams_are_closed_harmlessly() {
+    let agent = TestAgent::dev().start();
+    let complete = with_length_prefix(&node_query());
+    let half = complete[..20].to_vec();
+    let long = with_length_prefix(&vec![0; 65_535]);
     for bytes in [&[0, 0][..], &[0, 1, 7], &[0], &long, &half, b"GET / HTTP/1.1\r\n\r\n"] {
         let mut stream = connect(agent.dns);
         // It may hang up before it has read everything.
@@ -68,28 +68,30 @@ fn broken_streams_end_and_harm_nobody() {
 }
 
 #[test]
-fn a_question_may_come_byte_by_byte() {
-    let agent = Agent::dev().start();
+fn query_may_arrive_byte_by_byte() {
+    let agent = TestAgent::dev().start();
     let mut stream = connect(agent.dns);
-    for byte in framed(&question()) {
+    for byte in with_length_prefix(&node_query()) {
         stream.write_all(&[byte]).unwrap();
     }
-    assert!(is_good(&read_message(&mut stream)));
+    assert!(is_node_answer(&read_message(&mut stream)));
 }
 
 #[test]
-fn questions_may_come_before_answers_are_read() {
-    let agent = Agent::dev().start();
+fn pipelined_queries_are_answered() {
+    let agent = TestAgent::dev().start();
     let mut stream = connect(agent.dns);
     let ids: Vec<u16> = (0..200).collect();
     let question = |id: &u16| {
-        framed(&build_query("n1.node.consul", "A", &QueryOptions::default(), *id).unwrap())
+        with_length_prefix(
+            &build_query("n1.node.consul", "A", &QueryOptions::default(), *id).unwrap(),
+        )
     };
     stream.write_all(&ids.iter().flat_map(question).collect::<Vec<u8>>()).unwrap();
     let mut answered: Vec<u16> = Vec::new();
     for _ in &ids {
         let answer = read_message(&mut stream);
-        assert!(is_good(&answer));
+        assert!(is_node_answer(&answer));
         answered.push(u16::from_be_bytes([answer[0], answer[1]]));
     }
     answered.sort_unstable();
@@ -97,34 +99,34 @@ fn questions_may_come_before_answers_are_read() {
 }
 
 #[test]
-fn replies_leave_from_the_address_that_was_asked() {
-    let agent = Agent::dev().args(["-client", "0.0.0.0"]).start();
+fn reply_source_matches_query_destination() {
+    let agent = TestAgent::dev().args(["-client", "0.0.0.0"]).start();
     for host in [[127, 0, 0, 1], [127, 0, 0, 2], [127, 9, 8, 7]] {
         // A connected socket takes only what comes from there.
         let address = SocketAddr::from((host, agent.dns.port()));
-        assert!(is_good(&ask_udp(address, &question()).unwrap()), "{address}");
+        assert!(is_node_answer(&query_udp(address, &node_query()).unwrap()), "{address}");
     }
     let Ok(socket) = UdpSocket::bind("[::1]:0") else { return };
     for client in ["::1", "::"] {
-        let agent = Agent::dev().args(["-client", client]).start();
+        let agent = TestAgent::dev().args(["-client", client]).start();
         let address = SocketAddr::new(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]), agent.dns.port());
         socket.connect(address).unwrap();
-        socket.send(&question()).unwrap();
-        socket.set_read_timeout(Some(HANG)).unwrap();
+        socket.send(&node_query()).unwrap();
+        socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
         let mut answer = [0; 512];
         let length = socket.recv(&mut answer).unwrap();
-        assert!(is_good(&answer[..length]), "{client}");
+        assert!(is_node_answer(&answer[..length]), "{client}");
     }
 }
 
 #[test]
-fn an_answer_that_comes_back_is_not_answered() {
-    let agent = Agent::dev().start();
+fn reflected_response_is_ignored() {
+    let agent = TestAgent::dev().start();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(agent.dns).unwrap();
-    socket.set_read_timeout(Some(HANG)).unwrap();
+    socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     let mut buffer = [0; 4_096];
-    let mut ask = |message: &[u8]| {
+    let mut exchange = |message: &[u8]| {
         socket.send(message).unwrap();
         let length = socket.recv(&mut buffer).unwrap();
         buffer[..length].to_vec()
@@ -132,7 +134,7 @@ fn an_answer_that_comes_back_is_not_answered() {
     let version = EdnsOptions { version: 1, ..EdnsOptions::default() };
     let version = QueryOptions { edns: Some(version), ..QueryOptions::default() };
     let shapes = [
-        question(),
+        node_query(),
         build_query("www.example.org", "A", &QueryOptions::default(), 1).unwrap(),
         build_query("consul", "SOA", &version, 2).unwrap(),
         // An unknown opcode, and no question at all.
@@ -140,27 +142,27 @@ fn an_answer_that_comes_back_is_not_answered() {
         vec![0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0],
     ];
     for shape in shapes {
-        let answer = ask(&shape);
+        let answer = exchange(&shape);
         assert_eq!(answer[..2], shape[..2]);
         // As an echo service would, or another server that takes the answer for a question.
         socket.send(&answer).unwrap();
-        assert!(is_good(&ask(&question())), "{}", text::format_message(&answer));
+        assert!(is_node_answer(&exchange(&node_query())), "{}", text::format_message(&answer));
     }
 }
 
 #[test]
-fn a_large_answer_over_tcp_is_whole_and_says_so() {
-    let (agent, _dir) = start_with_many(900);
+fn large_tcp_answer_is_not_truncated() {
+    let (agent, _dir) = start_with_instances(900);
     let question = build_query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
-    let shown = text::format_message(&ask_tcp(agent.dns, &question).unwrap());
-    assert!(shown.starts_with("status NOERROR, flags qr aa rd, "), "{}", &shown[..200]);
-    let count = |section: &str| shown.lines().filter(|line| line.starts_with(section)).count();
+    let formatted = text::format_message(&query_tcp(agent.dns, &question).unwrap());
+    assert!(formatted.starts_with("status NOERROR, flags qr aa rd, "), "{}", &formatted[..200]);
+    let count = |section: &str| formatted.lines().filter(|line| line.starts_with(section)).count();
     assert_eq!((count("answer "), count("edns ")), (900, 1));
     assert!(200 < count("additional "), "{} additional records", count("additional "));
 }
 
 /// An agent with so many instances of the service `big`, and the folder that they stand in.
-pub(super) fn start_with_many(count: usize) -> (Agent, TempDir) {
+pub(super) fn start_with_instances(count: usize) -> (TestAgent, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let service = |n: usize| {
         let (id, address) = (format!("big{n}"), format!("10.0.{}.{}", n / 200, n % 200));
@@ -169,11 +171,11 @@ pub(super) fn start_with_many(count: usize) -> (Agent, TempDir) {
     let services: Vec<Value> = (0..count).map(service).collect();
     let text = json!({ "services": services }).to_string();
     fs_err::write(dir.path().join("big.json"), text).unwrap();
-    (Agent::dev().args(["-config-dir"]).args([dir.path()]).start(), dir)
+    (TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start(), dir)
 }
 
 /// Well-formed questions of many shapes, to be damaged.
-fn seeds() -> Vec<Vec<u8>> {
+fn seed_queries() -> Vec<Vec<u8>> {
     let edns = EdnsOptions {
         dnssec_ok: true,
         options: vec![(10, vec![7; 8]), (3, Vec::new()), (8, vec![0, 1, 0, 0])],
@@ -184,7 +186,7 @@ fn seeds() -> Vec<Vec<u8>> {
         QueryOptions { edns: None, ..QueryOptions::default() },
         QueryOptions { edns: Some(edns), ..QueryOptions::default() },
     ];
-    let asked = [
+    let questions = [
         ("consul.service.consul", "SRV"),
         ("N1.Node.dc1.consul", "ANY"),
         ("_consul._tcp.service.consul", "A"),
@@ -193,12 +195,13 @@ fn seeds() -> Vec<Vec<u8>> {
         ("consul", "SOA"),
         ("a.b.c.d.e.f.g.h.i.j.k.l.m.n.o.p.service.consul", "TXT"),
     ];
-    let seed = |shape| asked.map(|(name, kind)| build_query(name, kind, shape, 0x1c71).unwrap());
+    let seed =
+        |shape| questions.map(|(name, qtype)| build_query(name, qtype, shape, 0x1c71).unwrap());
     shapes.iter().flat_map(seed).collect()
 }
 
 /// One of them with a few bytes changed, gone, doubled or added.
-fn mangled(seeds: &[Vec<u8>], rng: &mut fastrand::Rng) -> Vec<u8> {
+fn mutated_query(seeds: &[Vec<u8>], rng: &mut fastrand::Rng) -> Vec<u8> {
     let mut packet = rng.choice(seeds).unwrap().clone();
     for _ in 0..=rng.usize(..4) {
         let at = rng.usize(..=packet.len());
@@ -218,25 +221,25 @@ fn mangled(seeds: &[Vec<u8>], rng: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 #[test]
-fn mangled_datagrams_take_nothing_from_good_ones() {
-    let agent = Agent::dev().start();
-    let seeds = seeds();
+fn mutated_datagrams_do_not_affect_valid_queries() {
+    let agent = TestAgent::dev().start();
+    let seeds = seed_queries();
     let mut rng = fastrand::Rng::with_seed(2_026);
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(agent.dns).unwrap();
-    socket.set_read_timeout(Some(HANG)).unwrap();
-    let good = question();
+    socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
+    let good = node_query();
     let mut answer = [0; 4_096];
     for _ in 0..DATAGRAMS / DATAGRAMS_IN_FLIGHT {
         // Few enough to fit the kernel's buffers: every one of them is read.
         for _ in 0..DATAGRAMS_IN_FLIGHT {
-            socket.send(&mangled(&seeds, &mut rng)).unwrap();
+            socket.send(&mutated_query(&seeds, &mut rng)).unwrap();
         }
         socket.send(&good).unwrap();
         loop {
             let length = socket.recv(&mut answer).expect("the good question is answered");
             if answer[..2] == good[..2] {
-                assert!(is_good(&answer[..length]));
+                assert!(is_node_answer(&answer[..length]));
                 break;
             }
             assert!(answer[2] & 0x80 != 0 && length <= 1_232);
@@ -246,15 +249,15 @@ fn mangled_datagrams_take_nothing_from_good_ones() {
 }
 
 #[test]
-fn mangled_streams_take_nothing_from_good_ones() {
-    let agent = Agent::dev().start();
-    let seeds = seeds();
+fn mutated_streams_do_not_affect_valid_queries() {
+    let agent = TestAgent::dev().start();
+    let seeds = seed_queries();
     let mut rng = fastrand::Rng::with_seed(2_027);
     for _ in 0..STREAM_MESSAGES / 1_000 {
         for _ in 0..1_000 / STREAM_BATCH {
             let mut bytes = Vec::new();
             for _ in 0..STREAM_BATCH {
-                bytes.extend(framed(&mangled(&seeds, &mut rng)));
+                bytes.extend(with_length_prefix(&mutated_query(&seeds, &mut rng)));
             }
             // Now and then the frame itself is wrong.
             if rng.u8(..4) == 0 {
@@ -283,13 +286,13 @@ const STREAM_MESSAGES: usize = 10_000;
 const STREAM_BATCH: usize = 50;
 
 #[test]
-fn a_log_that_nobody_reads_delays_nobody() {
-    let agent = Agent::dev().args(["-log-level", "trace"]).start();
-    agent.stop_reading();
+fn blocked_log_output_does_not_delay_queries() {
+    let agent = TestAgent::dev().args(["-log-level", "trace"]).start();
+    agent.stop_reading_log();
     // A pipe holds 64 KiB; each connection leaves some lines of a hundred bytes.
     for _ in 0..2_000 {
         assert_answers(&agent);
     }
-    let metrics = agent.must("GET", "/v1/agent/metrics?format=prometheus", "");
+    let metrics = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     assert!(metrics.contains("\nlictor_log_lines_dropped "), "{metrics}");
 }

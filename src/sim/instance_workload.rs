@@ -21,56 +21,61 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::sim::agent_history::{
-    AgentAnswer, AgentHistory, InstanceState, InstanceWrite, STEADY, state_in,
+    AgentHistory, AgentRead, InstanceState, InstanceWrite, STEADY_SERVICE, instance_state,
 };
-use crate::sim::agents::{Agents, node_of};
-use crate::sim::client::Recorder;
+use crate::sim::agents::{SimAgents, agent_node_name};
+use crate::sim::client::HistoryRecorder;
 use crate::sim::history::OperationResult;
-use crate::sim::servers::Servers;
+use crate::sim::servers::SimServers;
 
 /// Registers instances, and asks agents for them.
-pub(super) struct Registrar {
-    pub(super) servers: Servers,
-    pub(super) agents: Agents,
-    pub(super) recorder: Recorder,
+pub(super) struct InstanceWorkload {
+    pub(super) servers: SimServers,
+    pub(super) agents: SimAgents,
+    pub(super) recorder: HistoryRecorder,
     pub(super) history: Arc<Mutex<AgentHistory>>,
     pub(super) rng: Rng,
 }
 
 /// A machine on which instances run.
 #[derive(Clone)]
-struct Machine {
-    node: NodeName,
+struct WorkloadNode {
+    name: NodeName,
     /// The agent that writes for it. Where there is none, any server does.
     agent: Option<u8>,
 }
 
 /// An instance on a machine.
 #[derive(Clone)]
-struct PlacedInstance {
-    machine: Machine,
+struct WorkloadInstance {
+    node: WorkloadNode,
     id: ServiceId,
     service: &'static str,
 }
 
-impl Registrar {
+impl InstanceWorkload {
     /// Registers the service that always has a healthy instance.
-    pub(super) async fn begin(&mut self) {
-        let first = self.first();
-        let is_made =
-            self.insist(&first, HealthStatus::Passing.into(), &CancellationToken::new()).await;
-        assert!(is_made, "nobody stops it");
+    pub(super) async fn register_steady_service(&mut self) {
+        let first = self.first_steady_instance();
+        let is_acknowledged = self
+            .write_until_acknowledged(
+                &first,
+                HealthStatus::Passing.into(),
+                &CancellationToken::new(),
+            )
+            .await;
+        assert!(is_acknowledged, "nobody stops it");
     }
 
     /// Starts all who work until the stop.
     pub(super) fn start(mut self, stop: &CancellationToken, tasks: &mut JoinSet<()>) {
-        for machine in self.machines() {
-            tasks.spawn(self.fork().change_instances(machine, stop.clone()));
+        for node in self.nodes() {
+            tasks.spawn(self.fork().churn_instances(node, stop.clone()));
         }
         for number in self.agents.numbers() {
-            tasks.spawn(self.fork().ask(number, stop.clone()));
+            tasks.spawn(self.fork().query_agent(number, stop.clone()));
         }
-        tasks.spawn(self.move_steady(stop.clone()));
+        tasks.spawn(self.move_steady_service(stop.clone()));
     }
 
     fn fork(&mut self) -> Self {
@@ -84,47 +89,49 @@ impl Registrar {
     }
 
     /// Where the instance is that moves, at first.
-    fn first(&self) -> PlacedInstance {
-        PlacedInstance::steady(&self.machines()[0], 0)
+    fn first_steady_instance(&self) -> WorkloadInstance {
+        WorkloadInstance::steady(&self.nodes()[0], 0)
     }
 
     /// Those without an agent first.
-    fn machines(&self) -> Vec<Machine> {
+    fn nodes(&self) -> Vec<WorkloadNode> {
         let others = ["m1", "m2"].map(|name| NodeName::new(name).unwrap());
-        let others = others.into_iter().map(|node| Machine { node, agent: None });
+        let others = others.into_iter().map(|node| WorkloadNode { name: node, agent: None });
         let own = self.agents.numbers();
-        let own = own.map(|number| Machine { node: node_of(number), agent: Some(number) });
+        let own =
+            own.map(|number| WorkloadNode { name: agent_node_name(number), agent: Some(number) });
         others.chain(own).collect()
     }
 
-    async fn pause(&mut self) {
+    async fn sleep_randomly(&mut self) {
         sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
     }
 
     /// Registers, changes and removes instances on one machine.
-    async fn change_instances(mut self, machine: Machine, stop: CancellationToken) {
+    async fn churn_instances(mut self, node: WorkloadNode, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            self.pause().await;
-            let service = SERVICES[self.rng.usize(0..SERVICES.len())];
+            self.sleep_randomly().await;
+            let service = CHURNED_SERVICES[self.rng.usize(0..CHURNED_SERVICES.len())];
             let id = ServiceId::new(service).unwrap();
-            let place = PlacedInstance { machine: machine.clone(), id, service };
+            let instance = WorkloadInstance { node: node.clone(), id, service };
             let state = match self.rng.u8(0..4) {
                 0 => InstanceState::Absent,
                 1 => HealthStatus::Critical.into(),
                 _ => HealthStatus::Passing.into(),
             };
-            self.write(&place, state).await;
+            self.write_once(&instance, state).await;
         }
     }
 
     /// Moves the one service from machine to machine. It leaves the old one when it is on the new one.
-    async fn move_steady(mut self, stop: CancellationToken) {
-        let (machines, mut old) = (self.machines(), self.first());
+    async fn move_steady_service(mut self, stop: CancellationToken) {
+        let (nodes, mut old) = (self.nodes(), self.first_steady_instance());
         for number in 1.. {
-            self.pause().await;
-            let new = PlacedInstance::steady(&machines[self.rng.usize(0..machines.len())], number);
-            let has_moved = self.insist(&new, HealthStatus::Passing.into(), &stop).await
-                && self.insist(&old, InstanceState::Absent, &stop).await;
+            self.sleep_randomly().await;
+            let new = WorkloadInstance::steady(&nodes[self.rng.usize(0..nodes.len())], number);
+            let has_moved =
+                self.write_until_acknowledged(&new, HealthStatus::Passing.into(), &stop).await
+                    && self.write_until_acknowledged(&old, InstanceState::Absent, &stop).await;
             if !has_moved {
                 return;
             }
@@ -133,93 +140,104 @@ impl Registrar {
     }
 
     /// Repeats a write until it is acknowledged; whether it was before the stop.
-    async fn insist(
+    async fn write_until_acknowledged(
         &mut self,
-        place: &PlacedInstance,
+        instance: &WorkloadInstance,
         state: InstanceState,
         stop: &CancellationToken,
     ) -> bool {
         while !stop.is_cancelled() {
-            if self.write(place, state).await {
+            if self.write_once(instance, state).await {
                 return true;
             }
-            self.pause().await;
+            self.sleep_randomly().await;
         }
         false
     }
 
     /// Writes once, and notes what came of it; whether it was acknowledged.
-    async fn write(&mut self, place: &PlacedInstance, state: InstanceState) -> bool {
-        let PlacedInstance { machine: Machine { node, agent }, id, .. } = place;
-        let state = state.numbered(lock(&self.history).next_number());
-        let (begun, command) = (self.recorder.now(), place.command(state, self.rng.bool()));
-        let is_about = (node.clone(), id.clone());
-        let (through, result, is_shown) = if let Some(number) = *agent {
+    async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
+        let WorkloadInstance { node: WorkloadNode { name: node, agent }, id, .. } = instance;
+        let state = state.with_number(lock(&self.history).next_number());
+        let (started, command) = (self.recorder.now(), instance.to_command(state, self.rng.bool()));
+        let instance_key = (node.clone(), id.clone());
+        let (via, result, is_visible) = if let Some(number) = *agent {
             let Some(agent) = self.agents.agent(number) else { return false };
             let proposed = agent.call(async {
-                let result = agent.servers.propose(&Principal::Agent, command).await;
-                (result, state_in(&agent.held.reader().load(), &is_about) == state)
+                let result = agent.proposer.propose(&Principal::Agent, command).await;
+                (result, instance_state(&agent.cache.reader().load(), &instance_key) == state)
             });
-            let (result, is_shown) = proposed.await.unzip();
-            (format!("a{number}"), judge(result.as_ref()), is_shown.unwrap_or_default())
+            let (result, is_visible) = proposed.await.unzip();
+            (format!("a{number}"), classify_write(result.as_ref()), is_visible.unwrap_or_default())
         } else {
             let Some(number) = self.rng.choice(self.servers.running()) else { return false };
             let Some(server) = self.servers.server(number) else { return false };
             let result = server.call(server.node.propose(&Principal::Agent, command)).await;
-            (format!("n{number}"), judge(result.as_ref()), true)
+            (format!("n{number}"), classify_write(result.as_ref()), true)
         };
         let ended = self.recorder.now();
-        let write = InstanceWrite { is_about, through, begun, ended, state, result, is_shown };
+        let write = InstanceWrite {
+            instance: instance_key,
+            via,
+            started,
+            ended,
+            state,
+            result,
+            is_visible,
+        };
         lock(&self.history).writes.push(write);
         matches!(result, OperationResult::Written(_))
     }
 
     /// Asks an agent for services.
-    async fn ask(mut self, number: u8, stop: CancellationToken) {
+    async fn query_agent(mut self, number: u8, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            self.pause().await;
-            let service =
-                if self.rng.bool() { STEADY } else { SERVICES[self.rng.usize(0..SERVICES.len())] };
+            self.sleep_randomly().await;
+            let service = if self.rng.bool() {
+                STEADY_SERVICE
+            } else {
+                CHURNED_SERVICES[self.rng.usize(0..CHURNED_SERVICES.len())]
+            };
             let Some(agent) = self.agents.agent(number) else { continue };
-            let begun = self.recorder.now();
-            let asked = agent.call(async {
+            let started = self.recorder.now();
+            let query = agent.call(async {
                 let key = ExcerptKey::Service(ServiceName::new(service).unwrap());
-                let followed = agent.held.subscribe(&key).await;
-                let view = agent.held.reader().load_full();
-                match followed {
+                let subscription = agent.cache.subscribe(&key).await;
+                let view = agent.cache.reader().load_full();
+                match subscription {
                     Ok(SubscribeOutcome::Absent) => Some(0),
                     Ok(SubscribeOutcome::Cached) if view.covers_service(service) => {
                         let instances = view.service(service).map(|entry| entry.instances.values());
                         let healthy = instances.into_iter().flatten();
-                        let is_well = |one: &&Arc<Instance>| {
+                        let is_healthy = |one: &&Arc<Instance>| {
                             one.service_checks
                                 .iter()
                                 .all(|check| check.status == HealthStatus::Passing)
                         };
-                        Some(healthy.filter(is_well).count())
+                        Some(healthy.filter(is_healthy).count())
                     }
                     Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge) | Err(_) => None,
                 }
             });
-            if let Some(healthy) = asked.await.flatten() {
+            if let Some(healthy) = query.await.flatten() {
                 let ended = self.recorder.now();
-                let answer = AgentAnswer { agent: number, service, begun, ended, healthy };
-                lock(&self.history).answers.push(answer);
+                let read = AgentRead { agent: number, service, started, ended, healthy };
+                lock(&self.history).reads.push(read);
             }
         }
     }
 }
 
-impl PlacedInstance {
+impl WorkloadInstance {
     /// Each time another instance: a write whose answer was lost may still be made, and must not hurt a later one.
-    fn steady(machine: &Machine, number: u32) -> Self {
-        let id = ServiceId::new(&format!("{STEADY}-{number}")).unwrap();
-        Self { machine: machine.clone(), id, service: STEADY }
+    fn steady(node: &WorkloadNode, number: u32) -> Self {
+        let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
+        Self { node: node.clone(), id, service: STEADY_SERVICE }
     }
 
     /// Has the catalog hold the instance in this state. With `is_check_only`, it is refused unless the instance is there.
-    fn command(&self, state: InstanceState, is_check_only: bool) -> Command {
-        let Self { machine: Machine { node, .. }, id, service } = self;
+    fn to_command(&self, state: InstanceState, is_check_only: bool) -> Command {
+        let Self { node: WorkloadNode { name: node, .. }, id, service } = self;
         let command: Value = match state {
             InstanceState::Absent => {
                 json!({"op": "deregister", "node": node, "target": {"service": id}})
@@ -240,19 +258,19 @@ impl PlacedInstance {
 }
 
 /// What became of a write; nothing where its agent or server ended meanwhile.
-fn judge(result: Option<&Result<Reply, ProposeError>>) -> OperationResult {
+fn classify_write(result: Option<&Result<Reply, ProposeError>>) -> OperationResult {
     match result {
         Some(Ok(Reply::Done(revision))) => OperationResult::Written(*revision),
         Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
         // A check without its service is refused.
-        Some(Ok(_) | Err(_)) => OperationResult::NotMade,
+        Some(Ok(_) | Err(_)) => OperationResult::NotApplied,
     }
 }
 
 /// Services whose instances come and go.
-pub(super) const SERVICES: [&str; 3] = ["api", "db", "web"];
+pub(super) const CHURNED_SERVICES: [&str; 3] = ["api", "db", "web"];
 
 /// How long somebody waits at most before the next thing, in milliseconds.
 const PAUSE_MS_MAX: u64 = 300;

@@ -36,26 +36,28 @@ use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registra
 use lictor_state::catalog::prepared::validate_template;
 use lictor_state::catalog::{Catalog, Command, View};
 
-use super::agent::ask_agent;
-use super::file::{Pairs, QueryLine, Question, Script, ServiceLine, Step};
+use super::client_agent::query_client_agent;
+use super::file::{
+    ConformanceStep, KeyValuePairs, PreparedQueryLine, QuestionLine, ScriptedAnswer, ServiceLine,
+};
 
 /// What a file's questions are asked of.
-pub(super) struct World {
+pub(super) struct InProcessServer {
     catalog: Catalog,
     /// How many commands were applied.
     revision: u64,
     config: DnsConfig,
     /// What follows from them.
-    setup: Arc<ResponderConfig>,
+    responder_config: Arc<ResponderConfig>,
     zones: Arc<ZoneSet>,
-    scripts: Vec<Script>,
+    scripts: Vec<ScriptedAnswer>,
     /// How long ago the catalog was last current.
     age: Duration,
     /// Remembers answers from question to question.
     worker: DnsWorker,
 }
 
-impl World {
+impl InProcessServer {
     /// An empty catalog, and an agent called `agent` in `dc1`.
     pub(super) fn new() -> Result<Self, NameError> {
         let config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
@@ -63,7 +65,7 @@ impl World {
         Ok(Self {
             catalog: Catalog::default(),
             revision: 0,
-            setup: Arc::new(ResponderConfig::new(config.clone())),
+            responder_config: Arc::new(ResponderConfig::new(config.clone())),
             config,
             zones: Arc::default(),
             scripts: Vec::new(),
@@ -73,10 +75,10 @@ impl World {
     }
 
     /// Adds what a running agent registers of itself.
-    pub(super) fn join_agent(&mut self) -> Result<(), String> {
-        let machine = NodeAttributes {
+    pub(super) fn register_local_agent(&mut self) -> Result<(), String> {
+        let attributes = NodeAttributes {
             id: String::new(),
-            address: Address::new("127.0.0.1").map_err(|fault| fault.to_string())?,
+            address: Address::new("127.0.0.1").map_err(|error| error.to_string())?,
             tagged_addresses: BTreeMap::new(),
             meta: BTreeMap::from([("consul-network-segment".to_owned(), String::new())]),
         };
@@ -85,38 +87,38 @@ impl World {
             node: "agent".to_owned(),
             ..ServiceLine::default()
         };
-        self.register("agent", Some(machine), Some(service(&line)?), Vec::new())
+        self.register("agent", Some(attributes), Some(build_service(&line)?), Vec::new())
     }
 
     /// Carries a step out; gives the text of what is answered, if it is a question.
-    pub(super) fn perform(&mut self, step: &Step) -> Result<Option<String>, String> {
+    pub(super) fn run_step(&mut self, step: &ConformanceStep) -> Result<Option<String>, String> {
         match step {
-            Step::Config { key, value } => {
-                self.configure(key, value)?;
-                self.setup = Arc::new(ResponderConfig::new(self.config.clone()));
+            ConformanceStep::Config { key, value } => {
+                self.apply_setting(key, value)?;
+                self.responder_config = Arc::new(ResponderConfig::new(self.config.clone()));
             }
-            Step::Zone { apex, text } => self.add_zone(apex, text)?,
-            Step::Recursor(script) => {
+            ConformanceStep::Zone { apex, text } => self.add_zone(apex, text)?,
+            ConformanceStep::Recursor(script) => {
                 self.config.is_recursive = true;
-                self.setup = Arc::new(ResponderConfig::new(self.config.clone()));
+                self.responder_config = Arc::new(ResponderConfig::new(self.config.clone()));
                 self.scripts.push(script.clone());
             }
-            Step::Age(seconds) => self.age = Duration::from_secs(*seconds),
-            Step::Node { name, address, meta, tagged } => {
-                let machine = NodeAttributes {
+            ConformanceStep::Age(seconds) => self.age = Duration::from_secs(*seconds),
+            ConformanceStep::Node { name, address, meta, tagged } => {
+                let attributes = NodeAttributes {
                     id: String::new(),
-                    address: Address::new(address).map_err(|fault| fault.to_string())?,
+                    address: Address::new(address).map_err(|error| error.to_string())?,
                     tagged_addresses: tagged.iter().cloned().collect(),
                     meta: meta.iter().cloned().collect(),
                 };
-                self.register(name, Some(machine), None, Vec::new())?;
+                self.register(name, Some(attributes), None, Vec::new())?;
             }
-            Step::Service(line) => {
-                self.register(&line.node, None, Some(service(line)?), Vec::new())?;
+            ConformanceStep::Service(line) => {
+                self.register(&line.node, None, Some(build_service(line)?), Vec::new())?;
             }
-            Step::Check { id, node, service, status } => {
+            ConformanceStep::Check { id, node, service, status } => {
                 let check = CheckRegistration {
-                    id: CheckId::new(id).map_err(|fault| fault.to_string())?,
+                    id: CheckId::new(id).map_err(|error| error.to_string())?,
                     name: id.clone(),
                     status: HealthStatus::parse(status).ok_or("no status")?,
                     notes: String::new(),
@@ -125,26 +127,26 @@ impl World {
                         .as_deref()
                         .map(ServiceId::new)
                         .transpose()
-                        .map_err(|fault| fault.to_string())?,
+                        .map_err(|error| error.to_string())?,
                     kind: String::new(),
                     definition: None,
                 };
                 self.register(node, None, None, vec![check])?;
             }
-            Step::Query(line) => self.store(line)?,
-            Step::Ask(question) => return Ok(Some(self.ask(question))),
+            ConformanceStep::PreparedQuery(line) => self.store_prepared_query(line)?,
+            ConformanceStep::Question(question) => return Ok(Some(self.query(question))),
         }
         Ok(None)
     }
 
     fn add_zone(&mut self, apex: &str, text: &str) -> Result<(), String> {
-        let shown = |refused: ZoneParseError| {
-            refused.errors.iter().map(|fault| format!("{fault}\n")).collect::<String>()
+        let format_errors = |parse_error: ZoneParseError| {
+            parse_error.errors.iter().map(|error| format!("{error}\n")).collect::<String>()
         };
         let file = format!("{apex}.zone");
         let origin = parse_zone_name(apex);
-        let parsed =
-            parse(&file, text.as_bytes(), origin.as_ref(), &mut NoIncludes).map_err(shown)?;
+        let parsed = parse(&file, text.as_bytes(), origin.as_ref(), &mut NoIncludes)
+            .map_err(format_errors)?;
         let added = Arc::new(parsed.zone);
         let zones = self.zones.iter().cloned().chain([added]).collect::<Vec<Arc<StaticZone>>>();
         self.zones = Arc::new(ZoneSet::new(zones));
@@ -154,22 +156,22 @@ impl World {
     fn register(
         &mut self,
         node: &str,
-        machine: Option<NodeAttributes>,
+        attributes: Option<NodeAttributes>,
         service: Option<Service>,
         checks: Vec<CheckRegistration>,
     ) -> Result<(), String> {
-        let node = NodeName::new(node).map_err(|fault| fault.to_string())?;
-        let registration = Registration { node, node_info: machine, service, checks };
+        let node = NodeName::new(node).map_err(|error| error.to_string())?;
+        let registration = Registration { node, node_info: attributes, service, checks };
         self.apply(&Command::Register(Box::new(registration)))
     }
 
     /// Stores a prepared query, under an id of its own.
-    fn store(&mut self, line: &QueryLine) -> Result<(), String> {
+    fn store_prepared_query(&mut self, line: &PreparedQueryLine) -> Result<(), String> {
         let id = format!("{:08}-0000-0000-0000-000000000000", self.revision);
         let kind =
             if line.is_template { TemplateKind::NamePrefixMatch } else { TemplateKind::None };
         let query = PreparedQuery {
-            id: PreparedQueryId::new(&id).map_err(|fault| fault.to_string())?,
+            id: PreparedQueryId::new(&id).map_err(|error| error.to_string())?,
             name: line.name.clone(),
             session: None,
             token: String::new(),
@@ -177,7 +179,7 @@ impl World {
             service: ServiceQuery {
                 service: line.service.clone(),
                 only_passing: line.is_only_passing,
-                ignore_check_ids: line.ignored.clone(),
+                ignore_check_ids: line.ignored_checks.clone(),
                 near: line.near.clone(),
                 tags: line.tags.clone(),
                 node_meta: line.node_meta.iter().cloned().collect(),
@@ -188,8 +190,8 @@ impl World {
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
-        query.validate().map_err(|fault| fault.to_string())?;
-        validate_template(&query).map_err(|fault| fault.to_string())?;
+        query.validate().map_err(|error| error.to_string())?;
+        validate_template(&query).map_err(|error| error.to_string())?;
         self.apply(&Command::PreparedQueryCreate(Box::new(query)))
     }
 
@@ -199,90 +201,106 @@ impl World {
         match reply.into_result() {
             Ok(true) => Ok(()),
             Ok(false) => Err("this neither compares nor locks".to_owned()),
-            Err(reject) => Err(reject.to_string()),
+            Err(rejection) => Err(rejection.to_string()),
         }
     }
 
     /// What is answered to a question that comes its own way.
-    fn ask(&mut self, question: &Question) -> String {
-        self.ask_over(question, question.transport)
+    fn query(&mut self, question: &QuestionLine) -> String {
+        self.query_over(question, question.transport)
     }
 
     /// What is answered to a question: by a worker that makes each answer anew, and to the letter the same
     /// by one that remembers them.
-    pub(super) fn ask_over(&mut self, question: &Question, transport: DnsTransport) -> String {
+    pub(super) fn query_over(
+        &mut self,
+        question: &QuestionLine,
+        transport: DnsTransport,
+    ) -> String {
         let source = SocketAddr::from(([192, 0, 2, 254], 5353));
         let incoming = IncomingQuery { bytes: &question.bytes, transport, source };
         let view = View::new(self.catalog.clone());
-        let outside = Scripted { scripts: &self.scripts, fetched: RefCell::default() };
-        let known = QueryContext {
+        let upstream = ScriptedUpstream { scripts: &self.scripts, fetched: RefCell::default() };
+        let context = QueryContext {
             view: &view,
             acl: &Authorizer::allow_all(),
             tokens: &AclsDisabled,
-            config: &Arc::clone(&self.setup),
+            config: &Arc::clone(&self.responder_config),
             now: Now(0),
             age: self.age,
             cookie_secret: CookieSecret([0; 16]),
             zones: &self.zones,
-            upstream: &outside,
+            upstream: &upstream,
         };
         // Anew for each question, so that a new one changes no other's answer.
         let rng = fastrand::Rng::with_seed(1);
-        let mut without = DnsWorker::without_cache(rng.clone());
-        let (mut bytes, mut again) = (Vec::new(), Vec::new());
-        let outgoing = outside.respond(&known, &incoming, &mut without, &mut bytes);
-        let asked = outside.fetched.take();
+        let mut uncached_worker = DnsWorker::without_cache(rng.clone());
+        let (mut bytes, mut cached_bytes) = (Vec::new(), Vec::new());
+        let disposition = upstream.respond(&context, &incoming, &mut uncached_worker, &mut bytes);
+        let server_queries = upstream.fetched.take();
         for _ in 0..2 {
             self.worker.rng = rng.clone();
-            let _ = outside.respond(&known, &incoming, &mut self.worker, &mut again);
-            assert_eq!(again, bytes, "with the cache\n{}", text::format_message(&again));
-            assert_eq!(outside.fetched.take(), asked, "with the cache");
+            let _ = upstream.respond(&context, &incoming, &mut self.worker, &mut cached_bytes);
+            assert_eq!(
+                cached_bytes,
+                bytes,
+                "with the cache\n{}",
+                text::format_message(&cached_bytes)
+            );
+            assert_eq!(upstream.fetched.take(), server_queries, "with the cache");
         }
-        let fetch = |ask| outside.fetched.borrow_mut().push(ask);
-        let (held, is_served) = ask_agent(&known, &incoming, &rng, fetch);
-        let told = text::normalize(&text::format_message(&bytes));
+        let fetch = |query| upstream.fetched.borrow_mut().push(query);
+        let (client_answer, is_from_server) = query_client_agent(&context, &incoming, &rng, fetch);
+        let answer = text::normalize(&text::format_message(&bytes));
         // TODO(dns): an agent that is no server does not know whether somebody is in a network, and asks recursors about it.
-        let is_network = [".arpa. IN DS\n", ".arpa. IN SOA\n"].iter().any(|end| told.contains(end));
-        if !matches!(outgoing, QueryDisposition::Ignore) && !is_network {
+        let is_network =
+            [".arpa. IN DS\n", ".arpa. IN SOA\n"].iter().any(|end| answer.contains(end));
+        if !matches!(disposition, QueryDisposition::Ignore) && !is_network {
             // A server words and draws its answer anew.
-            let outline = |text: &str| if is_served { outline(text) } else { text.to_owned() };
-            assert_eq!(outline(&held), outline(&told), "an agent says\n{held}\na server\n{told}");
+            let summarize =
+                |text: &str| if is_from_server { summarize_answer(text) } else { text.to_owned() };
+            assert_eq!(
+                summarize(&client_answer),
+                summarize(&answer),
+                "an agent says\n{client_answer}\na server\n{answer}"
+            );
         }
-        let asked_by_agent = outside.fetched.take();
-        assert!(is_served || asked_by_agent == asked, "an agent that is no server");
-        match outgoing {
+        let client_queries = upstream.fetched.take();
+        assert!(is_from_server || client_queries == server_queries, "an agent that is no server");
+        match disposition {
             QueryDisposition::ForPrimary => panic!("this agent has no keys"),
             QueryDisposition::Ignore => "ignored\n".to_owned(),
-            QueryDisposition::Fetch(asks) => panic!("nobody answers {asks:?}"),
+            QueryDisposition::Fetch(queries) => panic!("nobody answers {queries:?}"),
             QueryDisposition::Reply(_) => {
                 assert_eq!(bytes.get(..2), question.bytes.get(..2), "the id comes back");
-                show_asks(&asked) + &text::normalize(&text::format_message(&bytes))
+                format_upstream_queries(&server_queries)
+                    + &text::normalize(&text::format_message(&bytes))
             }
         }
     }
 
-    fn configure(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let fault = || format!("`{value}` is no value for `{key}`");
+    fn apply_setting(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let error = || format!("`{value}` is no value for `{key}`");
         let config = &mut self.config;
-        let ttl = || value.parse().map(Ttl).map_err(|_| fault());
-        let flag = || value.parse::<bool>().map_err(|_| fault());
+        let ttl = || value.parse().map(Ttl).map_err(|_| error());
+        let flag = || value.parse::<bool>().map_err(|_| error());
         match key.split_once(' ').unwrap_or((key, "")) {
             ("domain", "") => value.clone_into(&mut config.domain),
             ("alt_domain", "") => config.alt_domain = Some(value.to_owned()),
             ("node_ttl", "") => config.settings.node_ttl = ttl()?,
             ("service_ttl", name) => config.settings.service_ttl.insert(name, ttl()?),
             ("answers", name) => {
-                config.settings.answers.insert(name, value.parse().map_err(|_| fault())?);
+                config.settings.answers.insert(name, value.parse().map_err(|_| error())?);
             }
             ("enable_identity", "") => config.settings.enable_identity = flag()?,
             ("enable_browsing", "") => config.settings.enable_browsing = flag()?,
             ("browsing_meta", "") => {
                 config.settings.browsing_meta = value.split(',').map(str::to_owned).collect();
             }
-            ("allow_clients", "") => config.access.allowed = nets(value)?,
-            ("deny_clients", "") => config.access.denied = nets(value)?,
+            ("allow_clients", "") => config.access.allowed = parse_networks(value)?,
+            ("deny_clients", "") => config.access.denied = parse_networks(value)?,
             ("max_stale", "") => {
-                config.settings.stale_age_max = seconds(value).ok_or_else(fault)?;
+                config.settings.stale_age_max = parse_seconds(value).ok_or_else(error)?;
             }
             ("allow_stale", "") if !flag()? => config.settings.stale_age_max = STALE_AGE_MIN,
             ("only_passing", "") => config.settings.only_passing = flag()?,
@@ -291,20 +309,20 @@ impl World {
                     if flag()? { TruncationPolicy::Always } else { TruncationPolicy::Never };
             }
             ("max_udp_size", "") => {
-                config.settings.max_udp_size = value.parse().map_err(|_| fault())?;
+                config.settings.max_udp_size = value.parse().map_err(|_| error())?;
             }
             ("disable_compression", "") => config.settings.disable_compression = flag()?,
             ("enable_additional_node_meta_txt", "") => {
                 config.settings.additional_node_meta_txt = flag()?;
             }
             ("udp_answer_limit", "") => {
-                config.settings.udp_answer_limit = value.parse().map_err(|_| fault())?;
+                config.settings.udp_answer_limit = value.parse().map_err(|_| error())?;
             }
             ("a_record_limit", "") => {
-                config.settings.a_record_limit = value.parse().map_err(|_| fault())?;
+                config.settings.a_record_limit = value.parse().map_err(|_| error())?;
             }
             ("soa", timer) => {
-                let seconds = value.parse().map_err(|_| fault())?;
+                let seconds = value.parse().map_err(|_| error())?;
                 match timer {
                     "refresh" => config.settings.soa.refresh = seconds,
                     "retry" => config.settings.soa.retry = seconds,
@@ -320,42 +338,45 @@ impl World {
 }
 
 /// What the file's recursors say, of questions that were fetched from them.
-struct Scripted<'s> {
-    scripts: &'s [Script],
+struct ScriptedUpstream<'s> {
+    scripts: &'s [ScriptedAnswer],
     /// Questions that were fetched for one query, in their order.
     fetched: RefCell<Vec<UpstreamQuery>>,
 }
 
-impl Scripted<'_> {
+impl ScriptedUpstream<'_> {
     /// Answers a query, and fetches what that needs as the server does.
     fn respond(
         &self,
-        known: &QueryContext<'_>,
+        context: &QueryContext<'_>,
         incoming: &IncomingQuery<'_>,
         worker: &mut DnsWorker,
         out: &mut Vec<u8>,
     ) -> QueryDisposition {
         loop {
-            let outgoing = respond(known, incoming, worker, out);
-            let QueryDisposition::Fetch(lacks) = outgoing else { return outgoing };
-            let ask = |lack| match lack {
-                PendingLookup::Recursor(ask) => ask,
-                lack => panic!("a server lacks {lack:?}"),
+            let disposition = respond(context, incoming, worker, out);
+            let QueryDisposition::Fetch(lookups) = disposition else { return disposition };
+            let query = |lookup| match lookup {
+                PendingLookup::Recursor(query) => query,
+                lookup => panic!("a server lacks {lookup:?}"),
             };
-            let asks: Vec<UpstreamQuery> = lacks.into_iter().map(ask).collect();
+            let queries: Vec<UpstreamQuery> = lookups.into_iter().map(query).collect();
             let mut fetched = self.fetched.borrow_mut();
-            assert!(!asks.is_empty() && asks.iter().all(|ask| !fetched.contains(ask)), "{asks:?}");
-            fetched.extend(asks);
+            assert!(
+                !queries.is_empty() && queries.iter().all(|query| !fetched.contains(query)),
+                "{queries:?}"
+            );
+            fetched.extend(queries);
         }
     }
 }
 
-impl UpstreamSource for Scripted<'_> {
-    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
-        if !self.fetched.borrow().contains(ask) {
+impl UpstreamSource for ScriptedUpstream<'_> {
+    fn recursor_result(&self, query: &UpstreamQuery) -> Option<UpstreamResult> {
+        if !self.fetched.borrow().contains(query) {
             return None;
         }
-        let Some(script) = Script::of(self.scripts, ask) else {
+        let Some(script) = ScriptedAnswer::find(self.scripts, query) else {
             return Some(UpstreamResult::Failed(UpstreamError::Useless));
         };
         let Some(rcode) = script.rcode else {
@@ -365,53 +386,54 @@ impl UpstreamSource for Scripted<'_> {
             return Some(UpstreamResult::Failed(UpstreamError::Useless));
         }
         let [answers, authorities, additionals] = script.sections.clone();
-        let told = UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: None };
-        Some(UpstreamResult::Answered(Arc::new(told)))
+        let answer = UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: None };
+        Some(UpstreamResult::Answered(Arc::new(answer)))
     }
 }
 
 /// The code and the number of answers.
-fn outline(text: &str) -> String {
+fn summarize_answer(text: &str) -> String {
     let code = text.split([' ', ',']).nth(1).unwrap_or_default();
     format!("{code} {}", text.lines().filter(|line| line.starts_with("answer ")).count())
 }
 
 /// A line for each question that others were asked.
-fn show_asks(asks: &[UpstreamQuery]) -> String {
-    asks.iter().fold(String::new(), |mut text, ask| {
+fn format_upstream_queries(queries: &[UpstreamQuery]) -> String {
+    queries.iter().fold(String::new(), |mut text, query| {
         let flag = |is_set, word| if is_set { word } else { "" };
-        let (wants, checks) = (flag(ask.dnssec_ok, " do"), flag(ask.checking_disabled, " cd"));
-        let kind = type_mnemonic(ask.qtype.into());
-        let _ = writeln!(text, "ask {} {kind}{wants}{checks}", ask.name);
+        let (do_flag, checks) =
+            (flag(query.dnssec_ok, " do"), flag(query.checking_disabled, " cd"));
+        let kind = type_mnemonic(query.qtype.into());
+        let _ = writeln!(text, "ask {} {kind}{do_flag}{checks}", query.name);
         text
     })
 }
 
-fn seconds(value: &str) -> Option<Duration> {
+fn parse_seconds(value: &str) -> Option<Duration> {
     value.parse().ok().map(Duration::from_secs)
 }
 
 /// Networks, commas between them.
-fn nets<N: std::str::FromStr>(value: &str) -> Result<Vec<N>, String> {
+fn parse_networks<N: std::str::FromStr>(value: &str) -> Result<Vec<N>, String> {
     let net = |text: &str| text.parse().map_err(|_| format!("`{text}` is no network"));
     value.split(',').map(net).collect()
 }
 
-fn tagged(pairs: &Pairs, port: u16) -> BTreeMap<String, TaggedAddress> {
+fn build_tagged_addresses(pairs: &KeyValuePairs, port: u16) -> BTreeMap<String, TaggedAddress> {
     let tagged = |address: &String| TaggedAddress { address: address.clone(), port };
     pairs.iter().map(|(tag, address)| (tag.clone(), tagged(address))).collect()
 }
 
-fn service(line: &ServiceLine) -> Result<Service, String> {
-    let fault = |fault: NameError| fault.to_string();
+fn build_service(line: &ServiceLine) -> Result<Service, String> {
+    let error = |error: NameError| error.to_string();
     let address = line.address.as_deref().map(Address::new).transpose();
     let (passing, warning) = line.weights.unwrap_or((1, 1));
     Ok(Service {
-        id: ServiceId::new(line.id.as_deref().unwrap_or(&line.name)).map_err(fault)?,
-        name: ServiceName::new(&line.name).map_err(fault)?,
-        tags: line.tags.iter().map(|tag| Tag::new(tag)).collect::<Result<_, _>>().map_err(fault)?,
-        address: address.map_err(|fault| fault.to_string())?,
-        tagged_addresses: tagged(&line.tagged, line.port),
+        id: ServiceId::new(line.id.as_deref().unwrap_or(&line.name)).map_err(error)?,
+        name: ServiceName::new(&line.name).map_err(error)?,
+        tags: line.tags.iter().map(|tag| Tag::new(tag)).collect::<Result<_, _>>().map_err(error)?,
+        address: address.map_err(|error| error.to_string())?,
+        tagged_addresses: build_tagged_addresses(&line.tagged_addresses, line.port),
         meta: line.meta.iter().cloned().collect(),
         port: line.port,
         weights: Weights { passing, warning },

@@ -28,49 +28,49 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::fault;
-use crate::server::Server;
+use crate::io_error;
+use crate::server::BenchServer;
 
-pub(crate) struct Crowd {
+pub(crate) struct AgentFleet {
     /// Writes for all of them.
     writer: RemoteProposer,
     /// Their pools, which end when they are dropped.
     pools: Vec<GossipPool>,
     tasks: JoinSet<()>,
     /// What agents see: their number, the highest port of the service, and when.
-    seen: mpsc::UnboundedReceiver<(usize, u16, Instant)>,
-    sees: mpsc::UnboundedSender<(usize, u16, Instant)>,
+    update_receiver: mpsc::UnboundedReceiver<(usize, u16, Instant)>,
+    update_sender: mpsc::UnboundedSender<(usize, u16, Instant)>,
     agents: usize,
 }
 
-impl Crowd {
+impl AgentFleet {
     /// Nobody but one that writes.
-    pub(crate) fn new(server: &Server) -> Self {
+    pub(crate) fn new(server: &BenchServer) -> Self {
         let mut tasks = JoinSet::new();
-        let held = hold(server, "writer", Ipv4Addr::LOCALHOST, &mut tasks);
-        let hold = Duration::from_secs(10);
-        let writer = RemoteProposer::new(held, name("writer"), Vec::new, hold);
-        let (sees, seen) = mpsc::unbounded_channel();
-        Self { writer, pools: Vec::new(), tasks, seen, sees, agents: 0 }
+        let cache = start_cache(server, "writer", Ipv4Addr::LOCALHOST, &mut tasks);
+        let leader_hold = Duration::from_secs(10);
+        let writer = RemoteProposer::new(cache, node_name("writer"), Vec::new, leader_hold);
+        let (update_sender, update_receiver) = mpsc::unbounded_channel();
+        Self { writer, pools: Vec::new(), tasks, update_receiver, update_sender, agents: 0 }
     }
 
     /// Registers the service, each instance on a node of its own.
-    pub(crate) async fn register(&self, instances: u16) -> io::Result<()> {
+    pub(crate) async fn register_instances(&self, instances: u16) -> io::Result<()> {
         for number in 0..instances {
-            self.put(number, 1).await?;
+            self.register_instance(number, 1).await?;
         }
         Ok(())
     }
 
     /// Puts an instance of the service in place.
-    async fn put(&self, number: u16, port: u16) -> io::Result<()> {
+    async fn register_instance(&self, number: u16, port: u16) -> io::Result<()> {
         let [high, low] = number.to_be_bytes();
         let address = Address::Ip(Ipv4Addr::new(10, 0, high, low).into());
         let (tagged_addresses, meta) = (BTreeMap::new(), BTreeMap::new());
-        let machine = NodeAttributes { id: String::new(), address, tagged_addresses, meta };
+        let node_info = NodeAttributes { id: String::new(), address, tagged_addresses, meta };
         let service = Service {
             id: ServiceId::new(SERVICE).map_err(io::Error::other)?,
-            name: service(),
+            name: service_name(),
             tags: Vec::new(),
             address: None,
             tagged_addresses: BTreeMap::new(),
@@ -83,8 +83,8 @@ impl Crowd {
             modify_revision: Revision(0),
         };
         let registration = Registration {
-            node: name(&format!("web-{number}")),
-            node_info: Some(machine),
+            node: node_name(&format!("web-{number}")),
+            node_info: Some(node_info),
             service: Some(service),
             checks: Vec::new(),
         };
@@ -92,15 +92,15 @@ impl Crowd {
         let reply = self.writer.propose(&Principal::Agent, command).await;
         match reply.map_err(io::Error::other)?.into_result() {
             Ok(true) => Ok(()),
-            refused => Err(fault(format!("a registration was refused: {refused:?}"))),
+            rejected => Err(io_error(format!("a registration was refused: {rejected:?}"))),
         }
     }
 
     /// Starts agents, the first ones in the pool, and waits until each follows the service, and the leader knows its node if
     /// it is in the pool.
-    pub(crate) async fn join(
+    pub(crate) async fn start_agents(
         &mut self,
-        server: &Server,
+        server: &BenchServer,
         agents: u16,
         in_pool: u16,
     ) -> io::Result<()> {
@@ -109,50 +109,52 @@ impl Crowd {
             let node = format!("agent-{number}");
             let [high, low] = number.to_be_bytes();
             let address = Ipv4Addr::new(127, 1, high, low);
-            let held = hold(server, &node, address, &mut self.tasks);
+            let cache = start_cache(server, &node, address, &mut self.tasks);
             if number < in_pool {
                 self.pools.push(join_pool(server, &node, address, number).await?);
             }
-            started.push((held, node));
+            started.push((cache, node));
         }
-        for (number, (held, node)) in started.into_iter().enumerate() {
-            let followed = timeout(HANG, follow(&held)).await;
-            if followed != Ok(SubscribeOutcome::Cached) {
-                return Err(fault(format!("an agent cannot follow the service: {followed:?}")));
+        for (number, (cache, node)) in started.into_iter().enumerate() {
+            let subscription = timeout(HANG_TIMEOUT, subscribe_to_service(&cache)).await;
+            if subscription != Ok(SubscribeOutcome::Cached) {
+                return Err(io_error(format!(
+                    "an agent cannot follow the service: {subscription:?}"
+                )));
             }
             if number < usize::from(in_pool) {
-                let known = timeout(HANG, is_in_catalog(&held, &node)).await;
-                known.map_err(|_| fault(format!("{node} is not in the catalog")))?;
+                let registered = timeout(HANG_TIMEOUT, wait_until_registered(&cache, &node)).await;
+                registered.map_err(|_| io_error(format!("{node} is not in the catalog")))?;
             }
-            self.tasks.spawn(watch(held, number, self.sees.clone()));
+            self.tasks.spawn(report_updates(cache, number, self.update_sender.clone()));
         }
         self.agents = usize::from(agents);
         Ok(())
     }
 
     /// Changes an instance; the time until the last agent knows it.
-    pub(crate) async fn change(&mut self, change: u16) -> io::Result<Duration> {
+    pub(crate) async fn measure_propagation(&mut self, change: u16) -> io::Result<Duration> {
         let port = change + 1;
-        let begun = Instant::now();
-        self.put(0, port).await?;
-        let (mut know, mut last) = (BTreeSet::new(), begun);
-        while know.len() < self.agents {
-            let seen = timeout(HANG, self.seen.recv()).await;
-            let Ok(Some((agent, newest, at))) = seen else {
-                return Err(fault(format!("only {} agents know of a change", know.len())));
+        let started = Instant::now();
+        self.register_instance(0, port).await?;
+        let (mut updated, mut last) = (BTreeSet::new(), started);
+        while updated.len() < self.agents {
+            let update_receiver = timeout(HANG_TIMEOUT, self.update_receiver.recv()).await;
+            let Ok(Some((agent, newest, at))) = update_receiver else {
+                return Err(io_error(format!("only {} agents know of a change", updated.len())));
             };
-            if newest == port && know.insert(agent) {
+            if newest == port && updated.insert(agent) {
                 last = last.max(at);
             }
         }
-        Ok(last - begun)
+        Ok(last - started)
     }
 }
 
 /// Connects from the address of one agent: a server bounds how many connections come from each.
-struct DialFrom(Ipv4Addr);
+struct BoundDialer(Ipv4Addr);
 
-impl Dialer for DialFrom {
+impl Dialer for BoundDialer {
     type Stream = TcpStream;
     type RawStream = TcpStream;
 
@@ -170,20 +172,25 @@ impl Dialer for DialFrom {
 }
 
 /// An agent's part of the catalog, over a connection of its own.
-fn hold(server: &Server, node: &str, address: Ipv4Addr, tasks: &mut JoinSet<()>) -> CatalogCache {
+fn start_cache(
+    server: &BenchServer,
+    node: &str,
+    address: Ipv4Addr,
+    tasks: &mut JoinSet<()>,
+) -> CatalogCache {
     let options = RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) };
-    let client = RpcClient::with_dialer(DialFrom(address), options);
+    let client = RpcClient::with_dialer(BoundDialer(address), options);
     let route = ServerRoute::new(1);
     route.set_servers(&[server.rpc]);
     let options = CatalogCacheOptions {
         method: RpcMethod::Subscribe,
-        pinned: vec![ExcerptKey::Node(name(node))],
+        pinned: vec![ExcerptKey::Node(node_name(node))],
         file: None,
         now: now(),
     };
-    let held = CatalogCache::new(Arc::new(client), route, options);
-    tasks.spawn(held.clone().run(CancellationToken::new()));
-    held
+    let cache = CatalogCache::new(Arc::new(client), route, options);
+    tasks.spawn(cache.clone().run(CancellationToken::new()));
+    cache
 }
 
 fn now() -> Now {
@@ -192,7 +199,7 @@ fn now() -> Now {
 
 /// Makes an agent a member of the server's pool.
 async fn join_pool(
-    server: &Server,
+    server: &BenchServer,
     node: &str,
     address: Ipv4Addr,
     number: u16,
@@ -206,15 +213,15 @@ async fn join_pool(
     };
     let address: SocketAddr = tcp.local_addr()?;
     let tags = [("role", "node"), ("dc", "dc1"), ("vsn", "2")];
-    let own = Member {
-        name: name(node),
+    let local = Member {
+        name: node_name(node),
         address: address.ip(),
         port: address.port(),
         tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
         status: MemberStatus::Alive,
     };
     let options = PoolOptions {
-        local_member: own,
+        local_member: local,
         datacenter: Datacenter::new("dc1").map_err(io::Error::other)?,
         allowed_networks: Vec::new(),
         timing: GossipTiming::default(),
@@ -228,37 +235,37 @@ async fn join_pool(
     let pool = pool.map_err(io::Error::other)?;
     let joined = pool.join(&[server.pool]).await;
     match joined.errors.first() {
-        Some(reason) => Err(fault(format!("{node} cannot join: {reason}"))),
+        Some(reason) => Err(io_error(format!("{node} cannot join: {reason}"))),
         None => Ok(pool),
     }
 }
 
 /// Has an agent follow the service. While so many join, a server may take longer than an agent waits for it.
-async fn follow(held: &CatalogCache) -> SubscribeOutcome {
+async fn subscribe_to_service(cache: &CatalogCache) -> SubscribeOutcome {
     loop {
-        if let Ok(followed) = held.subscribe(&ExcerptKey::Service(service())).await {
-            return followed;
+        if let Ok(subscription) = cache.subscribe(&ExcerptKey::Service(service_name())).await {
+            return subscription;
         }
     }
 }
 
 /// Waits until the leader has registered an agent.
-async fn is_in_catalog(held: &CatalogCache, node: &str) {
-    let reader = held.reader();
-    let mut changed = reader.register_waiter(vec![Topic::Node(name(node))]);
+async fn wait_until_registered(cache: &CatalogCache, node: &str) {
+    let reader = cache.reader();
+    let mut changed = reader.register_waiter(vec![Topic::Node(node_name(node))]);
     while reader.load().node(node).is_none() {
         changed.changed().await;
     }
 }
 
 /// Tells of each change of the service that an agent sees.
-async fn watch(
-    held: CatalogCache,
+async fn report_updates(
+    cache: CatalogCache,
     agent: usize,
-    sees: mpsc::UnboundedSender<(usize, u16, Instant)>,
+    update_sender: mpsc::UnboundedSender<(usize, u16, Instant)>,
 ) {
-    let reader = held.reader();
-    let mut changed = reader.register_waiter(vec![Topic::Service(service())]);
+    let reader = cache.reader();
+    let mut changed = reader.register_waiter(vec![Topic::Service(service_name())]);
     loop {
         changed.changed().await;
         let view = reader.load_full();
@@ -266,17 +273,17 @@ async fn watch(
             view.service(SERVICE).into_iter().flat_map(|entry| entry.instances.values());
         let newest = instances.map(|instance| instance.service.port).max().unwrap_or_default();
         // Nobody listens at the end.
-        let _ = sees.send((agent, newest, Instant::now()));
+        let _ = update_sender.send((agent, newest, Instant::now()));
     }
 }
 
 #[expect(clippy::expect_used, reason = "the names of this program are short")]
-fn name(node: &str) -> NodeName {
+fn node_name(node: &str) -> NodeName {
     NodeName::new(node).expect("a short name is one")
 }
 
 #[expect(clippy::expect_used, reason = "the names of this program are short")]
-fn service() -> ServiceName {
+fn service_name() -> ServiceName {
     ServiceName::new(SERVICE).expect("a short name is one")
 }
 
@@ -284,4 +291,4 @@ fn service() -> ServiceName {
 const SERVICE: &str = "web";
 
 /// How long anything may take.
-const HANG: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);

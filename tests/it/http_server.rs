@@ -10,30 +10,30 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use crate::harness::{Agent, exchange, http, wait_until};
+use crate::harness::{TestAgent, http_exchange, http_request, wait_until};
 
 /// An agent with a configuration file, and the folder of that.
-fn agent(settings: &str) -> (TempDir, Agent) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("settings.json");
-    fs_err::write(&file, settings.replace("FOLDER", &folder.path().display().to_string())).unwrap();
-    let agent = Agent::dev().args(["-config-file"]).args([file]).start();
-    (folder, agent)
+fn start_with_config(settings: &str) -> (TempDir, TestAgent) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("settings.json");
+    fs_err::write(&file, settings.replace("FOLDER", &dir.path().display().to_string())).unwrap();
+    let agent = TestAgent::dev().args(["-config-file"]).args([file]).start();
+    (dir, agent)
 }
 
 /// Sends a request over a stream and reads all that comes back.
-fn ask(mut stream: impl Read + Write, line: &str) -> String {
+fn raw_exchange(mut stream: impl Read + Write, line: &str) -> String {
     let head = format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     // Who is turned away may be so before it has asked.
     let _ = stream.write_all(head.as_bytes());
-    let mut answer = String::new();
-    let _ = stream.read_to_string(&mut answer);
-    answer
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response);
+    response
 }
 
 #[test]
-fn blocked_endpoints_and_foreign_writers_are_refused() {
-    let (_folder, agent) = agent(
+fn blocked_endpoints_and_disallowed_writes_are_refused() {
+    let (_dir, agent) = start_with_config(
         r#"{"http_config": {
             "block_endpoints": ["/v1/agent/self", "/v1/kv/secret", "/v1/catalog/service/hid"],
             "allow_write_http_from": ["10.0.0.0/8"],
@@ -53,33 +53,33 @@ fn blocked_endpoints_and_foreign_writers_are_refused() {
         ("GET", "/v1/kv/open", 404, ""),
         ("OPTIONS", "/v1/kv/open", 200, ""),
     ] {
-        let (found, head, text) = exchange(agent.http, method, path, b"");
+        let (found, head, text) = http_exchange(agent.http, method, path, b"");
         assert_eq!((found, &*String::from_utf8_lossy(&text)), (status, body), "{method} {path}");
         assert!(head.contains("X-Operator: me"), "{method} {path}: {head}");
     }
     // What is no endpoint is nobody's to forbid or to label.
-    let (status, head, _) = exchange(agent.http, "PUT", "/nowhere", b"");
+    let (status, head, _) = http_exchange(agent.http, "PUT", "/nowhere", b"");
     assert_eq!(status, 404);
     assert!(!head.contains("X-Operator"), "{head}");
 }
 
 #[test]
-fn a_reload_changes_the_rules_and_how_many_one_client_may_have() {
-    let (folder, agent) = agent(r#"{"limits": {"http_max_conns_per_client": 2}}"#);
+fn reload_updates_blocked_endpoints_and_connection_limit() {
+    let (dir, agent) = start_with_config(r#"{"limits": {"http_max_conns_per_client": 2}}"#);
     let open = || TcpStream::connect(agent.http).unwrap();
     let (first, second) = (open(), open());
-    assert!(ask(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
+    assert!(raw_exchange(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
     let settings = r#"{"limits": {"http_max_conns_per_client": 3}, "http_config": {"block_endpoints": ["/v1/kv"]}}"#;
-    fs_err::write(folder.path().join("settings.json"), settings).unwrap();
+    fs_err::write(dir.path().join("settings.json"), settings).unwrap();
     agent.signal(Signal::SIGHUP);
     agent.wait_for_line("configuration reloaded");
-    assert!(ask(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 200 "));
-    assert!(ask(first, "GET /v1/kv/a").starts_with("HTTP/1.1 403 "));
+    assert!(raw_exchange(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 200 "));
+    assert!(raw_exchange(first, "GET /v1/kv/a").starts_with("HTTP/1.1 403 "));
     drop(second);
 }
 
 #[test]
-fn prometheus_is_answered_unless_it_is_switched_off() {
+fn prometheus_format_is_served_unless_disabled() {
     let path = "/v1/agent/metrics?format=prometheus";
     for (settings, status) in [
         ("{}", 200),
@@ -87,68 +87,68 @@ fn prometheus_is_answered_unless_it_is_switched_off() {
         (r#"{"telemetry": {"prometheus_retention_time": "0s"}}"#, 415),
         (r#"{"telemetry": {"prometheus_retention_time": "-1s"}}"#, 415),
     ] {
-        let (_folder, agent) = agent(settings);
-        let (found, _) = http(agent.http, "GET", path, b"");
+        let (_dir, agent) = start_with_config(settings);
+        let (found, _) = http_request(agent.http, "GET", path, b"");
         assert_eq!(found, status, "{settings}");
     }
 }
 
 #[test]
-fn cached_answers_can_be_switched_off() {
-    let says_so = |settings| {
-        let (_folder, agent) = agent(settings);
-        let (_, head, _) = exchange(agent.http, "GET", "/v1/health/state/any?cached", b"");
+fn response_cache_can_be_disabled() {
+    let has_cache_header = |settings| {
+        let (_dir, agent) = start_with_config(settings);
+        let (_, head, _) = http_exchange(agent.http, "GET", "/v1/health/state/any?cached", b"");
         head.contains("X-Cache: ")
     };
-    assert!(says_so("{}"));
-    assert!(!says_so(r#"{"http_config": {"use_cache": false}}"#));
+    assert!(has_cache_header("{}"));
+    assert!(!has_cache_header(r#"{"http_config": {"use_cache": false}}"#));
 }
 
 #[test]
-fn answers_are_compressed_where_that_is_asked_for() {
-    let (_folder, agent) = agent("{}");
+fn responses_are_gzipped_on_request() {
+    let (_dir, agent) = start_with_config("{}");
     let value = "a value that is said again and again, ".repeat(100);
-    agent.must("PUT", "/v1/kv/long", &value);
+    agent.http_ok("PUT", "/v1/kv/long", &value);
     let mut stream = TcpStream::connect(agent.http).unwrap();
     let head = "GET /v1/kv/long?raw HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n";
     stream.write_all(head.as_bytes()).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
-    let head = String::from_utf8_lossy(&answer[..end]).to_ascii_lowercase();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
+    let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
     assert!(
         head.contains("content-encoding: gzip") && head.contains("vary: accept-encoding"),
         "{head}"
     );
-    assert!(answer.len() - end < value.len() / 10, "{} bytes", answer.len() - end);
+    assert!(response.len() - end < value.len() / 10, "{} bytes", response.len() - end);
     let mut text = String::new();
-    flate2::read::GzDecoder::new(&answer[end..]).read_to_string(&mut text).unwrap();
+    flate2::read::GzDecoder::new(&response[end..]).read_to_string(&mut text).unwrap();
     assert_eq!(text, value);
 }
 
 #[test]
-fn a_socket_of_the_file_system_is_served_and_goes_with_the_agent() {
+fn unix_socket_is_served_and_removed_on_exit() {
     let settings = r#"{"addresses": {"http": "127.0.0.1 unix://FOLDER/http.sock"},
         "unix_sockets": {"mode": "0600"}, "limits": {"http_max_conns_per_client": 1}}"#;
-    let (folder, agent) = agent(settings);
-    let path = folder.path().join("http.sock");
+    let (dir, agent) = start_with_config(settings);
+    let path = dir.path().join("http.sock");
     let mode = fs_err::metadata(&path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let open = || UnixStream::connect(&path).unwrap();
     // All who come this way are one client, and another than those of an address.
-    let held = hold(open);
-    assert!(ask(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
-    assert_eq!(http(agent.http, "GET", "/v1/status/leader", b"").0, 200);
+    let held = hold_connection(open);
+    assert!(raw_exchange(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
+    assert_eq!(http_request(agent.http, "GET", "/v1/status/leader", b"").0, 200);
     drop(held);
-    drop(hold(open));
+    drop(hold_connection(open));
     for arguments in [&["kv", "put", "greeting", "salve"][..], &["kv", "get", "greeting"]] {
         // The connection before may still count.
-        let mut said = String::new();
+        let mut output = String::new();
         wait_until("the command is not refused with 429", || {
-            said = command_line(&path, arguments);
-            !said.contains("429")
+            output = run_cli(&path, arguments);
+            !output.contains("429")
         });
-        assert!(said.contains("greeting") || said.contains("salve"), "{said}");
+        assert!(output.contains("greeting") || output.contains("salve"), "{output}");
     }
     agent.signal(Signal::SIGTERM);
     agent.wait();
@@ -156,13 +156,13 @@ fn a_socket_of_the_file_system_is_served_and_goes_with_the_agent() {
 }
 
 /// A connection that was answered and stays open. One that was closed before may still count, so this tries again.
-fn hold(open: impl Fn() -> UnixStream) -> UnixStream {
+fn hold_connection(open: impl Fn() -> UnixStream) -> UnixStream {
     let mut accepted = None;
     wait_until("a connection is accepted", || {
         let mut stream = open();
         let _ = stream.write_all(b"GET /v1/status/leader HTTP/1.1\r\nHost: x\r\n\r\n");
-        let mut begin = [0; 12];
-        if stream.read_exact(&mut begin).is_ok() && begin == *b"HTTP/1.1 200" {
+        let mut status_line = [0; 12];
+        if stream.read_exact(&mut status_line).is_ok() && status_line == *b"HTTP/1.1 200" {
             accepted = Some(stream);
         }
         accepted.is_some()
@@ -171,7 +171,7 @@ fn hold(open: impl Fn() -> UnixStream) -> UnixStream {
 }
 
 /// What the command line says, told by its environment where the agent is.
-fn command_line(socket: &Path, arguments: &[&str]) -> String {
+fn run_cli(socket: &Path, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_lictor"))
         .args(arguments)
         .env("CONSUL_HTTP_ADDR", format!("unix://{}", socket.display()))
@@ -181,11 +181,12 @@ fn command_line(socket: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_socket_that_somebody_listens_on_is_not_taken() {
+fn unix_socket_in_use_is_not_replaced() {
     let settings = r#"{"addresses": {"http": "127.0.0.1 unix://FOLDER/http.sock"}}"#;
-    let (folder, _agent) = agent(settings);
-    let file = folder.path().join("settings.json");
-    let (status, output) = Agent::dev().args(["-config-file"]).args([file]).fail();
+    let (dir, _agent) = start_with_config(settings);
+    let file = dir.path().join("settings.json");
+    let (status, output) =
+        TestAgent::dev().args(["-config-file"]).args([file]).expect_start_failure();
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("cannot listen on unix://") && output.contains("hint:"), "{output}");
 }

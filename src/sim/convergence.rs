@@ -18,110 +18,114 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::server::fixture::FixtureAgent;
 use crate::sim::agent_history::find_differences;
-use crate::sim::client::{CHECKER, RequestKind};
-use crate::sim::updater::Claims;
-use crate::sim::world::{World, leader};
+use crate::sim::client::{CHECKER_CLIENT, KvRequestKind};
+use crate::sim::simulation::{Simulation, current_leader};
+use crate::sim::updater::NameClaims;
 
-impl World {
+impl Simulation {
     /// Waits until every agent sees every other one alive, and a write through each works. All of them run.
-    pub(super) async fn await_wholeness(&mut self, give_up: Instant) -> Result<(), String> {
-        let mut checker = self.client(CHECKER, &[]);
-        for number in self.known.clone() {
+    pub(super) async fn await_recovery(&mut self, deadline: Instant) -> Result<(), String> {
+        let mut checker = self.new_client(CHECKER_CLIENT, &[]);
+        for number in self.server_numbers.clone() {
             loop {
-                let written = timeout_at(give_up, checker.act(number, RequestKind::Set, 0)).await;
+                let written =
+                    timeout_at(deadline, checker.execute(number, KvRequestKind::Set, 0)).await;
                 if written == Ok(true) {
                     break;
                 }
-                if give_up <= Instant::now() {
-                    return Err(too_late(&format!("no write through n{number}")));
+                if deadline <= Instant::now() {
+                    return Err(timeout_message(&format!("no write through n{number}")));
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        for (name, agent, process) in self.everybody() {
+        for (name, agent, process) in self.running_agents() {
             let (servers, key) = (agent.proposer(), KvKey::new("whole").unwrap());
             let set = KvSet { key, value: name.clone().into(), flags: 0, cas: None };
             let write = || servers.propose(&Principal::Agent, Command::KvSet(set.clone()));
-            while !matches!(timeout_at(give_up, process.run(write())).await, Ok(Ok(_))) {
-                if give_up <= Instant::now() {
-                    return Err(too_late(&format!("no write through {name}")));
+            while !matches!(timeout_at(deadline, process.run(write())).await, Ok(Ok(_))) {
+                if deadline <= Instant::now() {
+                    return Err(timeout_message(&format!("no write through {name}")));
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        while let Some(missing) = self.missing_member() {
-            if give_up <= Instant::now() {
-                return Err(too_late(&missing));
+        while let Some(missing) = self.find_missing_member() {
+            if deadline <= Instant::now() {
+                return Err(timeout_message(&missing));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Waits until the agents hold what the catalog has. Writes that nobody answered may still change it.
-    pub(super) async fn await_agreement(&self) -> Result<(), String> {
-        let begun = Instant::now();
+    pub(super) async fn await_cache_convergence(&self) -> Result<(), String> {
+        let started = Instant::now();
         for number in self.agents.numbers() {
-            let mut give_up = begun + AGREEMENT_MAX;
-            while let Some(differences) = self.differences(number) {
+            let mut deadline = started + CACHE_LAG_MAX;
+            while let Some(differences) = self.cache_differences(number) {
                 let now = Instant::now();
-                if self.uses_outsider(number) && now < begun + OUTSIDER_MAX {
-                    give_up = now + AGREEMENT_MAX;
+                if self.uses_removed_server(number) && now < started + SERVER_FAILOVER_MAX {
+                    deadline = now + CACHE_LAG_MAX;
                 }
-                if give_up <= now {
-                    let time = GoDuration(now - begun);
+                if deadline <= now {
+                    let time = GoDuration(now - started);
                     return Err(format!("a{number} is not up to date after {time}: {differences}"));
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
     /// What an agent holds that is other than the catalog has it; nothing where it is up to date.
-    fn differences(&self, number: u8) -> Option<String> {
+    fn cache_differences(&self, number: u8) -> Option<String> {
         let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
-        let Some(leader) = leader(&self.servers) else { return Some("nobody leads".to_owned()) };
+        let Some(leader) = current_leader(&self.servers) else {
+            return Some("nobody leads".to_owned());
+        };
         let catalog = self.servers.reader(leader).load_full();
-        let mut differences = find_differences(&agent.held.reader().load(), &catalog);
-        if agent.held.prefetch_state() != PrefetchState::Complete {
+        let mut differences = find_differences(&agent.cache.reader().load(), &catalog);
+        if agent.cache.prefetch_state() != PrefetchState::Complete {
             differences.push("it has not prefetched all services".to_owned());
         }
-        let age = agent.held.age();
+        let age = agent.cache.age();
         let is_current = differences.is_empty() && age.is_zero();
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
     }
 
     /// Whether an agent uses a server that does not belong to the cluster, and has to notice it.
-    fn uses_outsider(&self, number: u8) -> bool {
+    fn uses_removed_server(&self, number: u8) -> bool {
         let server = self.agents.agent(number).and_then(|agent| agent.route.current());
         let ip = server.map(|server| server.ip());
-        let number = self.known.iter().find(|known| Some(self.servers.ip(**known)) == ip);
+        let number =
+            self.server_numbers.iter().find(|candidate| Some(self.servers.ip(**candidate)) == ip);
         number.is_some_and(|number| !self.is_member(*number))
     }
 
     /// Waits until DNS tells all healthy instances at every agent. No client writes any more.
-    pub(super) async fn await_dns(
+    pub(super) async fn await_dns_convergence(
         &self,
         services: &[&str],
-        give_up: Instant,
+        deadline: Instant,
     ) -> Result<(), String> {
-        for (name, agent, process) in self.everybody() {
+        for (name, agent, process) in self.running_agents() {
             for service in services {
                 loop {
-                    let asked = process.run(targets(&agent, service));
-                    let told = timeout_at(give_up, asked).await;
-                    let expected = leader(&self.servers)
-                        .map(|leader| healthy(&self.servers.reader(leader).load(), service));
-                    if told.as_ref().ok() == expected.as_ref() {
+                    let query = process.run(query_srv_targets(&agent, service));
+                    let actual = timeout_at(deadline, query).await;
+                    let expected = current_leader(&self.servers)
+                        .map(|leader| healthy_nodes(&self.servers.reader(leader).load(), service));
+                    if actual.as_ref().ok() == expected.as_ref() {
                         break;
                     }
-                    if give_up <= Instant::now() {
+                    if deadline <= Instant::now() {
                         let text =
-                            format!("DNS of {name} says of {service} {told:?}, not {expected:?}");
-                        return Err(too_late(&text));
+                            format!("DNS of {name} says of {service} {actual:?}, not {expected:?}");
+                        return Err(timeout_message(&text));
                     }
-                    sleep(POLL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
         }
@@ -129,21 +133,25 @@ impl World {
     }
 
     /// Waits until DNS at every agent gives each name of the dynamic zone to the client that was told so.
-    pub(super) async fn await_zone(&self, claims: &Claims, give_up: Instant) -> Result<(), String> {
-        for (name, agent, process) in self.everybody() {
+    pub(super) async fn await_zone_convergence(
+        &self,
+        claims: &NameClaims,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        for (name, agent, process) in self.running_agents() {
             while let Some(difference) = process.run(claims.find_difference(&agent)).await {
-                if give_up <= Instant::now() {
-                    return Err(too_late(&format!("DNS of {name} says that {difference}")));
+                if deadline <= Instant::now() {
+                    return Err(timeout_message(&format!("DNS of {name} says that {difference}")));
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
     /// All agents that run, with their names and processes.
-    fn everybody(&self) -> Vec<(String, FixtureAgent, SimProcess)> {
-        let servers = self.known.iter().filter_map(|number| {
+    fn running_agents(&self) -> Vec<(String, FixtureAgent, SimProcess)> {
+        let servers = self.server_numbers.iter().filter_map(|number| {
             let server = self.servers.server(*number)?;
             Some((format!("n{number}"), server.agent, server.process))
         });
@@ -155,16 +163,16 @@ impl World {
     }
 
     /// An agent that another one does not see, or that does not run.
-    fn missing_member(&self) -> Option<String> {
-        let everybody = self.everybody();
-        let expected = self.known.iter().map(|number| format!("n{number}"));
+    fn find_missing_member(&self) -> Option<String> {
+        let agents = self.running_agents();
+        let expected = self.server_numbers.iter().map(|number| format!("n{number}"));
         let expected = expected.chain(self.agents.numbers().map(|number| format!("a{number}")));
         let expected: BTreeSet<String> = expected.collect();
-        if everybody.len() < expected.len() {
+        if agents.len() < expected.len() {
             return Some("not all agents run".to_owned());
         }
         let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
-        everybody.iter().find_map(|(name, agent, _)| {
+        agents.iter().find_map(|(name, agent, _)| {
             let members = agent.members();
             let alive = members.iter().filter(is_alive).map(|member| member.name.to_string());
             let missing: Vec<String> = expected.difference(&alive.collect()).cloned().collect();
@@ -174,7 +182,7 @@ impl World {
 }
 
 /// The nodes of the healthy instances of a service, as the catalog has them.
-fn healthy(view: &View, service: &str) -> BTreeSet<String> {
+fn healthy_nodes(view: &View, service: &str) -> BTreeSet<String> {
     let instances = view.service(service).map(|entry| entry.instances.values());
     let healthy =
         instances.into_iter().flatten().filter(|one| one.status() == HealthStatus::Passing);
@@ -182,7 +190,7 @@ fn healthy(view: &View, service: &str) -> BTreeSet<String> {
 }
 
 /// The nodes that an agent's DNS says have the service.
-async fn targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
+async fn query_srv_targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
     let Some(reply) = agent.query_dns(&format!("{service}.service.consul"), "SRV").await else {
         return BTreeSet::new();
     };
@@ -199,18 +207,18 @@ async fn targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
     message.answers.iter().filter_map(|record| node(&record.data)).collect()
 }
 
-fn too_late(what: &str) -> String {
-    format!("{what}, {} after the last fault", GoDuration(WHOLE_AFTER))
+fn timeout_message(problem: &str) -> String {
+    format!("{problem}, {} after the last fault", GoDuration(RECOVERY_DEADLINE))
 }
 
 /// The time after the last fault within which all is as before.
-pub(super) const WHOLE_AFTER: Duration = Duration::from_secs(10);
+pub(super) const RECOVERY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How long agents may be behind when nothing changes any more.
-pub(super) const AGREEMENT_MAX: Duration = Duration::from_secs(2);
+pub(super) const CACHE_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// After this time, agents have left a server that hears no leader.
-const OUTSIDER_MAX: Duration = Duration::from_secs(8);
+const SERVER_FAILOVER_MAX: Duration = Duration::from_secs(8);
 
 /// How often to look.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -9,14 +9,16 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
-use super::robust::{
-    HANG, assert_answers, connect, framed, is_good, question, read_message, start_with_many,
+use super::robustness::{
+    READ_TIMEOUT, assert_answers, connect, is_node_answer, node_query, read_message,
+    start_with_instances, with_length_prefix,
 };
-use crate::harness::{Agent, Builder, wait_until};
+use crate::harness::{AgentBuilder, TestAgent, wait_until};
 
 /// Asks on a connection that stays open.
 fn is_answered(stream: &mut TcpStream) -> bool {
-    stream.write_all(&framed(&question())).is_ok() && is_good(&read_message(stream))
+    stream.write_all(&with_length_prefix(&node_query())).is_ok()
+        && is_node_answer(&read_message(stream))
 }
 
 /// Connects from an address of this machine's, with little room for what comes back.
@@ -26,29 +28,29 @@ fn connect_from(source: [u8; 4], address: SocketAddr) -> TcpStream {
     socket.bind(&SocketAddr::new(IpAddr::from(source), 0).into()).unwrap();
     socket.connect(&address.into()).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(HANG)).unwrap();
+    stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     stream
 }
 
 /// An agent that may open so many files and no more.
-fn with_files(count: usize) -> Builder {
-    Agent::dev().under(["sh", "-c", &format!("ulimit -n {count}; exec \"$@\""), "sh"])
+fn agent_with_file_limit(count: usize) -> AgentBuilder {
+    TestAgent::dev().with_wrapper(["sh", "-c", &format!("ulimit -n {count}; exec \"$@\""), "sh"])
 }
 
 /// What a number of the agent's stands at.
-fn metric(agent: &Agent, name: &str) -> usize {
-    let text = agent.must("GET", "/v1/agent/metrics?format=prometheus", "");
+fn metric_value(agent: &TestAgent, name: &str) -> usize {
+    let text = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     let value = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
     text.lines().find_map(value).unwrap_or_else(|| panic!("no {name} in:\n{text}"))
 }
 
 #[test]
-fn idle_connections_delay_nobody() {
+fn idle_connections_do_not_delay_other_clients() {
     // Less than what the agent lets one client have of its own limit, which is the same.
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, files, files).unwrap();
     let count = usize::try_from(files / 20).unwrap_or(usize::MAX).min(IDLE_CONNECTIONS + 1) - 1;
-    let agent = Agent::dev().start();
+    let agent = TestAgent::dev().start();
     let mut idle: Vec<TcpStream> = (0..count).map(|_| connect(agent.dns)).collect();
     assert_answers(&agent);
     // The oldest was not thrown out for them.
@@ -59,7 +61,7 @@ fn idle_connections_delay_nobody() {
 #[test]
 fn client_with_too_many_connections_loses_only_its_own() {
     // With so many files DNS has room for 200 connections, and one address may have half of them.
-    let agent = with_files(2_392).start();
+    let agent = agent_with_file_limit(2_392).start();
     let mut others: Vec<TcpStream> =
         (0..20).map(|_| connect_from([127, 0, 0, 2], agent.dns)).collect();
     let mut own = Vec::new();
@@ -68,21 +70,21 @@ fn client_with_too_many_connections_loses_only_its_own() {
         assert!(is_answered(&mut stream));
         own.push(stream);
     }
-    assert_eq!(metric(&agent, "lictor_dns_tcp_accepted"), 170);
-    assert_eq!(metric(&agent, "lictor_dns_tcp_gave_way"), 50);
+    assert_eq!(metric_value(&agent, "lictor_dns_tcp_accepted"), 170);
+    assert_eq!(metric_value(&agent, "lictor_dns_tcp_gave_way"), 50);
     assert!(others.iter_mut().all(is_answered));
     assert!(is_answered(&mut own[149]));
     // What was thrown out counts no more.
     own[0].read_to_end(&mut Vec::new()).unwrap();
-    assert!(metric(&agent, "lictor_dns_tcp_connections") <= 120);
+    assert!(metric_value(&agent, "lictor_dns_tcp_connections") <= 120);
 }
 
 #[test]
-fn a_stop_closes_idle_connections_and_waits_for_none() {
-    let agent = Agent::dev().start();
+fn shutdown_closes_idle_connections_at_once() {
+    let agent = TestAgent::dev().start();
     let mut idle: Vec<TcpStream> = (0..10).map(|_| connect(agent.dns)).collect();
     assert!(idle.iter_mut().all(is_answered));
-    idle[0].write_all(&framed(&question())[..9]).unwrap();
+    idle[0].write_all(&with_length_prefix(&node_query())[..9]).unwrap();
     agent.signal(Signal::SIGTERM);
     for stream in &mut idle {
         // Half a message is left unread, which the system tells its sender.
@@ -97,24 +99,24 @@ fn a_stop_closes_idle_connections_and_waits_for_none() {
 }
 
 #[test]
-fn client_that_does_not_read_delays_nobody() {
-    let (agent, _dir) = start_with_many(200);
+fn stalled_reader_does_not_delay_other_clients() {
+    let (agent, _dir) = start_with_instances(200);
     let question = build_query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
-    let ask_until_full = |_| {
+    let send_until_blocked = |_| {
         let mut stream = connect_from([127, 0, 0, 1], agent.dns);
         stream.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
-        let questions = framed(&question).repeat(100);
+        let questions = with_length_prefix(&question).repeat(100);
         // Both sides' buffers are full when it waits.
-        let mut fault = None;
+        let mut error = None;
         wait_until("the server stops reading", || {
-            fault = (0..1_000).find_map(|_| stream.write_all(&questions).err());
-            fault.is_some()
+            error = (0..1_000).find_map(|_| stream.write_all(&questions).err());
+            error.is_some()
         });
-        let fault = fault.unwrap();
-        assert_eq!(fault.kind(), ErrorKind::WouldBlock, "{fault}");
+        let error = error.unwrap();
+        assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}");
         stream
     };
-    let _slow: Vec<TcpStream> = (0..3).map(ask_until_full).collect();
+    let _slow: Vec<TcpStream> = (0..3).map(send_until_blocked).collect();
     assert_answers(&agent);
 }
 

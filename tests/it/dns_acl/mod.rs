@@ -16,11 +16,11 @@ use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::{Value, json};
 
-use self::transports::Transport;
-use crate::harness::{Agent, Builder, wait_until};
+use self::transports::TestTransport;
+use crate::harness::{AgentBuilder, TestAgent, wait_until};
 
 /// Each kind of name that reveals the catalog, and a part of the answer that does.
-const NAMES: [(&str, &str, &str); 10] = [
+const CATALOG_QUERIES: [(&str, &str, &str); 10] = [
     ("db.service.consul", "A", "A 192.0.2.7"),
     ("_db._tcp.service.consul", "SRV", "5432 vault.node"),
     ("vault.node.consul", "A", "A 192.0.2.7"),
@@ -35,14 +35,18 @@ const NAMES: [(&str, &str, &str); 10] = [
 ];
 
 #[tokio::test]
-async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
+async fn queried_agent_enforces_acls_on_every_transport() {
     let [server_denies, client_denies]: [IpAddr; 2] =
         [[127, 0, 0, 2], [127, 0, 0, 3]].map(Into::into);
-    let server = listening(Agent::dev(), server_denies).args(["-hcl", KEY]).start();
-    let client = listening(client_of(&server, "c1", Agent::dev()), client_denies).start();
-    register(&server, "db", "");
-    register(&server, "cache", "10.0.0.8");
-    call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
+    let server = with_all_transports(TestAgent::dev(), server_denies)
+        .args(["-hcl", TSIG_KEY_CONFIG])
+        .start();
+    let client =
+        with_all_transports(as_client_agent(&server, "c1", TestAgent::dev()), client_denies)
+            .start();
+    register_service(&server, "db", "");
+    register_service(&server, "cache", "10.0.0.8");
+    call_api(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
     fill_dynamic_zone(&server).await;
     let token = create_token(&server, "", false);
     // Each agent allows the address that the other denies, and has a token while the other has none.
@@ -55,100 +59,112 @@ async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
             set_dns_token(agent, if role == holder { &token } else { "" });
         }
         for (role, agent, allowed, denied) in agents {
-            for (name, kind, revealing) in NAMES {
-                let message = build_query(name, kind, &QueryOptions::default(), 0).unwrap();
-                for transport in Transport::ALL {
+            for (name, qtype, revealing) in CATALOG_QUERIES {
+                let message = build_query(name, qtype, &QueryOptions::default(), 0).unwrap();
+                for transport in TestTransport::ALL {
                     let case = format!(
-                        "{name} {kind} at the {role} over {transport:?}, token at the {holder}"
+                        "{name} {qtype} at the {role} over {transport:?}, token at the {holder}"
                     );
                     let answer =
                         text::format_message(&transport.exchange(agent, allowed, &message).await);
                     assert_eq!(answer.contains(revealing), role == holder, "{case}:\n{answer}");
-                    assert!(is_answer(&answer), "{case}:\n{answer}");
+                    assert!(is_noerror_or_nxdomain(&answer), "{case}:\n{answer}");
                     let answer =
                         text::format_message(&transport.exchange(agent, denied, &message).await);
                     assert!(answer.starts_with("status REFUSED"), "{case}:\n{answer}");
                 }
             }
             let path = format!("/v1/dns/explain?name=q.query.consul&client={allowed}");
-            let rcode = &call(agent, "GET", &path, &Value::Null)["answer"]["rcode"];
+            let rcode = &call_api(agent, "GET", &path, &Value::Null)["answer"]["rcode"];
             assert_eq!(rcode, if role == holder { "NOERROR" } else { "NXDOMAIN" }, "{role}");
         }
     }
 }
 
 #[tokio::test]
-async fn settings_of_the_client_decide_and_old_answers_do_not_outlive_its_token() {
-    let server = Agent::dev().args(["-hcl", &acl("allow")]).start();
-    let denying = client_of(&server, "c1", Agent::dev()).args(["-hcl", &acl("deny")]).start();
-    let reads_all = ["-hcl", &acl("deny"), "-hcl", "acl { dns_reads_all = true }"];
-    let reading = client_of(&server, "c2", Agent::dev()).args(reads_all).start();
-    register(&server, "db", "");
-    call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
-    assert!(resolves(&reading, "q.query.consul").await);
-    assert!(!resolves(&denying, "q.query.consul").await, "the server's default does not apply");
+async fn client_acls_apply_and_token_change_drops_cache() {
+    let server = TestAgent::dev().args(["-hcl", &acl_config("allow")]).start();
+    let denying = as_client_agent(&server, "c1", TestAgent::dev())
+        .args(["-hcl", &acl_config("deny")])
+        .start();
+    let reads_all = ["-hcl", &acl_config("deny"), "-hcl", "acl { dns_reads_all = true }"];
+    let reading = as_client_agent(&server, "c2", TestAgent::dev()).args(reads_all).start();
+    register_service(&server, "db", "");
+    call_api(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
+    assert!(can_resolve(&reading, "q.query.consul").await);
+    assert!(!can_resolve(&denying, "q.query.consul").await, "the server's default does not apply");
     set_dns_token(&denying, &create_token(&server, "", false));
-    assert!(resolves(&denying, "q.query.consul").await);
+    assert!(can_resolve(&denying, "q.query.consul").await);
     server.kill();
-    assert!(resolves(&denying, "q.query.consul").await);
+    assert!(can_resolve(&denying, "q.query.consul").await);
     set_dns_token(&denying, "");
-    assert!(!resolves(&denying, "q.query.consul").await);
+    assert!(!can_resolve(&denying, "q.query.consul").await);
 }
 
 #[tokio::test]
-async fn another_datacenter_shows_no_more_than_the_token_of_the_asking_agent_allows() {
-    let pool =
-        ["-hcl", &acl("deny"), "-hcl", r#"primary_datacenter = "dc1""#, "-serf-wan-port", "0"];
-    let first = Agent::dev().args(pool).start();
-    let port = &call(&first, "GET", "/v1/agent/members?wan=1", &Value::Null)[0]["Port"];
+async fn remote_datacenter_applies_querying_agents_token() {
+    let pool = [
+        "-hcl",
+        &acl_config("deny"),
+        "-hcl",
+        r#"primary_datacenter = "dc1""#,
+        "-serf-wan-port",
+        "0",
+    ];
+    let first = TestAgent::dev().args(pool).start();
+    let port = &call_api(&first, "GET", "/v1/agent/members?wan=1", &Value::Null)[0]["Port"];
     let join = ["-datacenter", "dc2", "-retry-join-wan", &format!("127.0.0.1:{port}")];
-    let second = Agent::dev().args(pool).args(join).start();
-    let client = client_of(&first, "c1", Agent::dev()).args(["-hcl", &acl("deny")]).start();
+    let second = TestAgent::dev().args(pool).args(join).start();
+    let client =
+        as_client_agent(&first, "c1", TestAgent::dev()).args(["-hcl", &acl_config("deny")]).start();
     for agent in [&first, &second] {
-        let datacenters = || call(agent, "GET", "/v1/catalog/datacenters", &Value::Null);
+        let datacenters = || call_api(agent, "GET", "/v1/catalog/datacenters", &Value::Null);
         wait_until("both datacenters are known", || datacenters()[1].is_string());
     }
-    register(&second, "db", "");
-    register(&second, "web", "");
+    register_service(&second, "db", "");
+    register_service(&second, "web", "");
     let failover = json!({"Name": "q", "Service": {"Service": "db", "Failover": {"NearestN": 1}}});
-    call(&first, "POST", "/v1/query", &failover);
+    call_api(&first, "POST", "/v1/query", &failover);
     let (global, local) = (create_token(&first, "db", false), create_token(&first, "db", true));
-    for (own, in_dc2, sees_db) in [
-        ("", ROOT, false),
+    for (dc1_token, dc2_token, sees_db) in [
+        ("", ROOT_TOKEN, false),
         (&*global, "", true),
-        (&*global, ROOT, true),
+        (&*global, ROOT_TOKEN, true),
         // The second datacenter does not know this token, so its own must allow the name too.
-        (&*local, ROOT, true),
+        (&*local, ROOT_TOKEN, true),
         (&*local, "", false),
     ] {
-        set_dns_token(&second, in_dc2);
+        set_dns_token(&second, dc2_token);
         for (agent, other) in [(&first, &client), (&client, &first)] {
-            set_dns_token(agent, own);
-            set_dns_token(other, ROOT);
+            set_dns_token(agent, dc1_token);
+            set_dns_token(other, ROOT_TOKEN);
             for name in ["db.service.dc2.consul", "q.query.consul"] {
                 assert_eq!(
-                    resolves(agent, name).await,
+                    can_resolve(agent, name).await,
                     sees_db,
-                    "{name} by `{own}` and `{in_dc2}`"
+                    "{name} by `{dc1_token}` and `{dc2_token}`"
                 );
             }
-            assert!(!resolves(agent, "web.service.dc2.consul").await, "by `{own}` and `{in_dc2}`");
+            assert!(
+                !can_resolve(agent, "web.service.dc2.consul").await,
+                "by `{dc1_token}` and `{dc2_token}`"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobody_asked_for() {
+async fn restarted_client_serves_prefetched_visible_services() {
     let dir = tempfile::tempdir().unwrap();
-    let server = Agent::dev().args(["-hcl", &acl("deny")]).start();
-    register(&server, "db", "");
-    register(&server, "hidden", "");
+    let server = TestAgent::dev().args(["-hcl", &acl_config("deny")]).start();
+    register_service(&server, "db", "");
+    register_service(&server, "hidden", "");
     let token = format!(r#"acl {{ tokens {{ dns = "{}" }} }}"#, create_token(&server, "db", false));
     let client = || {
-        client_of(&server, "c1", Agent::server(dir.path())).args([
+        as_client_agent(&server, "c1", TestAgent::server(dir.path())).args([
             "-bootstrap-expect=0",
             "-hcl",
-            &acl("deny"),
+            &acl_config("deny"),
             "-hcl",
             &token,
         ])
@@ -164,49 +180,51 @@ async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobod
     server.kill();
     first.kill();
     let client = second.start();
-    assert!(resolves(&client, "db.service.consul").await);
-    assert!(resolves(&client, "vault.node.consul").await);
-    assert!(!resolves(&client, "hidden.service.consul").await);
+    assert!(can_resolve(&client, "db.service.consul").await);
+    assert!(can_resolve(&client, "vault.node.consul").await);
+    assert!(!can_resolve(&client, "hidden.service.consul").await);
     let answer = dig(&client, "db.service.consul").await;
     assert!(answer.contains("ede 3 Stale Answer"), "{answer}");
 }
 
 #[test]
 fn status_reports_a_catalog_above_the_prefetch_limit() {
-    let server = Agent::dev().start();
-    let client = client_of(&server, "c1", Agent::dev())
+    let server = TestAgent::dev().start();
+    let client = as_client_agent(&server, "c1", TestAgent::dev())
         .args(["-hcl", "dns_config { prefetch_limit = 2 }"])
         .start();
     let state = || {
-        call(&client, "GET", "/v1/agent/self", &Value::Null)["Stats"]["catalog"]["prefetch"].take()
+        call_api(&client, "GET", "/v1/agent/self", &Value::Null)["Stats"]["catalog"]["prefetch"]
+            .take()
     };
     let status = || {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lictor"));
         let output = command.args(["status", &format!("-http-addr={}", client.http)]).output();
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
-    register(&server, "db", "");
+    register_service(&server, "db", "");
     wait_until("the client has all services", || state() == "complete");
     assert!(!status().contains("prefetch"));
-    register(&server, "web", "");
+    register_service(&server, "web", "");
     client.wait_for_line("Services are not prefetched");
     assert_eq!(state(), "too_many_instances");
     assert!(status().contains("more instances than `dns_config.prefetch_limit`"), "{}", status());
 }
 
-fn acl(default_policy: &str) -> String {
-    let tokens = format!(r#"tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }}"#);
+fn acl_config(default_policy: &str) -> String {
+    let tokens =
+        format!(r#"tokens {{ initial_management = "{ROOT_TOKEN}" agent = "{ROOT_TOKEN}" }}"#);
     format!(r#"acl {{ enabled = true default_policy = "{default_policy}" {tokens} }}"#)
 }
 
 /// Turns `agent` into a client agent of a server whose members only a token can list.
-fn client_of(server: &Agent, node: &str, agent: Builder) -> Builder {
-    let port = &call(server, "GET", "/v1/agent/members", &Value::Null)[0]["Port"];
+fn as_client_agent(server: &TestAgent, node: &str, agent: AgentBuilder) -> AgentBuilder {
+    let port = &call_api(server, "GET", "/v1/agent/members", &Value::Null)[0]["Port"];
     agent.args(["-server=false", "-node", node, "-retry-join", &format!("127.0.0.1:{port}")])
 }
 
 /// An agent with ACLs, all transports and two dynamic zones.
-fn listening(agent: Builder, denied: IpAddr) -> Builder {
+fn with_all_transports(agent: AgentBuilder, denied: IpAddr) -> AgentBuilder {
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example");
     let config = format!(
         r#"cert_file = "{files}.pem"
@@ -216,37 +234,37 @@ fn listening(agent: Builder, denied: IpAddr) -> Builder {
            dns_zones "dyn.test" {{}}
            dns_zones "10.in-addr.arpa" {{}}"#
     );
-    agent.args(["-hcl", &acl("deny"), "-hcl", &config])
+    agent.args(["-hcl", &acl_config("deny"), "-hcl", &config])
 }
 
-fn call(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
-    let path = format!("{path}{}token={ROOT}", if path.contains('?') { '&' } else { '?' });
+fn call_api(agent: &TestAgent, method: &str, path: &str, body: &Value) -> Value {
+    let path = format!("{path}{}token={ROOT_TOKEN}", if path.contains('?') { '&' } else { '?' });
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    serde_json::from_str(&agent.must(method, &path, &body)).unwrap_or_default()
+    serde_json::from_str(&agent.http_ok(method, &path, &body)).unwrap_or_default()
 }
 
-fn register(server: &Agent, name: &str, address: &str) {
+fn register_service(server: &TestAgent, name: &str, address: &str) {
     let service = json!({"Service": name, "Address": address, "Port": 5432});
     let node = json!({"Node": "vault", "Address": "192.0.2.7", "Service": service});
-    call(server, "PUT", "/v1/catalog/register", &node);
+    call_api(server, "PUT", "/v1/catalog/register", &node);
 }
 
 /// Returns the secret of a token that reads all nodes, and the services with a prefix.
-fn create_token(server: &Agent, prefix: &str, is_local: bool) -> String {
+fn create_token(server: &TestAgent, prefix: &str, is_local: bool) -> String {
     let rules = format!(
         r#"node_prefix "" {{ policy = "read" }} service_prefix "{prefix}" {{ policy = "read" }}"#
     );
     let name = format!("dns-{prefix}-{is_local}");
-    call(server, "PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
+    call_api(server, "PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
     let token = json!({"Local": is_local, "Policies": [{"Name": name}]});
-    call(server, "PUT", "/v1/acl/token", &token)["SecretID"].as_str().unwrap().to_owned()
+    call_api(server, "PUT", "/v1/acl/token", &token)["SecretID"].as_str().unwrap().to_owned()
 }
 
-fn set_dns_token(agent: &Agent, secret: &str) {
-    call(agent, "PUT", "/v1/agent/token/dns", &json!({"Token": secret}));
+fn set_dns_token(agent: &TestAgent, secret: &str) {
+    call_api(agent, "PUT", "/v1/agent/token/dns", &json!({"Token": secret}));
 }
 
-async fn fill_dynamic_zone(server: &Agent) {
+async fn fill_dynamic_zone(server: &TestAgent) {
     let name = |text: &str| Name::from_ascii(text).unwrap();
     let update = signed_update(
         [
@@ -255,11 +273,12 @@ async fn fill_dynamic_zone(server: &Agent) {
         ]
         .map(|(owner, data)| Record::from_rdata(name(owner), 60, data)),
     );
-    let reply = text::format_message(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
+    let reply =
+        text::format_message(&TestTransport::Tcp.exchange(server, LOCALHOST, &update).await);
     assert!(reply.starts_with("status NOERROR"), "{reply}");
 }
 
-/// An update of `dyn.test` with the id 0, signed with [`KEY`].
+/// An update of `dyn.test` with the id 0, signed with [`TSIG_KEY_CONFIG`].
 #[expect(
     clippy::disallowed_methods,
     reason = "the server compares the time of a signature with its clock"
@@ -283,22 +302,22 @@ fn signed_update(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
     sign_request(message.to_vec().unwrap(), "key.", &key, now).unwrap()
 }
 
-async fn dig(agent: &Agent, name: &str) -> String {
+async fn dig(agent: &TestAgent, name: &str) -> String {
     let message = build_query(name, "A", &QueryOptions::default(), 0).unwrap();
-    text::format_message(&Transport::Tcp.exchange(agent, LOCALHOST, &message).await)
+    text::format_message(&TestTransport::Tcp.exchange(agent, LOCALHOST, &message).await)
 }
 
-async fn resolves(agent: &Agent, name: &str) -> bool {
+async fn can_resolve(agent: &TestAgent, name: &str) -> bool {
     dig(agent, name).await.contains("A 192.0.2.7")
 }
 
 /// Whether a reply is a result and no failure.
-fn is_answer(reply: &str) -> bool {
+fn is_noerror_or_nxdomain(reply: &str) -> bool {
     reply.starts_with("status NOERROR") || reply.starts_with("status NXDOMAIN")
 }
 
-const KEY: &str = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;
+const TSIG_KEY_CONFIG: &str = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;
 
-const ROOT: &str = "11111111-2222-3333-4444-555555555555";
+const ROOT_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
 
 const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

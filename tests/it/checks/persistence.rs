@@ -1,0 +1,153 @@
+//! What the agent keeps, over restarts and reloads, and what it makes the catalog keep.
+
+use fs_err as fs;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::{DNS_CRITICAL, DNS_PASSING, dig, register_service, wait_for_check, wait_for_json};
+use crate::harness::TestAgent;
+
+fn stop_cleanly(agent: TestAgent) {
+    agent.signal(Signal::SIGTERM);
+    let (status, output) = agent.wait();
+    assert_eq!(status.code(), Some(0), "{output}");
+    assert!(!output.contains("panicked"), "{output}");
+}
+
+/// What the agent states, and what DNS and the catalog say of it.
+fn registered_state(agent: &TestAgent) -> (Value, Value, Value) {
+    let read = |path| serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap();
+    (
+        read("/v1/agent/services"),
+        read("/v1/agent/checks"),
+        // Checks of the node, those of its services included.
+        read("/v1/health/node/n1"),
+    )
+}
+
+#[test]
+fn maintenance_affects_dns_at_once_and_survives_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut agent = TestAgent::server(dir.path()).start();
+    register_service(&agent, &json!({ "Name": "web", "Port": 1 }));
+    register_service(&agent, &json!({ "Name": "db", "Port": 1 }));
+    let dig_both =
+        |agent: &TestAgent| ["web", "db"].map(|name| dig(agent, &format!("{name}.service.consul")));
+    assert_eq!(dig_both(&agent), [DNS_PASSING, DNS_PASSING]);
+    agent.http_ok("PUT", "/v1/agent/service/maintenance/web?enable=true&reason=moving", "");
+    assert_eq!(dig_both(&agent), [DNS_CRITICAL, DNS_PASSING]);
+    agent.kill();
+    agent = TestAgent::server(dir.path()).start();
+    assert_eq!(dig_both(&agent), [DNS_CRITICAL, DNS_PASSING]);
+    agent.http_ok("PUT", "/v1/agent/maintenance?enable=true", "");
+    agent.http_ok("PUT", "/v1/agent/service/maintenance/web?enable=false", "");
+    assert_eq!(dig_both(&agent), [DNS_CRITICAL, DNS_CRITICAL]);
+    // The node itself is there, whatever is said of its services.
+    assert_eq!(dig(&agent, "n1.node.consul"), DNS_PASSING);
+    stop_cleanly(agent);
+    agent = TestAgent::server(dir.path()).start();
+    assert_eq!(dig_both(&agent), [DNS_CRITICAL, DNS_CRITICAL]);
+    agent.http_ok("PUT", "/v1/agent/maintenance?enable=false", "");
+    assert_eq!(dig_both(&agent), [DNS_PASSING, DNS_PASSING]);
+    stop_cleanly(agent);
+}
+
+#[test]
+fn restart_restores_registrations_and_check_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = TestAgent::server(dir.path()).start();
+    for (id, action) in [("a", "pass"), ("b", "warn"), ("c", "fail")] {
+        let check = json!({ "CheckID": id, "TTL": "1h" });
+        register_service(&agent, &json!({ "Name": id, "Port": 1, "Tags": ["x"], "Check": check }));
+        agent.http_ok("PUT", &format!("/v1/agent/check/{action}/{id}?note={action}ed"), "");
+    }
+    agent.http_ok("PUT", "/v1/agent/check/register", r#"{"Name":"node","TTL":"1h"}"#);
+    agent.http_ok("PUT", "/v1/agent/check/pass/node", "");
+    register_service(&agent, &json!({ "Name": "gone", "Port": 1 }));
+    agent.http_ok("PUT", "/v1/agent/service/deregister/gone", "");
+    let before = registered_state(&agent);
+    assert_eq!(dig(&agent, "a.service.consul"), DNS_PASSING);
+    stop_cleanly(agent);
+    let agent = TestAgent::server(dir.path()).start();
+    // Nothing was written anew: every revision is what it was.
+    assert_eq!(registered_state(&agent), before);
+    for (id, expected) in [("a", DNS_PASSING), ("b", DNS_PASSING), ("c", DNS_CRITICAL)] {
+        assert_eq!(dig(&agent, &format!("{id}.service.consul")), expected);
+    }
+    stop_cleanly(agent);
+}
+
+#[test]
+fn reload_writes_only_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("services.json");
+    let write = |services: Value| {
+        fs::write(&path, json!({ "services": services }).to_string()).unwrap();
+    };
+    let same = json!({ "name": "same", "port": 1, "check": { "id": "same", "ttl": "1h" } });
+    let before = json!({ "name": "other", "port": 1, "check": { "id": "other", "ttl": "1h" } });
+    let after = json!({ "name": "other", "port": 2, "check": { "id": "other", "ttl": "2h" } });
+    write(json!([same, before, { "name": "gone", "port": 1 }]));
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    register_service(&agent, &json!({ "Name": "http", "Port": 1 }));
+    for id in ["same", "other"] {
+        agent.http_ok("PUT", &format!("/v1/agent/check/pass/{id}?note=up"), "");
+    }
+    let health = |name: &str| -> Value {
+        let path = format!("/v1/health/service/{name}");
+        serde_json::from_str(&agent.http_ok("GET", &path, "")).unwrap()
+    };
+    let (unchanged, http) = (health("same"), health("http"));
+    write(json!([same, after, { "name": "new", "port": 1 }]));
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    assert_eq!((health("same"), health("http")), (unchanged, http));
+    let other = &health("other")[0];
+    assert_eq!(other["Service"]["Port"], 2);
+    assert_eq!(other["Checks"][1]["Output"], "up", "{other}");
+    for (name, expected) in [("same", DNS_PASSING), ("other", DNS_PASSING), ("new", DNS_PASSING)] {
+        assert_eq!(dig(&agent, &format!("{name}.service.consul")), expected, "{name}");
+    }
+    assert_eq!(dig(&agent, "gone.service.consul"), "NXDOMAIN; ede 0 Other: no such service");
+}
+
+#[test]
+fn anti_entropy_reverts_catalog_edits_to_local_node() {
+    let agent = TestAgent::dev().start();
+    let check = json!({ "CheckID": "t", "TTL": "1h", "Status": "passing" });
+    register_service(&agent, &json!({ "Name": "web", "Port": 1, "Check": check }));
+    // Somebody takes what is ours, and puts what is not.
+    let catalog = |path: &str, body: Value| {
+        agent.http_ok("PUT", &format!("/v1/catalog/{path}"), &body.to_string());
+    };
+    catalog("deregister", json!({ "Node": "n1", "ServiceID": "web" }));
+    catalog(
+        "register",
+        json!({
+            "Node": "n1", "Address": "127.0.0.1", "Service": { "Service": "foreign", "Port": 1 },
+            "Check": { "CheckID": "foreign", "Name": "foreign", "Status": "critical" },
+        }),
+    );
+    let no_such = "NXDOMAIN; ede 0 Other: no such service";
+    assert_eq!(dig(&agent, "web.service.consul"), no_such);
+    // Any change of what the agent states makes it look.
+    register_service(&agent, &json!({ "Name": "next", "Port": 1 }));
+    assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
+    assert_eq!(dig(&agent, "foreign.service.consul"), no_such);
+    // What is the leader's stays.
+    assert_eq!(dig(&agent, "consul.service.consul"), DNS_PASSING);
+    let checks = wait_for_json(&agent, "/v1/health/node/n1", |_| true);
+    let checks = checks.as_array().unwrap().iter().map(|check| check["CheckID"].as_str().unwrap());
+    assert_eq!(checks.collect::<Vec<_>>(), ["serfHealth", "t"]);
+    // So does a word that somebody changed behind its back.
+    catalog(
+        "register",
+        json!({
+            "Node": "n1", "SkipNodeUpdate": true,
+            "Check": { "CheckID": "t", "Name": "t", "ServiceID": "web", "Status": "critical" },
+        }),
+    );
+    assert_eq!(dig(&agent, "web.service.consul"), DNS_CRITICAL);
+    agent.http_ok("PUT", "/v1/agent/service/deregister/next", "");
+    wait_for_check(&agent, "web", "passing");
+    assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
+}

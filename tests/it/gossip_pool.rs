@@ -1,0 +1,55 @@
+//! Several servers on one machine: what happens on one of them, as the others see it.
+
+use serde_json::Value;
+
+use crate::harness::{HttpConnection, TestAgent, wait_until};
+
+#[test]
+fn user_event_reaches_other_servers() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let first = TestAgent::server(dirs[0].path()).start();
+    let [second, third] = [("n2", &dirs[1]), ("n3", &dirs[2])]
+        .map(|(n, dir)| first.peer_server(n, dir.path()).start());
+    let web = r#"{"Name":"web","Tags":["v2"]}"#;
+    third.http_ok("PUT", "/v1/agent/service/register", web);
+
+    let list = |agent: &TestAgent, name: &str| {
+        agent.http_ok("GET", &format!("/v1/event/list?name={name}&index=1&wait=20s"), "")
+    };
+    second.http_ok("PUT", "/v1/event/fire/deploy?service=web&tag=v2", "now");
+    second.http_ok("PUT", "/v1/event/fire/all", "");
+    let seen = [&first, &second, &third].map(|agent| list(agent, "all").matches("ID").count());
+    assert_eq!(seen, [1, 1, 1]);
+    // In base64.
+    assert!(list(&third, "deploy").contains(r#""Payload":"bm93""#));
+    for agent in [&first, &second] {
+        assert_eq!(agent.http_ok("GET", "/v1/event/list?name=deploy", ""), "[]");
+    }
+}
+
+#[test]
+fn servers_publish_network_coordinates() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = TestAgent::server(dirs[0].path()).start();
+    let _second = first.peer_server("n2", dirs[1].path()).start();
+    let mut connection = HttpConnection::open(first.http).unwrap();
+    for node in ["n1", "n2"] {
+        let mut index = 1;
+        // Who has measured is surer of its place than at first.
+        wait_until(&format!("`{node}` has measured a distance"), || {
+            let path = format!("/v1/coordinate/node/{node}?index={index}&wait=60s");
+            let response = connection.exchange("GET", &path, "").unwrap();
+            let coordinates: Value = serde_json::from_slice(&response.body).unwrap();
+            if coordinates[0]["Coord"]["Error"].as_f64().unwrap() < 1.5 {
+                return true;
+            }
+            assert_ne!(
+                response.index,
+                Some(index),
+                "`{node}` has not measured anything: {coordinates}"
+            );
+            index = response.index.unwrap();
+            false
+        });
+    }
+}
