@@ -13,11 +13,11 @@ use crate::cli::output::Output;
 pub(super) struct Flags {
     /// Nothing is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     output.print_text(&generate_key())
 }
 

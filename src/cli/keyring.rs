@@ -40,11 +40,11 @@ pub(super) struct Flags {
     client: ClientFlags,
     /// Nothing is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let changes = [
         (&flags.install, Method::POST, "Installing new gossip encryption key..."),
         (&flags.choose, Method::PUT, "Changing primary gossip encryption key..."),

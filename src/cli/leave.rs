@@ -12,7 +12,7 @@ use crate::cli::output::Output;
 pub(super) struct Flags {
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -21,7 +21,7 @@ pub(super) struct Flags {
 impl Flags {
     /// Rejects positional arguments, then creates the client.
     pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
-        reject_extra_args(&self.others)?;
+        reject_extra_args(&self.operands)?;
         AgentClient::open(&self.client, output)
     }
 }

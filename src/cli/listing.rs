@@ -18,7 +18,7 @@ pub(super) struct ListingFlags {
     format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -30,7 +30,7 @@ impl ListingFlags {
     /// # Errors
     /// Where the flags make no client.
     pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
-        warn_ignored_args(&self.others, output);
+        warn_ignored_args(&self.operands, output);
         AgentClient::open(&self.client, output)
     }
 
@@ -39,7 +39,7 @@ impl ListingFlags {
     /// # Errors
     /// Where an argument is left over, too.
     pub(super) fn open_client_strict(&self, output: &mut Output) -> Result<AgentClient, CliError> {
-        reject_extra_args(&self.others)?;
+        reject_extra_args(&self.operands)?;
         self.open_client(output)
     }
 

@@ -130,7 +130,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
 struct Cli {
     /// What to do.
     #[command(subcommand)]
-    noun: TopCommand,
+    command: TopCommand,
 }
 
 /// The first word of a command.
@@ -302,7 +302,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
     let matches =
         tree.try_get_matches_from_mut(rewritten).map_err(|error| CliError::from_clap(&error))?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| CliError::from_clap(&error))?;
-    match cli.noun {
+    match cli.command {
         TopCommand::Acl(command) => acl::run(&command, output)?,
         TopCommand::Agent(flags) => return agent::run(flags),
         TopCommand::Catalog(command) => catalog::run(&command, output)?,

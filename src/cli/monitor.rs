@@ -18,7 +18,7 @@ pub(super) struct Flags {
     log_json: bool,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -26,7 +26,7 @@ pub(super) struct Flags {
 
 /// Does it, until the agent ends or somebody interrupts.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open_without_timeout(&flags.client, output)?;
     let mut request = ApiRequest::get("Error starting monitor", "/v1/agent/monitor")
         .with_param("loglevel", Some(flags.log_level.clone()));

@@ -16,14 +16,14 @@ pub(super) struct Flags {
     dry_run: bool,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open(&flags.client, output)?;
     if flags.dry_run {
         let next = client.fetch_json(&outline_request().with_param("next", None))?;

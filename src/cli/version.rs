@@ -15,7 +15,7 @@ pub(super) struct Flags {
     format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
 }
 
 /// Does it; other arguments are ignored, as scripts written for Consul expect.

@@ -49,7 +49,7 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
             if let Some(configured) =
                 block_attribute(block, "intentions").filter(|_| kind == NamedResource::Service)
             {
-                self::parse_access("intentions", Some(configured), block)?;
+                parse_access("intentions", Some(configured), block)?;
             }
             let subject = if is_prefix {
                 RuleSubject::Prefix(kind, name.to_owned())

@@ -44,7 +44,7 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
             for setting in block_attributes(block) {
                 writer.write_comments(Some(&setting.location), "  ", |_| true);
                 if let Some(text) = as_str(&setting.value) {
-                    let key = self::format_hcl_key(&setting.key);
+                    let key = format_hcl_key(&setting.key);
                     let _ = writeln!(writer.text, "  {key} = {}", quote_hcl_string(text));
                 }
             }

@@ -99,7 +99,7 @@ impl LeaderLoop {
         }
         let started = clock::monotonic();
         let view = self.reader.load_full();
-        let autopilot = leader::found_autopilot(&view, &self.autopilot);
+        let autopilot = leader::init_autopilot_config(&view, &self.autopilot);
         let members = self.members.members();
         let commands = leader::reconcile(&view, &members, &self.datacenter);
         let known_for = self.members.uptime();

@@ -3,21 +3,21 @@
 /// Defines tests that call a function with the path of each file of a folder, and one that compares the names with what
 /// is there.
 macro_rules! each_file {
-    ($folder:literal, $extension:literal, $hold:expr, $($name:ident)+) => {
-        fn folder() -> std::path::PathBuf {
-            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join($folder)
+    ($dir:literal, $extension:literal, $check:expr, $($name:ident)+) => {
+        fn dir() -> std::path::PathBuf {
+            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join($dir)
         }
 
         $(
             #[test]
             fn $name() {
-                $hold(&folder().join(concat!(stringify!($name), ".", $extension)));
+                $check(&dir().join(concat!(stringify!($name), ".", $extension)));
             }
         )+
 
         #[test]
-        fn each_has_a_test() {
-            let paths = fs_err::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
+        fn every_file_has_a_test() {
+            let paths = fs_err::read_dir(dir()).unwrap().map(|entry| entry.unwrap().path());
             let files = paths.filter(|path| path.extension().is_some_and(|end| end == $extension));
             let mut found: Vec<_> =
                 files.map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()).collect();

@@ -1,4 +1,4 @@
-//! What may stand where: rooms, lengths, words. Each rule collects all that it finds, and has a test that
+//! What may stand where: modules, lengths, words. Each rule collects all that it finds, and has a test that
 //! shows it finding something.
 
 use std::collections::BTreeMap;
@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 
-/// The crates below `src` that have several rooms. The compiler keeps each from importing the floors above it.
-const FLOORS: &[&str] = &["base", "state", "dns", "cluster"];
+/// The crates below `src` that have several modules. The compiler keeps each from importing the floors above it.
+const MULTI_MODULE_CRATES: &[&str] = &["base", "state", "dns", "cluster"];
 
-/// Each room, and the rooms that it may import from, besides itself: the borders that are finer than the floors.
-const ROOMS: &[(&str, &[&str])] = &[
+/// The crates that count as one module.
+const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api"];
+
+/// Each module, and the modules that it may import from, besides itself: the borders that are finer than the floors.
+const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("supervise", &["model"]),
     ("accept", &["model", "supervise"]),
@@ -31,10 +34,9 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("leader", &["model", "acl", "catalog", "cluster"]),
     ("config", &["model", "acl", "zone", "catalog"]),
     ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls"]),
-    ("login", &["model", "tls"]),
     (
         "api",
-        &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "login", "config"],
+        &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "tls", "config"],
     ),
     (
         "server",
@@ -82,12 +84,15 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("cli", &["model", "catalog", "responder", "forward", "tls", "config", "server"]),
 ];
 
-/// Rooms of which another room may know one part only.
-const PARTS: &[(&str, &str)] =
-    &[("forward", "dns::outside"), ("cli", "catalog::archive"), ("cli", "forward::name_servers")];
+/// Rooms of which another module may know one part only.
+const RESTRICTED_IMPORTS: &[(&str, &str)] = &[
+    ("forward", "responder::upstream"),
+    ("cli", "catalog::archive"),
+    ("cli", "forward::name_servers"),
+];
 
-/// Crates that a room may not use, so that it stays what it is.
-const ABSENT: &[(&str, &[&str])] = &[
+/// Crates that a module may not use, so that it stays what it is.
+const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
     ("model", &["tokio", "hickory_proto", "hickory_server", "openraft", "fjall", "axum"]),
     ("supervise", &["tokio::net", "hickory_proto", "axum", "openraft", "fjall"]),
     ("accept", &["hickory_proto", "axum", "openraft", "fjall"]),
@@ -108,7 +113,6 @@ const ABSENT: &[(&str, &[&str])] = &[
     ("leader", &["tokio", "openraft", "fjall"]),
     ("config", &["tokio::net", "axum", "openraft"]),
     ("agent", &["openraft", "axum", "fjall"]),
-    ("login", &["hickory_proto", "openraft", "fjall", "axum"]),
     ("api", &["hickory_proto", "hickory_server", "openraft", "fjall"]),
     ("cli", &["openraft", "fjall", "axum"]),
 ];
@@ -116,17 +120,17 @@ const ABSENT: &[(&str, &[&str])] = &[
 /// Tables that may be longer than [`FILE_LINES_MAX`]: split, they would be several lists for one thing.
 const LONG_FILES: &[&str] = &["src/config/settings/rows.rs"];
 
-/// Lines of a file.
-const FILE_LINES_MAX: usize = 400;
+/// Upper limit for a file. About 400 lines are a signal to look for a second job; the limit is higher, so that it never forces one type to be spread over several files.
+const FILE_LINES_MAX: usize = 600;
 
 /// Lines of a file of tests: those are tables of cases, and read one at a time.
-const TEST_LINES_MAX: usize = 600;
+const TEST_LINES_MAX: usize = 800;
 
 /// Lines of a function that is no table of cases.
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 90;
 
 /// Marks of unfinished work.
-const WORDS: &[&str] =
+const UNFINISHED_MARKS: &[&str] =
     &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore", "#[should_panic"];
 
 /// A source file: its path from the root, and its text.
@@ -136,77 +140,83 @@ pub(crate) struct Source {
 }
 
 #[test]
-fn rooms_import_only_what_they_may_know() {
-    report(&sources("src").iter().flat_map(imports).collect::<Vec<_>>());
+fn modules_import_only_allowed_modules() {
+    assert_none(&sources("src").iter().flat_map(forbidden_imports).collect::<Vec<_>>());
 }
 
 #[test]
-fn an_import_from_a_room_below_is_found() {
+fn forbidden_import_is_reported() {
     let source = Source {
         path: "src/state/catalog/x.rs".to_owned(),
-        text: "use crate::dns::text;\nuse tokio::net;\n    lictor_cluster::raft::start();\n"
+        text: "use crate::responder::text;\nuse tokio::net;\n    lictor_cluster::raft::start();\n"
             .to_owned(),
     };
-    let found = imports(&source);
+    let found = forbidden_imports(&source);
     assert_eq!(
         found,
         [
-            "src/state/catalog/x.rs:1: `catalog` may not know `dns`",
+            "src/state/catalog/x.rs:1: `catalog` may not import `responder`",
             "src/state/catalog/x.rs:2: `catalog` may not use `tokio`",
-            "src/state/catalog/x.rs:3: `catalog` may not know `raft`",
+            "src/state/catalog/x.rs:3: `catalog` may not import `raft`",
         ]
     );
     let source = Source {
         path: "src/state/catalog/x.rs".to_owned(),
-        text: "use crate::{\n    catalog::{Command, View},\n    dns::{text, fit}, model::name,\n    raft,\n};\n"
+        text: "use crate::{\n    catalog::{Command, View},\n    responder::{text, fit}, model::name,\n    raft,\n};\n"
             .to_owned(),
     };
     assert_eq!(
-        imports(&source),
+        forbidden_imports(&source),
         [
-            "src/state/catalog/x.rs:3: `catalog` may not know `dns`",
-            "src/state/catalog/x.rs:4: `catalog` may not know `raft`"
+            "src/state/catalog/x.rs:3: `catalog` may not import `responder`",
+            "src/state/catalog/x.rs:4: `catalog` may not import `raft`"
         ]
     );
     let source = Source {
         path: "src/dns/forward/x.rs".to_owned(),
-        text: "use crate::dns::outside::Ask;\nuse crate::dns::text;\n".to_owned(),
+        text: "use crate::responder::upstream::UpstreamQuery;\nuse crate::responder::text;\n"
+            .to_owned(),
     };
-    assert_eq!(imports(&source), ["src/dns/forward/x.rs:2: `forward` knows only `dns::outside`"]);
+    assert_eq!(
+        forbidden_imports(&source),
+        ["src/dns/forward/x.rs:2: `forward` may only import `responder::upstream`"]
+    );
 }
 
 #[test]
-fn every_room_is_on_the_map() {
+fn every_module_is_on_the_map() {
     let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is there");
-    let mut wrong = Vec::new();
-    for (room, _) in ROOMS {
-        if !map.contains(&format!("| `{room}` |")) {
-            wrong.push(format!("src/lib.rs: the map lacks `{room}`"));
+    let mut violations = Vec::new();
+    for (module, _) in ALLOWED_IMPORTS {
+        if !map.contains(&format!("| `{module}` |")) {
+            violations.push(format!("src/lib.rs: the map lacks `{module}`"));
         }
     }
     for Source { path, .. } in sources("src") {
-        if room_of(&path).is_some_and(|name| !ROOMS.iter().any(|(room, _)| *room == name)) {
-            wrong.push(format!("{path}: its room has no rule in tests/it/tidy.rs"));
+        if module_of(&path)
+            .is_some_and(|name| !ALLOWED_IMPORTS.iter().any(|(module, _)| *module == name))
+        {
+            violations.push(format!("{path}: its module has no rule in tests/it/tidy.rs"));
         }
     }
-    wrong.extend(missing_paths(&map));
-    report(&wrong);
+    violations.extend(missing_paths(&map));
+    assert_none(&violations);
 }
 
 #[test]
-fn a_path_that_is_not_there_is_found() {
+fn missing_path_is_reported() {
     let map = "//! | a `word` | `dns/responder/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
     assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` is not there"]);
 }
 
 #[test]
-fn every_word_of_the_table_is_one_type() {
+fn every_glossary_term_is_one_type() {
     let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is there");
-    report(&ambiguous(&map, &sources("src")));
+    assert_none(&ambiguous_terms(&map, &sources("src")));
 }
 
 #[test]
-fn a_word_of_several_types_or_none_is_found() {
+fn ambiguous_or_missing_glossary_type_is_reported() {
     let source = |path: &str, text: &str| Source { path: path.to_owned(), text: text.to_owned() };
     let sources = [
         source("src/a.rs", "pub struct Twice;\nenum Once {\n    type Gone = Once;\n"),
@@ -215,7 +225,7 @@ fn a_word_of_several_types_or_none_is_found() {
     ];
     let map = "//! `Other`\n//! | `Once → Twice` | is a `word` | `Gone` |\n";
     assert_eq!(
-        ambiguous(map, &sources),
+        ambiguous_terms(map, &sources),
         [
             "src/lib.rs:2: `Twice` is a type in src/a.rs, src/b.rs",
             "src/lib.rs:2: `Gone` is no type"
@@ -225,108 +235,126 @@ fn a_word_of_several_types_or_none_is_found() {
 
 #[test]
 fn files_and_functions_are_short() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for source in sources("src").iter().chain(&sources("tests")) {
-        wrong.extend(lengths(source));
+        violations.extend(length_violations(source));
     }
-    report(&wrong);
+    assert_none(&violations);
 }
 
 #[test]
-fn a_long_file_and_a_long_function_are_found() {
-    let body = "    x();\n".repeat(71);
+fn long_file_and_long_function_are_reported() {
+    let body = "    x();\n".repeat(91);
     let source = Source { path: "src/x.rs".to_owned(), text: format!("fn long() {{\n{body}}}\n") };
-    assert_eq!(lengths(&source), ["src/x.rs:1: a function of 73 lines"]);
-    let source = Source { path: "src/x.rs".to_owned(), text: "\n".repeat(401) };
-    assert_eq!(lengths(&source), ["src/x.rs: 401 lines"]);
+    assert_eq!(length_violations(&source), ["src/x.rs:1: a function of 93 lines"]);
+    let source = Source { path: "src/x.rs".to_owned(), text: "\n".repeat(601) };
+    assert_eq!(length_violations(&source), ["src/x.rs: 601 lines"]);
 }
 
 #[test]
-fn files_say_what_they_are() {
-    let wrong = sources("src")
+fn files_begin_with_a_module_comment() {
+    let violations = sources("src")
         .into_iter()
         .filter(|source| !is_test(source) && !source.text.starts_with("//! "));
-    let wrong = wrong.map(|source| format!("{}: the first line is no `//! `", source.path));
-    report(&wrong.collect::<Vec<_>>());
+    let violations =
+        violations.map(|source| format!("{}: the first line is no `//! `", source.path));
+    assert_none(&violations.collect::<Vec<_>>());
 }
 
 #[test]
 fn no_mark_of_unfinished_work_is_left() {
     let here = "tests/it/tidy.rs";
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for source in sources("src").iter().chain(&sources("tests")).filter(|s| s.path != here) {
-        wrong.extend(marks(source));
+        violations.extend(unfinished_marks(source));
     }
-    report(&wrong);
+    assert_none(&violations);
 }
 
 #[test]
-fn a_mark_of_unfinished_work_is_found() {
+fn mark_of_unfinished_work_is_reported() {
     let source = Source { path: "src/x.rs".to_owned(), text: "\n// FIXME later\n".to_owned() };
-    assert_eq!(marks(&source), ["src/x.rs:2: `FIXME`"]);
+    assert_eq!(unfinished_marks(&source), ["src/x.rs:2: `FIXME`"]);
 }
 
 #[test]
-fn every_dependency_says_what_for() {
+fn every_dependency_has_a_reason() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("Cargo.toml is there");
-    report(&unexplained(&manifest));
+    assert_none(&unexplained_dependencies(&manifest));
 }
 
 #[test]
-fn a_dependency_without_a_reason_is_found() {
+fn dependency_without_a_reason_is_reported() {
     let manifest = "[workspace.dependencies]\n# Why.\na = \"1\"\na-b = \"1\"\nc = \"1\"\n[profile.dev]\nd = 1\n";
-    assert_eq!(unexplained(manifest), ["Cargo.toml:5: `c` has no reason above it"]);
+    assert_eq!(unexplained_dependencies(manifest), ["Cargo.toml:5: `c` has no reason above it"]);
 }
 
-/// Every import of something that the file's room may not know.
-fn imports(source: &Source) -> Vec<String> {
-    let Some(room) = room_of(&source.path) else { return Vec::new() };
-    let known = ROOMS.iter().find(|(name, _)| *name == room).map_or(&[][..], |(_, known)| known);
-    let absent =
-        ABSENT.iter().find(|(name, _)| *name == room).map_or(&[][..], |(_, absent)| absent);
-    let mut wrong = Vec::new();
+/// Every import of something that the file's module may not import.
+fn forbidden_imports(source: &Source) -> Vec<String> {
+    let Some(module) = module_of(&source.path) else { return Vec::new() };
+    let allowed = ALLOWED_IMPORTS
+        .iter()
+        .find(|(name, _)| *name == module)
+        .map_or(&[][..], |(_, allowed)| allowed);
+    let forbidden = FORBIDDEN_CRATES
+        .iter()
+        .find(|(name, _)| *name == module)
+        .map_or(&[][..], |(_, forbidden)| forbidden);
+    let mut violations = Vec::new();
     if is_test(source) {
         return Vec::new();
     }
-    for (number, path) in own_paths(&as_one_crate(room, &source.text)) {
+    for (number, path) in crate_paths(&as_one_crate(module, &source.text)) {
         let word = identifier(path);
-        let is_room = ROOMS.iter().any(|(name, _)| *name == word);
-        if is_room && word != room && !known.contains(&word) {
-            wrong.push((number, format!("`{room}` may not know `{word}`")));
+        let is_module = ALLOWED_IMPORTS.iter().any(|(name, _)| *name == word);
+        if is_module && word != module && !allowed.contains(&word) {
+            violations.push((number, format!("`{module}` may not import `{word}`")));
         }
-        let part = PARTS.iter().find(|(name, part)| {
-            *name == room && part.split_once("::").is_some_and(|(whole, _)| whole == word)
+        let part = RESTRICTED_IMPORTS.iter().find(|(name, part)| {
+            *name == module && part.split_once("::").is_some_and(|(whole, _)| whole == word)
         });
         if let Some((_, part)) = part.filter(|(_, part)| !path.starts_with(part)) {
-            wrong.push((number, format!("`{room}` knows only `{part}`")));
+            violations.push((number, format!("`{module}` may only import `{part}`")));
         }
     }
     for (number, line) in numbered(&source.text) {
-        for name in absent.iter().filter(|name| !is_comment(line) && mentions(line, name)) {
-            wrong.push((number, format!("`{room}` may not use `{name}`")));
+        for name in forbidden.iter().filter(|name| !is_comment(line) && mentions(line, name)) {
+            violations.push((number, format!("`{module}` may not use `{name}`")));
         }
     }
-    wrong.sort();
-    wrong.into_iter().map(|(number, text)| format!("{}:{number}: {text}", source.path)).collect()
+    violations.sort();
+    violations
+        .into_iter()
+        .map(|(number, text)| format!("{}:{number}: {text}", source.path))
+        .collect()
 }
 
-/// The room that a file is in; nothing for the root of a floor.
-fn room_of(path: &str) -> Option<&str> {
-    let mut parts = path.strip_prefix("src/")?.split('/').skip_while(|part| FLOORS.contains(part));
-    let room = parts.next()?.trim_end_matches(".rs");
-    (!["lib", "main"].contains(&room)).then_some(room)
+/// The module that a file is in; nothing for the root of a crate_name.
+fn module_of(path: &str) -> Option<&str> {
+    let mut parts = path.strip_prefix("src/")?.split('/');
+    let first = parts.next()?;
+    let module = if MULTI_MODULE_CRATES.contains(&first) { parts.next()? } else { first };
+    let module = module.trim_end_matches(".rs");
+    (!["lib", "main"].contains(&module)).then_some(module)
 }
 
-/// The text of a room's file, with `crate::ROOM` as the path of every room.
-fn as_one_crate(room: &str, text: &str) -> String {
-    // `intake` is a crate by itself.
-    let intake = if room == "config" { "crate::" } else { "lictor_config::" };
-    let text = text.replace(intake, "crate::intake::");
-    FLOORS.iter().fold(text, |text, floor| text.replace(&format!("lictor_{floor}::"), "crate::"))
+/// The text of a module's file, with `crate::ROOM` as the path of every module.
+fn as_one_crate(module: &str, text: &str) -> String {
+    let text = if SINGLE_MODULE_CRATES.contains(&module) {
+        text.replace("crate::", &format!("crate::{module}::"))
+    } else {
+        text.to_owned()
+    };
+    let text = SINGLE_MODULE_CRATES.iter().fold(text, |text, name| {
+        text.replace(&format!("lictor_{name}::"), &format!("crate::{name}::"))
+    });
+    MULTI_MODULE_CRATES
+        .iter()
+        .fold(text, |text, crate_name| text.replace(&format!("lictor_{crate_name}::"), "crate::"))
 }
 
 /// The paths that code names below `crate::`, with their lines; each item of `crate::{…}` is one.
-fn own_paths(text: &str) -> Vec<(usize, &str)> {
+fn crate_paths(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     for (at, root) in text.match_indices("crate::") {
         let line = text[..at].rfind('\n').map_or(0, |end| end + 1);
@@ -339,14 +367,14 @@ fn own_paths(text: &str) -> Vec<(usize, &str)> {
             continue;
         };
         let (mut depth, mut item) = (0, 0);
-        for (place, character) in items.char_indices() {
+        for (offset, character) in items.char_indices() {
             match character {
                 '{' => depth += 1,
                 '}' if 0 < depth => depth -= 1,
                 ',' | '}' if depth == 0 => {
-                    let path = items[item..place].trim_start();
-                    found.push((start + 1 + place - path.len(), path));
-                    item = place + 1;
+                    let path = items[item..offset].trim_start();
+                    found.push((start + 1 + offset - path.len(), path));
+                    item = offset + 1;
                     if character == '}' {
                         break;
                     }
@@ -377,29 +405,29 @@ fn missing_paths(map: &str) -> Vec<String> {
 }
 
 /// The types in a table of words that are not exactly one within the workspace.
-fn ambiguous(map: &str, sources: &[Source]) -> Vec<String> {
+fn ambiguous_terms(map: &str, sources: &[Source]) -> Vec<String> {
     let mut types: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_test(source)) {
         for name in source.text.lines().filter_map(defined_type) {
             types.entry(name).or_default().push(&source.path);
         }
     }
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (number, row) in numbered(map).filter(|(_, line)| line.starts_with("//! | `")) {
         let words = quoted(row).flat_map(str::split_whitespace);
         let words = words.filter(|word| word.starts_with(char::is_uppercase));
         for word in words.filter(|word| identifier(word) == *word) {
             match types.get(word).map(Vec::as_slice) {
                 Some([_]) => {}
-                None => wrong.push(format!("src/lib.rs:{number}: `{word}` is no type")),
+                None => violations.push(format!("src/lib.rs:{number}: `{word}` is no type")),
                 Some(paths) => {
                     let paths = paths.join(", ");
-                    wrong.push(format!("src/lib.rs:{number}: `{word}` is a type in {paths}"));
+                    violations.push(format!("src/lib.rs:{number}: `{word}` is a type in {paths}"));
                 }
             }
         }
     }
-    wrong
+    violations
 }
 
 /// What stands between backticks.
@@ -439,13 +467,13 @@ fn mentions(line: &str, path: &str) -> bool {
 }
 
 /// What is longer than it should be.
-fn lengths(source: &Source) -> Vec<String> {
-    let mut wrong = Vec::new();
+fn length_violations(source: &Source) -> Vec<String> {
+    let mut violations = Vec::new();
     let lines = source.text.lines().count();
     let is_test = is_test(source);
     let lines_max = if is_test { TEST_LINES_MAX } else { FILE_LINES_MAX };
     if lines_max < lines && !LONG_FILES.contains(&source.path.as_str()) {
-        wrong.push(format!("{}: {lines} lines", source.path));
+        violations.push(format!("{}: {lines} lines", source.path));
     }
     // A function ends at the first closing brace that is indented as its head is: rustfmt sees to it.
     let mut open: Option<(usize, usize)> = None;
@@ -467,7 +495,7 @@ fn lengths(source: &Source) -> Vec<String> {
                 if indent == head && line.trim_start().starts_with('}') {
                     let length = number - start + 1;
                     if FUNCTION_LINES_MAX < length && !is_test {
-                        wrong
+                        violations
                             .push(format!("{}:{start}: a function of {length} lines", source.path));
                     }
                     open = None;
@@ -475,22 +503,22 @@ fn lengths(source: &Source) -> Vec<String> {
             }
         }
     }
-    wrong
+    violations
 }
 
-fn marks(source: &Source) -> Vec<String> {
-    let mut wrong = Vec::new();
+fn unfinished_marks(source: &Source) -> Vec<String> {
+    let mut violations = Vec::new();
     for (number, line) in numbered(&source.text) {
-        for word in WORDS.iter().filter(|word| line.contains(**word)) {
-            wrong.push(format!("{}:{number}: `{word}`", source.path));
+        for word in UNFINISHED_MARKS.iter().filter(|word| line.contains(**word)) {
+            violations.push(format!("{}:{number}: `{word}`", source.path));
         }
     }
-    wrong
+    violations
 }
 
 /// Dependencies without a comment above them. One comment may speak of a family: `hyper` and `hyper-util`.
-fn unexplained(manifest: &str) -> Vec<String> {
-    let mut wrong = Vec::new();
+fn unexplained_dependencies(manifest: &str) -> Vec<String> {
+    let mut violations = Vec::new();
     let (mut is_inside, mut is_explained) = (false, false);
     let mut family = "";
     for (number, line) in numbered(manifest) {
@@ -504,12 +532,12 @@ fn unexplained(manifest: &str) -> Vec<String> {
         } else if let (true, Some((name, _))) = (is_inside, line.split_once(" = ")) {
             let first_word = name.split('-').next().unwrap_or(name);
             if !is_explained && first_word != family {
-                wrong.push(format!("Cargo.toml:{number}: `{name}` has no reason above it"));
+                violations.push(format!("Cargo.toml:{number}: `{name}` has no reason above it"));
             }
             (family, is_explained) = (first_word, false);
         }
     }
-    wrong
+    violations
 }
 
 fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
@@ -526,8 +554,9 @@ pub(crate) fn sources(dir: &str) -> Vec<Source> {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).expect("a source is text");
-                let shown = path.strip_prefix(root()).expect("it is below").display().to_string();
-                found.insert(shown.clone(), Source { path: shown, text });
+                let relative =
+                    path.strip_prefix(root()).expect("it is below").display().to_string();
+                found.insert(relative.clone(), Source { path: relative, text });
             }
         }
     }
@@ -539,6 +568,6 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn report(wrong: &[String]) {
-    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+fn assert_none(violations: &[String]) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }

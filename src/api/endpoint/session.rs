@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::Api;
 use crate::error::ApiError;
-use crate::json::session::{SessionCreatedJson, SessionJson, parse_session as read_session};
+use crate::json::session::{SessionCreatedJson, SessionJson, parse_session};
 use crate::read::blocking::read_view;
 use crate::request::body::read_json;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
@@ -37,7 +37,7 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
     call.check_datacenter(&api.options)?;
     let id = SessionId::from_bits(Uuid::new_v4().as_u128());
     let node = call.agent_node(&api.options);
-    let session = read_session(&body, id, node, api.options.session_ttl_min)?;
+    let session = parse_session(&body, id, node, api.options.session_ttl_min)?;
     deny_unless(call.acl.can_write_session(&session.node))?;
     api.propose_unconditional(&call, Command::SessionCreate(Box::new(session))).await?;
     json(call.pretty, &SessionCreatedJson { id: id.to_string() })

@@ -92,7 +92,7 @@ impl AgentTls {
 
 impl fmt::Debug for AgentTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").finish_non_exhaustive()
+        f.debug_struct("AgentTls").finish_non_exhaustive()
     }
 }
 

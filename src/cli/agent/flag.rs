@@ -304,7 +304,7 @@ const fn flag(
 
 /// A flag of Consul's that does nothing here.
 const fn ignored_flag(name: &'static str, value: FlagValueKind, key: &'static str) -> AgentFlag {
-    self::config_flag(name, value, key, "Ignored; accepted so that Consul's scripts keep working")
+    config_flag(name, value, key, "Ignored; accepted so that Consul's scripts keep working")
 }
 
 const fn config_flag(

@@ -139,7 +139,7 @@ impl Flags {
 }
 
 /// The id of what follows the flags.
-const EXTRA_ARGS_ID: &str = "others";
+const EXTRA_ARGS_ID: &str = "operands";
 
 #[cfg(test)]
 mod tests;

@@ -102,7 +102,7 @@ fn check(command_line: &str, expected: &Expect) {
         panic!("`{command_line}` is no command")
     };
     let matches = tree.try_get_matches_from_mut(arguments).expect("clap takes it");
-    let TopCommand::Agent(flags) = Cli::from_arg_matches(&matches).expect("it is whole").noun
+    let TopCommand::Agent(flags) = Cli::from_arg_matches(&matches).expect("it is whole").command
     else {
         panic!("`{command_line}` is for another command")
     };

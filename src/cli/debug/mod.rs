@@ -40,13 +40,13 @@ pub(super) struct Flags {
     capture: Vec<String>,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    reject_extra_args(&flags.others)?;
+    reject_extra_args(&flags.operands)?;
     let client = AgentClient::open_without_timeout(&flags.client, output)?;
     let path = flags
         .output

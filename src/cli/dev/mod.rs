@@ -105,7 +105,7 @@ struct DevStatusFlags {
     place: DirFlag,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
 }
 
 /// `lictor dev start`
@@ -138,7 +138,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         None if flags.detach => return background::run(flags, output),
         None => return foreground::run(flags, output),
         Some(DevCommand::Status(flags)) => {
-            crate::cli::arguments::reject_extra_args(&flags.others)?;
+            crate::cli::arguments::reject_extra_args(&flags.operands)?;
             (&flags.place, ControlRequest::Status, flags.format)
         }
         Some(DevCommand::Start(flags)) => {

@@ -21,14 +21,14 @@ pub(in crate::cli) struct Flags {
     recurse: bool,
     /// Key, or prefix with `-recurse`
     #[arg(value_name = "KEY_OR_PREFIX")]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let key = parse_key_or_prefix(&flags.others)?;
+    let key = parse_key_or_prefix(&flags.operands)?;
     if key.is_empty() && !flags.recurse {
         return Err(missing_key_error());
     }

@@ -41,14 +41,14 @@ pub(in crate::cli) struct Flags {
     session: String,
     /// KEY and VALUE; `@file` reads a file, `-` stdin
     #[arg(value_name = "KEY [VALUE]")]
-    others: Vec<OsString>,
+    operands: Vec<OsString>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let (key, value) = match flags.others.as_slice() {
+    let (key, value) = match flags.operands.as_slice() {
         [] => return Err(missing_key_error()),
         [key] => (key, Vec::new()),
         [key, value] => (key, read_value_arg(value)?),

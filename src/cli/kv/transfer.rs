@@ -21,7 +21,7 @@ use crate::cli::output::Output;
 pub(in crate::cli) struct ExportFlags {
     /// Prefix; all keys without one
     #[arg(value_name = "PREFIX")]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -35,7 +35,7 @@ pub(in crate::cli) struct ImportFlags {
     prefix: String,
     /// JSON, `@file`, or `-` for stdin
     #[arg(value_name = "DATA")]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -56,7 +56,7 @@ struct ExportedEntry {
 
 /// Writes a tree to stdout.
 pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
-    let prefix = parse_key_or_prefix(&flags.others)?;
+    let prefix = parse_key_or_prefix(&flags.operands)?;
     let client = AgentClient::open(&flags.client, output)?;
     let context = "Error querying agent";
     let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
@@ -75,7 +75,7 @@ pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Cli
 
 /// Reads a tree and writes every entry of it; nothing is written unless all of it can be read.
 pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), CliError> {
-    let data = match flags.others.as_slice() {
+    let data = match flags.operands.as_slice() {
         [] => return Err(CliError::Message("Error! Missing DATA argument".to_owned())),
         [data] => match data.strip_prefix('@') {
             Some(file) => file::read_text(OsStr::new(file))?,

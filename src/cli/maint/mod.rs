@@ -32,15 +32,16 @@ pub(super) struct Flags {
     drain: drain::DrainFlags,
     /// Ignored, as by Consul: `maint -enable web` takes out the whole node.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
-    if let (true, [id, ..]) = (flags.service.is_empty() && flags.enable, flags.others.as_slice()) {
+    warn_ignored_args(&flags.operands, output);
+    if let (true, [id, ..]) = (flags.service.is_empty() && flags.enable, flags.operands.as_slice())
+    {
         output.print_diagnostic(&format!(
             "hint: this takes out the whole node; `-service {id}` takes out one service"
         ));

@@ -78,7 +78,7 @@ pub(in crate::cli) struct SetConfigFlags {
     upgrade_version_tag: Option<String>,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -110,7 +110,7 @@ fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliErro
 
 /// Changes what is named, if nobody else changed anything meanwhile.
 fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open(&flags.client, output)?;
     let request = ApiRequest::get("Error querying Autopilot configuration", CONFIGURATION_PATH);
     let mut settings: Map<String, Value> = client.fetch_json(&request)?;

@@ -49,7 +49,7 @@ pub(in crate::cli) struct RemovePeerFlags {
     id: Option<String>,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -63,7 +63,7 @@ pub(in crate::cli) struct TransferLeaderFlags {
     id: Option<String>,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -93,7 +93,7 @@ fn list_peers(flags: &ListPeersFlags, output: &mut Output) -> Result<(), CliErro
 }
 
 fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let context = "Error removing peer";
     let refused = |message: &str| Err(CliError::Message(format!("{context}: {message}")));
     let (kind, peer) = match (&flags.address, &flags.id) {
@@ -109,7 +109,7 @@ fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliEr
 }
 
 fn transfer_leader(flags: &TransferLeaderFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.others, output);
+    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open(&flags.client, output)?;
     let path = "/v1/operator/raft/transfer-leader";
     let mut request = ApiRequest::put("Error transferring leadership", path, vec![]);

@@ -45,7 +45,7 @@ pub(super) enum SnapshotCommand {
 pub(super) struct SnapshotFileFlags {
     /// The file
     #[arg(value_name = "FILE")]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
@@ -79,7 +79,7 @@ pub(super) struct InspectFlags {
     format: OutputFormat,
     /// The file
     #[arg(value_name = "FILE")]
-    others: Vec<String>,
+    operands: Vec<String>,
 }
 
 pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), CliError> {
@@ -92,7 +92,7 @@ pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), 
 
 /// Saves under another name first: what stands under the right one was verified.
 fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> {
-    let file = parse_file_arg(&flags.others)?;
+    let file = parse_file_arg(&flags.operands)?;
     let client = AgentClient::open_without_timeout(&flags.client, output)?;
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
     let saved = download_and_verify(&client, &unverified).and_then(|archive| {
@@ -127,7 +127,7 @@ fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, Cli
 }
 
 fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {
-    let file = parse_file_arg(&flags.transfer.others)?;
+    let file = parse_file_arg(&flags.transfer.operands)?;
     let client = AgentClient::open_without_timeout(&flags.transfer.client, output)?;
     upload_snapshot(&client, open_snapshot(Path::new(file), output)?, &flags.options, output)
 }
@@ -148,7 +148,7 @@ pub(super) fn upload_snapshot(
 }
 
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
-    let file = parse_file_arg(&flags.others)?;
+    let file = parse_file_arg(&flags.operands)?;
     let Archive { meta: description, catalog, provenance } =
         read_and_verify(open_snapshot(Path::new(file), output)?, "Error verifying snapshot")?;
     let tables = archive::table_stats(&catalog);

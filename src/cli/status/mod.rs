@@ -38,14 +38,14 @@ pub(super) struct Flags {
     format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
-    others: Vec<String>,
+    operands: Vec<String>,
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    reject_extra_args(&flags.others)?;
+    reject_extra_args(&flags.operands)?;
     // Without a leader only stale answers come, and then this command is needed most.
     let client = AgentClient::open(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
     if let Some(span) = flags.since {

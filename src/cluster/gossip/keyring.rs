@@ -197,7 +197,7 @@ impl Keyring {
 
 impl fmt::Debug for Keyring {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(if self.0.is_some() { "Seal(hidden key)" } else { "Seal(none)" })
+        out.write_str(if self.0.is_some() { "Keyring(hidden key)" } else { "Keyring(none)" })
     }
 }
 

@@ -28,7 +28,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{create_initial_management_token, delete_expired_tokens};
-pub use self::autopilot::init_autopilot_config as found_autopilot;
+pub use self::autopilot::init_autopilot_config;
 pub use self::reconcile::{mark_stale_copies, reap_orphaned_nodes, reconcile};
 pub use self::replication::{release_global_tokens, replicate_acls};
 pub use self::servers::{

@@ -3,17 +3,17 @@
 /// Makes [`ROWS`] and [`Settings`] of the list in [`rows`].
 macro_rules! settings {
     ($($section:literal {$(
-        $(#[doc = $meaning:literal])+
-        $key:literal: $holds:ident $(($table:expr))?, $default:literal, $counts:ident
-        $(=> $field:ident: $type:ty, $shown:literal)?;
+        $(#[doc = $description:literal])+
+        $key:literal: $value_type:ident $(($table:expr))?, $default:literal, $applies_on:ident
+        $(=> $field:ident: $type:ty, $debug_name:literal)?;
     )+})+) => {
         pub(crate) static ROWS: &[SettingRow] = &[$($(SettingRow {
             section: $section,
             key: $key,
-            value_type: SchemaType::$holds $(($table))?,
+            value_type: SchemaType::$value_type $(($table))?,
             default: $default,
-            applies_on: AppliesOn::$counts,
-            description: concat!($($meaning),+),
+            applies_on: AppliesOn::$applies_on,
+            description: concat!($($description),+),
         },)+)+];
 
         /// The values of the keys that mean the same whatever other keys say.
@@ -25,18 +25,18 @@ macro_rules! settings {
 
         impl Settings {
             /// Reads a merged document; without one, each key has its default.
-            pub(crate) fn read(root: Option<&Value>) -> Self {
+            pub(crate) fn read(root: Option<&ConfigValue>) -> Self {
                 Self {$($($($field: read_setting(root, $key, $default),)?)+)+}
             }
 
             /// The values under their names in `/v1/agent/self`.
             pub(crate) fn to_json(&self) -> serde_json::Value {
-                [$($($(($shown, self.$field.to_json()),)?)+)+].into_iter().collect()
+                [$($($(($debug_name, self.$field.to_json()),)?)+)+].into_iter().collect()
             }
 
             /// Copies the values that a reload applies.
             pub fn copy_reloadable(&mut self, source: &Self) {
-                $($($(if AppliesOn::$counts == AppliesOn::Reload {
+                $($($(if AppliesOn::$applies_on == AppliesOn::Reload {
                     self.$field.clone_from(&source.$field);
                 })?)+)+
             }

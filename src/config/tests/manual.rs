@@ -50,7 +50,7 @@ fn manual_tables_match_setting_rows() {
 fn manual_documents_every_config_key() {
     let page = read_manual_page("configuration");
     let mut keys = collect_keys(&CONFIG_SCHEMA, "");
-    keys.extend(self::collect_keys(&SERVICE_SCHEMA, "service."));
+    keys.extend(collect_keys(&SERVICE_SCHEMA, "service."));
     assert_keys_documented(&page, &keys);
 }
 

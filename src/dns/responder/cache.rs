@@ -17,7 +17,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
-use quick_cache::unsync::{Cache as Kept, DefaultLifecycle};
+use quick_cache::unsync::{Cache as QuickCache, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
 
@@ -32,7 +32,7 @@ use crate::zone::ZoneSet;
 
 /// Sheets by question. Belongs to one thread: there is no lock.
 pub(super) struct AnswerCache {
-    answers: Kept<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
+    answers: QuickCache<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
     /// The settings that they were made by, the zones beside them, of which one may stand above a name, and what
     /// the agent's token may see. An idle thread keeps no old zone alive.
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
@@ -88,7 +88,7 @@ impl AnswerCache {
         let hasher = FixedState::with_seed(0);
         let lifecycle = DefaultLifecycle::default();
         Self {
-            answers: Kept::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
+            answers: QuickCache::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
             inputs: None,
             denials: Vec::new(),
             denials_revision: Revision(0),

@@ -143,7 +143,7 @@ impl RpcHandler for ServerRpcHandler {
                 })
             }
             RpcMethod::Resolve => Box::pin(async move { self.dns.answer_forwarded(&body).await }),
-            RpcMethod::Recall => Box::pin(async move {
+            RpcMethod::Diagnostics => Box::pin(async move {
                 self.diagnostics.handle_request(self.dns.token.tokens(), &body).await
             }),
             _ => self.raft.handle(method, body),

@@ -38,7 +38,7 @@ pub(in crate::server) struct ClusterDiagnostics {
     transport: Arc<dyn RpcTransport>,
 }
 
-/// The body of [`RpcMethod::Recall`].
+/// The body of [`RpcMethod::Diagnostics`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DiagnosticsRequest {
@@ -105,7 +105,7 @@ impl ClusterDiagnostics {
         server: SocketAddr,
         request: &DiagnosticsRequest,
     ) -> Result<T, RpcError> {
-        let (method, body) = (RpcMethod::Recall, encode_message(request));
+        let (method, body) = (RpcMethod::Diagnostics, encode_message(request));
         let call =
             RpcCall { method, body, timeout: RESPONSE_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
         decode_message(&self.transport.call(server, call).await?)

@@ -20,14 +20,13 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
     if std::env::var_os(SUBPROCESS_ENV).is_some() {
         return run_agent_until_raft_panics();
     }
-    let (code, log) = run_in_subprocess(
-        "server::running::tests::an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do",
-    );
+    let (code, log) =
+        run_in_subprocess("server::running::tests::raft_panic_exits_with_an_error_and_a_hint");
     assert_eq!(code, Some(1), "{log}");
     let errors: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
     let [bug, end] = errors[..] else { panic!("{log}") };
     assert!(
-        bug.contains("reason=\"a bug of the core\" place=src/cluster/raft/node/inside.rs:"),
+        bug.contains("reason=\"a bug of the core\" place=src/cluster/raft/node/test_hooks.rs:"),
         "{log}"
     );
     assert!(end.contains("stops with exit code 1; start it again"), "{log}");

@@ -85,7 +85,7 @@ pub enum RpcMethod {
     /// From another datacenter: say when one of your tokens is other than what I know of it.
     SubscribeCrossDc = 17,
     /// From any agent: say what you remember outside of the catalog.
-    Recall = 18,
+    Diagnostics = 18,
 }
 
 /// A connection of its own for what must not wait behind something else.
@@ -144,7 +144,7 @@ impl RpcMethod {
         Self::Resolve,
         Self::SubscribePrimary,
         Self::SubscribeCrossDc,
-        Self::Recall,
+        Self::Diagnostics,
     ];
 
     /// The method with this number; a newer agent may send one that this version does not know.
@@ -163,7 +163,7 @@ impl RpcMethod {
                 | Self::Resolve
                 | Self::SubscribePrimary
                 | Self::SubscribeCrossDc
-                | Self::Recall
+                | Self::Diagnostics
         )
     }
 
@@ -188,7 +188,7 @@ impl RpcMethod {
             | Self::Resolve
             | Self::SubscribePrimary
             | Self::SubscribeCrossDc
-            | Self::Recall => RpcLane::Requests,
+            | Self::Diagnostics => RpcLane::Requests,
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::prepared_query::{
     PreparedQueryInput, PreparedQueryJson, QueryCreatedJson, QueryExplanationJson, QueryMetaJson,
-    QueryResultJson, parse_query as read_query,
+    QueryResultJson, parse_query,
 };
 use crate::json::service::InstanceJson;
 use crate::read::blocking::read_view;
@@ -57,7 +57,7 @@ async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     call.check_datacenter(&api.options)?;
     let uuid = Uuid::new_v4().to_string();
     let id = PreparedQueryId::new(&uuid).map_err(|error| ApiError::Internal(error.to_string()))?;
-    let input = read_query(&read_json(body).await?, id)?;
+    let input = parse_query(&read_json(body).await?, id)?;
     if !input.id.is_empty() {
         let text = "ID must be empty when creating a new prepared query";
         return Err(ApiError::Refused(text.to_owned()));
@@ -106,7 +106,7 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     let body_id = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
     let body_id = body_id.map_err(|error| ApiError::Internal(error.to_string()))?;
     let body = if body.is_empty() { &b"null"[..] } else { &body };
-    let input = read_query(body, body_id)?;
+    let input = parse_query(body, body_id)?;
     let id = id.map_err(invalid_id_error)?;
     call.authorize_query_write(&input.query)?;
     let existing = find_existing_query(&api, &id)?;

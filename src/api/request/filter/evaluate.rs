@@ -256,7 +256,7 @@ impl SerializeStruct for CompoundEvaluator<'_> {
 /// Whole numbers of all widths, as one.
 macro_rules! numbers {
     ($($method:ident: $number:ty),*) => {$(
-        fn $method(self, visit_number: $number) -> Result<bool, SchemaMismatchError> {
+        fn $method(self, number: $number) -> Result<bool, SchemaMismatchError> {
             self.visit_number(i64::try_from(number).ok())
         }
     )*};

@@ -20,7 +20,6 @@ pub enum Address {
     Ip(IpAddr),
     /// The same in another spelling than ours: `[::1]`, `2001:DB8::1`. One pointer, since each instance of a
     /// catalog holds an address.
-    #[serde(rename = "Spelled")]
     NonCanonicalIp(Arc<NonCanonicalIp>),
     /// A host name: a CNAME record.
     Host(Arc<str>),

@@ -130,7 +130,7 @@ impl RaftNode {
     }
 
     /// Waits until the published View is fresh enough for a lease read or a linearizable read.
-    pub(super) async fn read_barrier(&self, is_linearizable: bool) -> Result<(), ProposeError> {
+    pub(super) async fn confirm_read(&self, is_linearizable: bool) -> Result<(), ProposeError> {
         let inner = &self.inner;
         if inner.is_stopping() {
             return Err(ProposeError::Stopping);

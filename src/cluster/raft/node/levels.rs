@@ -52,7 +52,7 @@ pub(super) async fn probe_command_level(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
 ) -> Option<CommandLevel> {
-    match network.call(server, (RpcMethod::Recall, PROBE_TIMEOUT), ()).await {
+    match network.call(server, (RpcMethod::Diagnostics, PROBE_TIMEOUT), ()).await {
         Err(RpcError::Refused(reason)) if reason.contains("knows no method") => {
             Some(CommandLevel::BASE)
         }

@@ -355,10 +355,10 @@ impl Proposer for RaftNode {
         Box::pin(async move {
             match consistency {
                 ReadConsistency::Stale => Ok(()),
-                ReadConsistency::Lease => self.read_barrier(false).await,
+                ReadConsistency::Lease => self.confirm_read(false).await,
                 ReadConsistency::Linearizable => {
                     let started = Instant::now();
-                    let confirmed = self.read_barrier(true).await;
+                    let confirmed = self.confirm_read(true).await;
                     record_consistent_read(started.elapsed());
                     confirmed
                 }

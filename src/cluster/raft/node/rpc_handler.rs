@@ -82,7 +82,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::Subscribe
                 | RpcMethod::Resolve
                 | RpcMethod::SubscribePrimary
-                | RpcMethod::Recall
+                | RpcMethod::Diagnostics
                 | RpcMethod::SubscribeCrossDc => {
                     Err(rejection("the consensus does not answer agents that are no servers"))
                 }

@@ -14,7 +14,7 @@ use lictor_base::model::limits::{
     FORWARD_NEGATIVE_TTL_MAX_SECS, FORWARD_STALE_MAX, FORWARD_TTL_MAX_SECS,
 };
 use lictor_base::model::time::Now;
-use quick_cache::sync::{Cache as Kept, DefaultLifecycle};
+use quick_cache::sync::{Cache as QuickCache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
@@ -23,7 +23,7 @@ use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 /// were (S3-FIFO's rule), so random names do not push out real ones.
 pub(in crate::forward) struct ForwardCache {
     /// The entries; each shard has a lock of its own, which is held for a look or a swap.
-    entries: Kept<UpstreamQuery, CacheEntry, EntryWeigher>,
+    entries: QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>,
     /// When a recursor last answered that had failed before, in milliseconds: no earlier failure counts.
     recovered_ms: AtomicU64,
 }
@@ -86,7 +86,7 @@ impl ForwardCache {
         let options = options.build().expect("both capacities are set");
         let hasher = DefaultHashBuilder::default();
         let entries =
-            Kept::with_options(options, EntryWeigher, hasher, DefaultLifecycle::default());
+            QuickCache::with_options(options, EntryWeigher, hasher, DefaultLifecycle::default());
         Self { entries, recovered_ms: AtomicU64::new(0) }
     }
 

@@ -4,9 +4,9 @@ macro_rules! commands {
     (|$it:ident| $(
         $(#[$doc:meta])*
         $name:ident($payload:ty) {
-            rule: $module:ident::$rule:ident($argument:expr),
+            handler: $module:ident::$handler:ident($argument:expr),
             metrics: $metrics:expr,
-            shown: $shown:expr,
+            description: $description:expr,
         }
     )+) => {
         /// A change to the catalog, as it is replicated; [`crate::catalog::command`] has the rules of its encoding.
@@ -21,9 +21,9 @@ macro_rules! commands {
 
         #[allow(unused_variables, reason = "most metrics and texts do not depend on the payload")]
         impl Command {
-            fn decide(&self, catalog: &mut Catalog, revision: Revision, changes: &mut Changes) -> Reply {
+            fn execute(&self, catalog: &mut Catalog, revision: Revision, changes: &mut Changes) -> Reply {
                 match self {
-                    $(Self::$name($it) => $module::$rule(catalog, revision, $argument, changes),)+
+                    $(Self::$name($it) => $module::$handler(catalog, revision, $argument, changes),)+
                     Self::Unknown => Reply::Done(revision),
                 }
             }
@@ -41,7 +41,7 @@ macro_rules! commands {
             #[must_use]
             pub fn describe(&self) -> String {
                 match self {
-                    $(Self::$name($it) => $shown.into(),)+
+                    $(Self::$name($it) => $description.into(),)+
                     Self::Unknown => "a command of a newer version".to_owned(),
                 }
             }

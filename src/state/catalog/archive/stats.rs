@@ -17,7 +17,7 @@ pub struct TableStats {
 pub fn table_stats(catalog: &Catalog) -> Vec<TableStats> {
     let mut tables: Vec<TableStats> = Vec::new();
     for (key, value) in catalog.rows() {
-        let Some(name) = key.called() else { continue };
+        let Some(name) = key.label() else { continue };
         let bytes = key.to_bytes().len() + value.len();
         match tables.iter_mut().find(|table| table.name == name) {
             Some(table) => {

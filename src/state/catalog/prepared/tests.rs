@@ -32,7 +32,7 @@ fn parse_command(line: &str) -> Command {
         };
         let service = value("service=").unwrap_or("web").to_owned();
         Box::new(PreparedQuery {
-            id: self::query_id(id),
+            id: query_id(id),
             name: if name == "-" { String::new() } else { name.to_owned() },
             session: value("session=").map(session_id),
             token: String::new(),
@@ -70,9 +70,7 @@ fn parse_command(line: &str) -> Command {
         ["end", id] => {
             Command::SessionDestroy(SessionDestroy { id: session_id(id), is_expired: false })
         }
-        ["delete", id] => {
-            Command::PreparedQueryDelete(PreparedQueryDelete { id: self::query_id(id) })
-        }
+        ["delete", id] => Command::PreparedQueryDelete(PreparedQueryDelete { id: query_id(id) }),
         _ => panic!("no command: {line}"),
     }
 }

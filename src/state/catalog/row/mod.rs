@@ -9,8 +9,8 @@ macro_rules! tables {
     (|$catalog:ident| $(
         $(#[$doc:meta])*
         $table:ident $(($($part:ident: $type:ty),+))? {
-            letter: $letter:tt,
-            called: $called:expr,
+            prefix: $prefix:tt,
+            label: $label:expr,
             keys: $keys:expr,
             value: $value:expr,
             load: |$loaded:pat_param| $load:expr,
@@ -27,15 +27,15 @@ macro_rules! tables {
             #[must_use]
             pub fn to_bytes(&self) -> Vec<u8> {
                 match self {
-                    $(Self::$table $(($($part),+))? => join($letter, &[$($($part),+)?]),)+
+                    $(Self::$table $(($($part),+))? => join($prefix, &[$($($part),+)?]),)+
                 }
             }
 
             /// What people call the rows of its table.
             #[must_use]
-            pub fn called(&self) -> Option<&'static str> {
+            pub fn label(&self) -> Option<&'static str> {
                 match self {
-                    $(Self::$table { .. } => $called,)+
+                    $(Self::$table { .. } => $label,)+
                 }
             }
         }
@@ -65,7 +65,7 @@ macro_rules! tables {
             pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
                 let $catalog = self;
                 match key.first().copied() {
-                    $(Some($letter) => load(key, value, |$loaded| {
+                    $(Some($prefix) => load(key, value, |$loaded| {
                         $load;
                         Some(())
                     }),)+
@@ -74,7 +74,7 @@ macro_rules! tables {
             }
         }
 
-        const _: () = assert!(super::key::ascend(&[$($letter),+]), "tables stand in the order of their letters");
+        const _: () = assert!(super::key::ascend(&[$($prefix),+]), "tables stand in the order of their letters");
     };
 }
 

@@ -4,7 +4,7 @@
 //! | field | says |
 //! |---|---|
 //! | `letter` | the first byte of each stored key; data dirs depend on it |
-//! | `called` | what `snapshot inspect` calls the rows; nothing for bookkeeping |
+//! | `label` | what `snapshot inspect` calls the rows; nothing for bookkeeping |
 //! | `keys` | all rows that the table has, in order |
 //! | `value` | what is stored of one row; `?` where the row is gone |
 //! | `load` | how a stored value gets back into the catalog; `?` where its node is missing |
@@ -33,60 +33,60 @@ tables! {
     |catalog|
     /// When the tables last changed.
     Tables {
-        letter: b'A',
-        called: None,
+        prefix: b'A',
+        label: None,
         keys: [RowKey::Tables],
         value: catalog.tables,
         load: |tables| catalog.tables = tables,
     }
     /// What the leader does with servers by itself.
     Autopilot {
-        letter: b'B',
-        called: Some("autopilot settings"),
+        prefix: b'B',
+        label: Some("autopilot settings"),
         keys: [RowKey::Autopilot],
         value: catalog.autopilot.as_ref()?,
         load: |entry| catalog.autopilot = Some(Arc::new(entry)),
     }
     AclPolicy(id: UuidText) {
-        letter: b'C',
-        called: Some("policies"),
+        prefix: b'C',
+        label: Some("policies"),
         keys: catalog.acl.policies.keys().cloned().map(RowKey::AclPolicy),
         value: catalog.acl.policies.get(id)?,
         load: |policy| catalog.put_acl_policy(&Arc::new(policy)),
     }
     AclRole(id: UuidText) {
-        letter: b'D',
-        called: Some("roles"),
+        prefix: b'D',
+        label: Some("roles"),
         keys: catalog.acl.roles.keys().cloned().map(RowKey::AclRole),
         value: catalog.acl.roles.get(id)?,
         load: |role| catalog.put_acl_role(&Arc::new(role)),
     }
     AclToken(id: UuidText) {
-        letter: b'E',
-        called: Some("tokens"),
+        prefix: b'E',
+        label: Some("tokens"),
         keys: catalog.acl.tokens.keys().cloned().map(RowKey::AclToken),
         value: catalog.acl.tokens.get(id)?,
         load: |token| catalog.put_acl_token(&Arc::new(token)),
     }
     /// An auth method, by its folded name.
     AuthMethod(name: String) {
-        letter: b'F',
-        called: Some("auth methods"),
+        prefix: b'F',
+        label: Some("auth methods"),
         keys: catalog.acl.methods.keys().cloned().map(RowKey::AuthMethod),
         value: catalog.acl.methods.get(name)?,
         load: |method| catalog.put_auth_method(&Arc::new(method)),
     }
     BindingRule(id: UuidText) {
-        letter: b'G',
-        called: Some("binding rules"),
+        prefix: b'G',
+        label: Some("binding rules"),
         keys: catalog.acl.bindings.keys().cloned().map(RowKey::BindingRule),
         value: catalog.acl.bindings.get(id)?,
         load: |rule| catalog.put_binding_rule(&Arc::new(rule)),
     }
     /// The records of one name in a zone that takes updates.
     ZoneName(zone: String, name: String) {
-        letter: b'H',
-        called: Some("names of DNS zones"),
+        prefix: b'H',
+        label: Some("names of DNS zones"),
         keys: catalog.zones.iter().flat_map(|(apex, zone)| {
             zone.names.keys().map(|name| RowKey::ZoneName(apex.clone(), name.clone()))
         }),
@@ -103,16 +103,16 @@ tables! {
     }
     /// The result of a recent update.
     Receipt(receipt: UpdateReceipt) {
-        letter: b'I',
-        called: None,
+        prefix: b'I',
+        label: None,
         keys: catalog.update_receipts.keys().copied().map(RowKey::Receipt),
         value: catalog.update_receipts.get_key_value(receipt)?,
         load: |(receipt, outcome)| catalog.update_receipts.insert(receipt, outcome),
     }
     /// A node with its revision.
     Node(name: NodeName) {
-        letter: b'N',
-        called: Some("nodes"),
+        prefix: b'N',
+        label: Some("nodes"),
         keys: catalog.nodes.keys().cloned().map(RowKey::Node),
         value: {
             let entry = catalog.nodes.get(name)?;
@@ -122,8 +122,8 @@ tables! {
     }
     /// Where a node is in the network.
     Coordinates(node: NodeName) {
-        letter: b'O',
-        called: Some("coordinates of nodes"),
+        prefix: b'O',
+        label: Some("coordinates of nodes"),
         keys: catalog.coordinates.keys().cloned().map(RowKey::Coordinates),
         value: CoordinatesRow { node: folded_node_name(node)?, known: (**catalog.coordinates.get(node)?).clone() },
         load: |CoordinatesRow { node, known }| {
@@ -132,15 +132,15 @@ tables! {
         },
     }
     PreparedQuery(id: PreparedQueryId) {
-        letter: b'Q',
-        called: Some("prepared queries"),
+        prefix: b'Q',
+        label: Some("prepared queries"),
         keys: catalog.prepared_queries.keys().cloned().map(RowKey::PreparedQuery),
         value: catalog.prepared_query(id)?,
         load: |query| catalog.put_prepared_query(&Arc::new(query)),
     }
     Service(node: NodeName, id: ServiceId) {
-        letter: b'S',
-        called: Some("services"),
+        prefix: b'S',
+        label: Some("services"),
         keys: catalog.nodes.iter().flat_map(|(node, entry)| {
             entry.services.keys().map(|id| RowKey::Service(node.clone(), id.clone()))
         }),
@@ -155,8 +155,8 @@ tables! {
         },
     }
     Check(node: NodeName, id: CheckId) {
-        letter: b'T',
-        called: Some("checks"),
+        prefix: b'T',
+        label: Some("checks"),
         keys: catalog.nodes.iter().flat_map(|(node, entry)| {
             entry.checks.keys().map(|id| RowKey::Check(node.clone(), id.clone()))
         }),
@@ -169,8 +169,8 @@ tables! {
     }
     /// When a service last changed.
     ServiceRevision(name: ServiceName) {
-        letter: b'U',
-        called: None,
+        prefix: b'U',
+        label: None,
         keys: catalog.services.keys().cloned().map(RowKey::ServiceRevision),
         value: {
             let entry = catalog.services.get(name)?;
@@ -184,38 +184,38 @@ tables! {
         },
     }
     Key(key: KvKey) {
-        letter: KV_TABLE,
-        called: Some("keys"),
+        prefix: KV_TABLE,
+        label: Some("keys"),
         keys: catalog.kv.keys().cloned().map(RowKey::Key),
         value: catalog.kv.get(key)?,
         load: |pair| catalog.put_kv_pair(&Arc::new(pair)),
     }
     Tombstone(key: KvKey) {
-        letter: TOMBSTONE_TABLE,
-        called: Some("deleted keys"),
+        prefix: TOMBSTONE_TABLE,
+        label: Some("deleted keys"),
         keys: catalog.tombstones.keys().cloned().map(RowKey::Tombstone),
         value: TombstoneRow { name: key.clone(), revision: *catalog.tombstones.get(key)? },
         load: |TombstoneRow { name, revision }| catalog.tombstones.insert(name, revision),
     }
     Session(id: SessionId) {
-        letter: b'X',
-        called: Some("sessions"),
+        prefix: b'X',
+        label: Some("sessions"),
         keys: catalog.sessions.keys().copied().map(RowKey::Session),
         value: catalog.sessions.get(id)?,
         load: |session| catalog.put_session(&Arc::new(session)),
     }
     /// Until when nobody may have the lock of a key.
     LockDelay(key: KvKey) {
-        letter: b'Y',
-        called: Some("lock delays"),
+        prefix: b'Y',
+        label: Some("lock delays"),
         keys: catalog.lock_delays.keys().cloned().map(RowKey::LockDelay),
         value: LockDelayRow { key: key.clone(), until: *catalog.lock_delays.get(key)? },
         load: |LockDelayRow { key, until }| catalog.set_lock_delay(&key, until),
     }
     /// A part of a backup that is about to be restored.
     Staged(number: u32) {
-        letter: STAGED_TABLE,
-        called: None,
+        prefix: STAGED_TABLE,
+        label: None,
         keys: catalog.staged.iter().flat_map(|staged| staged.parts.keys().copied().map(RowKey::Staged)),
         value: {
             let staged = catalog.staged.as_ref()?;
