@@ -1,4 +1,4 @@
-//! Bytes → a small file that only its owner may read, and that a crash leaves as it was or as it is to be.
+//! Writes small files atomically, with read access for the owner only.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -6,10 +6,11 @@ use std::path::Path;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{self as fs, OpenOptions};
 
-/// Writes a new file beside the old one, and moves it into its place. The move itself is durable once the folder is synced.
+/// Writes a temporary file next to `path` and renames it to `path`, so that a crash leaves either
+/// the old or the new contents. The rename is durable only after the directory is synced.
 ///
 /// # Errors
-/// Where one of the two files cannot be written.
+/// Returns an error if writing or renaming the file fails.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("tmp");
     let mut options = OpenOptions::new();

@@ -1,6 +1,7 @@
-//! What all other floors use: the vocabulary, supervision of tasks, listeners, small files, TLS.
+//! Provides the building blocks of all other crates: core types, task supervision, listeners,
+//! atomic file writes and TLS.
 //!
-//! `src/lib.rs` has the map of all floors and rooms.
+//! See `src/lib.rs` for a map of all crates and modules.
 
 pub mod model;
 

@@ -1,4 +1,4 @@
-//! Address → whether another connection of it is taken.
+//! Limits the number of open connections, in total and per client.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,44 +10,44 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::model::limits::CONNECTIONS_REFUSED_MAX;
 use crate::model::lock::lock;
 
-/// How many connections each client has, on all listeners of one protocol together.
+/// Counts and limits the open connections across all listeners of one protocol.
 pub struct ConnectionLimiter {
     metrics: ConnectionMetrics,
-    /// Open connections by client.
+    /// Number of open connections per client.
     open: Mutex<HashMap<PeerAddress, u32>>,
     count: AtomicUsize,
-    /// How many one may have; 0 for any number.
+    /// Connection limit per client; 0 means unlimited.
     per_client_max: AtomicU32,
-    /// How many there may be.
+    /// Connection limit for all clients together.
     max: usize,
-    /// Places for those that are being refused: each still holds a file open.
+    /// Limits the connections that are being refused, since each still uses a file descriptor.
     refusal_permits: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionMetrics {
-    /// The gauge of open connections.
+    /// Name of the gauge of open connections.
     pub connections: &'static str,
-    /// The counter of connections that were refused.
+    /// Name of the counter of refused connections.
     pub refused: &'static str,
 }
 
-/// Who counts as one client: an address, or all who come through sockets of the file system, as in Consul.
+/// Identifies a client for the connection limit. As in Consul, all Unix socket peers count as a
+/// single client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PeerAddress {
     Ip(IpAddr),
-    /// Those on this machine.
     UnixSocket,
 }
 
-/// A connection that counts until it is dropped.
+/// Counts one connection against the limits until dropped.
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     peer: PeerAddress,
 }
 
 impl ConnectionLimiter {
-    /// Room for so many connections in all, and for so many of each client.
+    /// Creates a limiter that allows `max` connections in total and `per_client_max` per client.
     #[must_use]
     pub fn new(metrics: ConnectionMetrics, max: usize, per_client_max: u32) -> Self {
         let per_client_max = AtomicU32::new(per_client_max);
@@ -56,12 +56,12 @@ impl ConnectionLimiter {
         Self { metrics, open, count, per_client_max, max, refusal_permits }
     }
 
-    /// Changes how many one may have. Those that are open stay.
+    /// Changes the per-client limit. Open connections are not affected.
     pub fn set_per_client_max(&self, per_client_max: u32) {
         self.per_client_max.store(per_client_max, Ordering::Relaxed);
     }
 
-    /// Counts another connection; nothing where it is one too many.
+    /// Returns a permit for a new connection, or `None` if a limit has been reached.
     pub fn try_acquire(self: &Arc<Self>, peer: PeerAddress) -> Option<ConnectionPermit> {
         let per_client_max = self.per_client_max.load(Ordering::Relaxed);
         let mut open = self.lock();
@@ -77,7 +77,8 @@ impl ConnectionLimiter {
         Some(ConnectionPermit { limiter: Arc::clone(self), peer })
     }
 
-    /// A place for a connection that is told why it is refused; nothing where there are too many of them.
+    /// Returns a permit to send an error response on a refused connection, or `None` if too many
+    /// refusals are in progress.
     pub fn try_acquire_refusal(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.refusal_permits).try_acquire_owned().ok()
     }

@@ -1,6 +1,8 @@
-//! An answer that ends a connection → read by a client that still sends.
+//! Closes a connection gracefully, so that a client that is still sending can read the final
+//! response.
 //!
-//! The kernel answers what nobody reads with a reset, by which a client loses what it has not read yet (RFC 9112 §9.6).
+//! Closing a socket with unread data makes the kernel send a reset, and the client then loses any
+//! data it has not read yet (RFC 9112 §9.6).
 
 use std::time::Duration;
 
@@ -10,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::model::limits::HTTP_LINGER_BYTES_MAX;
 
-/// Says that nothing more comes, and waits until the client hangs up too, whatever it sends; but not for long, and not
-/// beyond a stop.
+/// Shuts down the write half, then discards incoming data until the client closes the connection,
+/// `linger_time` elapses or `stop` is cancelled.
 pub async fn lingering_close(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     linger_time: Duration,
     stop: &CancellationToken,
 ) {
-    // In a box, so that connections that go on do not keep the room for it.
+    // Boxed so that this future does not increase the size of every connection's task.
     let read = Box::pin(async {
         stream.shutdown().await?;
         copy(&mut stream.take(HTTP_LINGER_BYTES_MAX), &mut sink()).await
     });
-    // Who is gone has nothing to lose.
+    // Ignore errors: a client that has already disconnected cannot lose the response.
     let _ = stop.run_until_cancelled(timeout(linger_time, read)).await;
 }

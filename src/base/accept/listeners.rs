@@ -23,7 +23,7 @@ impl TcpListeners {
         Self { listeners, next_index: AtomicUsize::new(0) }
     }
 
-    /// The bound addresses.
+    /// Returns the bound addresses.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok())
     }

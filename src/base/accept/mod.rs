@@ -1,11 +1,11 @@
-//! Takes connections from a listener until a stop, and bounds how many each client has. All servers of streams use it.
+//! Implements the accept loop and the per-client connection limits that all stream servers share.
 //!
-//! Invariants
-//! - A stop takes no further connection, however many wait.
-//! - Where the process or the system has no room for another one, the loop pauses and tries again: trying at once
-//!   would only burn the processor. It says so at most once a minute.
-//! - Connections that ended are forgotten before there are more.
-//! - A panic of the loop ends neither the listener nor a connection.
+//! Invariants:
+//! - No connection is accepted after shutdown is requested, even if some are pending.
+//! - If the process or the system is out of resources, the loop sleeps before it retries, to avoid
+//!   spinning. It logs a warning at most once a minute.
+//! - Finished connection tasks are reaped before new connections are accepted.
+//! - A panic in the loop closes neither the listener nor the open connections.
 
 mod limiter;
 
@@ -30,17 +30,17 @@ pub use self::linger::lingering_close;
 pub use self::listeners::TcpListeners;
 use crate::supervise::TaskSupervisor;
 
-/// An open connection, whatever it runs over.
+/// An open connection over any stream transport.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
 
-/// What connections come from.
+/// A listener that yields incoming connections.
 pub trait Accept {
     type Stream;
-    /// Who is at its other end.
+    /// Identifies the remote end of a connection.
     type Peer;
-    /// Waits for the next one.
+    /// Waits for the next incoming connection.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
 }
 
@@ -53,8 +53,10 @@ impl Accept for TcpListener {
     }
 }
 
-/// Hands every connection to `take`, which serves it in `connections` or drops it, until `stop`. `protocol` is what
-/// the log calls them.
+/// Accepts connections until `stop` is cancelled.
+///
+/// `on_connection` either spawns a task for the connection in `connections` or drops it. `protocol`
+/// names the listener in log messages.
 pub async fn accept_until_stopped<L: Accept>(
     listener: &L,
     protocol: &'static str,
@@ -79,8 +81,8 @@ async fn accept<L: Accept>(
     let mut last_warning: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
-            // A stop goes first: a flood of connections must not put it off. What has ended is forgotten before
-            // there is more.
+            // Check for shutdown first, so that a flood of connections cannot delay it. Then reap
+            // finished tasks before accepting new connections.
             biased;
             () = stop.cancelled() => return,
             Some(_) = connections.join_next() => continue,
@@ -97,7 +99,7 @@ async fn accept<L: Accept>(
                 }
                 stop.run_until_cancelled(sleep(ACCEPT_RETRY_DELAY)).await;
             }
-            // accept(2): what befell the connection before it was taken says nothing about the next one.
+            // Other errors affect only this connection, so retry immediately (see accept(2)).
             Err(error) => {
                 tracing::debug!(error = %error, "a connection of {protocol} was gone before it was accepted");
             }
@@ -105,25 +107,25 @@ async fn accept<L: Accept>(
     }
 }
 
-/// Waits for connections to end, for some time; returns whether all did.
+/// Waits up to `DRAIN_TIMEOUT` for the connections to close. Returns `true` if all of them did.
 pub async fn drain_connections(connections: &mut JoinSet<()>) -> bool {
     let all_closed = async { while connections.join_next().await.is_some() {} };
     tokio::time::timeout(DRAIN_TIMEOUT, all_closed).await.is_ok()
 }
 
-/// Whether the process or the system has no room for another connection.
+/// Returns whether the process or the system has run out of file descriptors or memory.
 fn is_out_of_resources(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM))
 }
 
-/// How long to wait where a connection cannot be accepted.
+/// Delay before retrying `accept` after running out of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How long nothing is said of it again, however often it happens.
+/// Minimum interval between warnings about failed `accept` calls.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long answers that are under way may take after a stop.
+/// Time that in-flight requests have to complete during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

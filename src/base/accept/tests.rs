@@ -3,7 +3,7 @@ use std::sync::Mutex;
 
 use super::*;
 
-/// A listener that gives what it was told to, then nothing more.
+/// A listener that yields the scripted results in order, then blocks forever.
 struct ScriptedListener(Mutex<VecDeque<io::Result<u32>>>);
 
 impl Accept for ScriptedListener {
@@ -19,7 +19,8 @@ impl Accept for ScriptedListener {
     }
 }
 
-/// Which connections are taken of what a listener gives, and how long the loop pauses.
+/// Runs the accept loop on `results`, and asserts which connections it accepts and how long it
+/// sleeps in total.
 async fn check(results: Vec<io::Result<u32>>, expected: &[u32], pause: Duration) {
     let (listener, stop) = (ScriptedListener(Mutex::new(results.into())), CancellationToken::new());
     let (mut connections, mut streams) = (JoinSet::new(), Vec::new());
@@ -30,7 +31,7 @@ async fn check(results: Vec<io::Result<u32>>, expected: &[u32], pause: Duration)
             streams.push(stream);
             last = Instant::now();
         });
-    // The clock runs by itself once nothing is left to do.
+    // The paused clock advances automatically once all tasks are idle.
     let _ = tokio::time::timeout(Duration::from_secs(3_600), accepting).await;
     assert_eq!(streams, expected);
     assert_eq!(last - started, pause);

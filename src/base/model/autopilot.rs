@@ -1,4 +1,4 @@
-//! What the leader does with servers by itself, as an operator decided.
+//! Defines the settings of autopilot, the leader's automatic management of servers.
 
 use std::time::Duration;
 
@@ -6,25 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::number::Revision;
 
-/// The settings of a cluster's autopilot. The defaults are Consul's.
+/// The autopilot settings of a cluster. The defaults match Consul's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AutopilotConfig {
-    /// Whether a dead server is removed once a new one took its place.
+    /// Whether to remove a dead server once a new one has replaced it.
     pub cleanup_dead_servers: bool,
-    /// How long a healthy server may not have heard the leader.
+    /// Maximum time since a server's last contact with the leader before it is considered
+    /// unhealthy.
     pub last_contact_threshold: Duration,
-    /// How many log entries a healthy server may be behind.
+    /// Maximum number of log entries that a healthy server may lag behind.
     pub max_trailing_logs: u64,
-    /// Below how many servers none is removed.
+    /// Autopilot never reduces the number of servers below this value.
     pub min_quorum: u64,
-    /// How long a new server has to be healthy before it may vote.
+    /// How long a new server must be healthy before it becomes a voter.
     pub server_stabilization_time: Duration,
-    /// Kept for clients; nothing follows from it.
+    /// Stored for client compatibility; has no effect.
     pub redundancy_zone_tag: String,
-    /// Kept for clients; nothing follows from it.
+    /// Stored for client compatibility; has no effect.
     pub disable_upgrade_migration: bool,
-    /// Kept for clients; nothing follows from it.
+    /// Stored for client compatibility; has no effect.
     pub upgrade_version_tag: String,
 }
 
@@ -43,12 +44,10 @@ impl Default for AutopilotConfig {
     }
 }
 
-/// The settings as the catalog holds them.
+/// The autopilot settings as stored in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotEntry {
     pub settings: AutopilotConfig,
-    /// When they were first there.
     pub create_revision: Revision,
-    /// When they last changed.
     pub modify_revision: Revision,
 }

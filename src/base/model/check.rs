@@ -1,4 +1,4 @@
-//! A health check's last word, as the catalog holds it.
+//! Defines a health check and its latest result, as stored in the catalog.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,70 +12,68 @@ use crate::model::number::Revision;
 use crate::model::redact::redact;
 use crate::model::time::Now;
 
-/// One check of a node, or of one service on it.
+/// A health check of a node or of one of its services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// The node that it is about.
     pub node: NodeName,
-    /// Unique on its node.
+    /// Unique within the node.
     pub id: CheckId,
     #[serde(default)]
     pub name: String,
     pub status: HealthStatus,
-    /// For people, from whoever defined it.
+    /// Human-readable notes from the check's definition.
     #[serde(default)]
     pub notes: String,
-    /// What the last run printed.
+    /// Output of the most recent run.
     #[serde(default)]
     pub output: String,
-    /// The service that it is about; without one it is about the whole node.
+    /// The checked service, or `None` for a node-level check.
     #[serde(default)]
     pub service: Option<CheckedService>,
-    /// What kind of probe it is: `ttl`, `http`, `tcp`; empty if nobody said.
+    /// The probe type, such as `ttl`, `http` or `tcp`; empty if unknown.
     #[serde(default)]
     pub kind: String,
-    /// How it is done, where somebody registered that for programs that do it.
+    /// How to run the check, if it was registered for an external monitor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
-    /// Since when it says so, by the clock of who proposed it; 0 where nobody noted it.
+    /// Time of the last status change, by the clock of the proposing node; 0 if it was not
+    /// recorded.
     #[serde(default)]
     pub status_since: Now,
-    /// When it was first registered.
     #[serde(default)]
     pub create_revision: Revision,
-    /// When it last changed.
     #[serde(default)]
     pub modify_revision: Revision,
 }
 
 impl Check {
-    /// Whether it is the one that the leader keeps on an agent's node. An agent may state another one of the same id: its
-    /// checks say what kind they are.
+    /// Returns whether this is the `serfHealth` check that the leader maintains on an agent's node.
+    /// An agent may register its own check with that ID, but agent checks always have a `kind`.
     #[must_use]
     pub fn is_leader_managed(&self) -> bool {
         self.kind.is_empty() && self.is_serf_health()
     }
 
-    /// Whether it is about a node's agent, whoever states it.
+    /// Returns whether the check has the ID `serfHealth`, regardless of how it was registered.
     #[must_use]
     pub fn is_serf_health(&self) -> bool {
         self.id.as_str().eq_ignore_ascii_case(SERF_HEALTH)
     }
 
-    /// Whether it stands for the maintenance of its node or service.
+    /// Returns whether this check marks its node or service as in maintenance.
     #[must_use]
     pub fn is_maintenance(&self) -> bool {
         let id = self.id.as_str();
         id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
     }
 
-    /// Whether its node was restored from a snapshot, and the agent has not joined yet.
+    /// Returns whether the node was restored from a snapshot and its agent has not joined yet.
     #[must_use]
     pub fn is_awaiting_agent(&self) -> bool {
         self.is_leader_managed() && self.output.starts_with(AWAITING_AGENT_PREFIX)
     }
 
-    /// What it says, in the word of the API.
+    /// Returns the status string for the API, preferring the custom status of an external check.
     #[must_use]
     pub fn status_str(&self) -> &str {
         let custom = self.definition.as_ref().map_or("", |definition| &definition.status);
@@ -83,71 +81,70 @@ impl Check {
     }
 }
 
-/// How a check is done, as a registration states it for a program that does so (consul-esm): the catalog only
-/// keeps it. What an agent does itself is its own affair.
+/// A check definition registered for an external monitor such as consul-esm. The catalog only
+/// stores it. Checks that an agent runs itself do not use this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExternalCheckDefinition {
-    /// What to ask over HTTP.
+    /// URL of an HTTP check.
     pub http: String,
-    /// Whether any certificate will do.
     pub tls_skip_verify: bool,
-    /// Header lines to send.
+    /// HTTP request headers.
     pub header: BTreeMap<String, Vec<String>>,
-    /// The method to ask with.
     pub method: String,
     pub body: String,
-    /// What to connect to: `host:port`.
+    /// Target of a TCP check, as `host:port`.
     pub tcp: String,
-    /// From one run to the next; zero where it is not stated, as the other two.
+    /// Time between runs; zero if unset.
     pub interval: Duration,
-    /// How long a run may take.
+    /// Timeout of each run; zero if unset.
     pub timeout: Duration,
-    /// How long it may be critical before its service is deregistered.
+    /// How long the check may be critical before its service is deregistered; zero if unset.
     pub deregister_after: Duration,
-    /// What the check says, where that is a word of its own; it counts as a warning, as in Consul.
+    /// A non-standard status string, if any. As in Consul, it is treated as a warning.
     pub status: String,
 }
 
-/// The service that a check is about; name and tags are kept up to date by the catalog.
+/// The service that a check belongs to. The catalog keeps the name and tags up to date.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedService {
     pub id: ServiceId,
-    /// The instance's service name.
     pub name: ServiceName,
     #[serde(default)]
     pub tags: Vec<Tag>,
 }
 
-/// The check that says whether a node's agent is alive. Consul's id, since clients look for it.
+/// ID of the check that reports whether a node's agent is alive. It matches Consul's because
+/// clients look for it.
 pub const SERF_HEALTH: &str = "serfHealth";
 
-/// What `serfHealth` says of a node that was restored from a snapshot, until its agent joins.
+/// Returns the `serfHealth` output for a node that was restored from a snapshot and whose agent has
+/// not joined yet.
 #[must_use]
 pub fn awaiting_agent_output(until: Now) -> String {
     format!("{AWAITING_AGENT_PREFIX} until {until} to join")
 }
 
-/// How that text begins.
+/// Prefix by which the output of `awaiting_agent_output` is recognized.
 pub const AWAITING_AGENT_PREFIX: &str = "its node was restored from a snapshot, and its agent has";
 
-/// The critical check of a node in maintenance.
+/// ID of the critical check that marks a node as in maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 
-/// What the id of a service's maintenance check starts with.
+/// ID prefix of the check that marks a service as in maintenance.
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
-/// The reason of a maintenance, from the notes of its check; nothing where nobody gave one.
+/// Returns the maintenance reason from a check's notes, or `None` if no reason was given.
 #[must_use]
 pub fn maintenance_reason(notes: &str) -> Option<&str> {
     Some(notes).filter(|notes| !notes.ends_with(NO_MAINTENANCE_REASON))
 }
 
-/// How Consul's notes end where no reason was given.
+/// Suffix of Consul's default notes for a maintenance without a reason.
 const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
 
-/// The first line of an output that says something, as far as a log or a table shows it, without
-/// credentials.
+/// Returns the first non-blank line of a check's output, with credentials redacted and truncated
+/// for logs and tables.
 #[must_use]
 pub fn output_headline(output: &str) -> String {
     let line = output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();

@@ -1,21 +1,21 @@
-//! Places in texts and what is wrong there → lines for people: `file:line:column: text`, then a hint.
+//! Defines configuration errors, which are displayed as `file:line:column: message` followed by a
+//! hint.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Where something was stated.
+/// A position in a configuration source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceLocation {
-    /// The file's path, `-hcl`, or a flag.
+    /// A file path, `-hcl`, or the name of a flag.
     pub source: Arc<str>,
-    /// Line, counted from 1; 0 where the source has no lines, as a flag.
+    /// 1-based line number; 0 if the source has no lines, as with a flag.
     pub line: u32,
-    /// Column in characters, counted from 1; 0 where the whole source is meant.
+    /// 1-based column in characters; 0 if the location refers to the whole source.
     pub column: u32,
 }
 
 impl SourceLocation {
-    /// A source as a whole.
     #[must_use]
     pub fn whole_source(source: &Arc<str>) -> Self {
         Self { source: Arc::clone(source), line: 0, column: 0 }
@@ -32,27 +32,25 @@ impl fmt::Display for SourceLocation {
     }
 }
 
-/// One thing that is wrong with what an operator wrote.
+/// An error in the operator's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// Where; nowhere where the sum of all sources is meant.
+    /// `None` if the error concerns the merged configuration rather than a single source.
     pub location: Option<SourceLocation>,
     pub message: String,
     pub hint: Option<String>,
 }
 
 impl ConfigError {
-    /// A fault at a place.
     pub fn at(location: &SourceLocation, message: impl Into<String>) -> Self {
         Self { location: Some(location.clone()), message: message.into(), hint: None }
     }
 
-    /// A fault of all sources together.
+    /// Creates an error about the merged configuration as a whole.
     pub fn without_location(message: impl Into<String>) -> Self {
         Self { location: None, message: message.into(), hint: None }
     }
 
-    /// The fault with a piece of advice.
     #[must_use]
     pub fn with_hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }

@@ -1,4 +1,5 @@
-//! A service or a check as a file or an agent call states it: legal, but not yet in the catalog.
+//! Defines validated service and check definitions, as read from a file or the agent API before
+//! they reach the catalog.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,45 +15,44 @@ use crate::model::number::Weights;
 use crate::model::service::TaggedAddress;
 use crate::model::time::Now;
 
-/// A service as its owner states it.
+/// A service as defined in a configuration file or through the agent API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceDefinition {
-    /// Unique on the agent; the name where none was stated.
+    /// Unique within the agent. Defaults to the service name.
     pub id: ServiceId,
-    /// What clients ask for.
     pub name: ServiceName,
     #[serde(default)]
     pub tags: Vec<Tag>,
-    /// Its own address, if it is not the node's.
+    /// `None` if the service uses the node's address.
     #[serde(default)]
     pub address: Option<Address>,
     #[serde(default)]
     pub tagged_addresses: BTreeMap<String, TaggedAddress>,
     #[serde(default)]
     pub meta: Meta,
-    /// Port; 0 for none.
+    /// 0 if the service has no port.
     #[serde(default)]
     pub port: u16,
-    /// Share of the traffic by health.
+    /// Relative share of traffic for each health status.
     #[serde(default)]
     pub weights: Weights,
-    /// Whether the catalog's tags win over these.
+    /// Whether tags in the catalog take precedence over the tags in this definition.
     #[serde(default)]
     pub enable_tag_override: bool,
-    /// What it is in a service mesh, if it is part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Box<MeshConfig>>,
-    /// Its checks, each with [`CheckDefinition::service_id`] set to this service and an id: the stated
-    /// one, `service:<id>` for the only one, or `service:<id>:<n>` counted from 1.
+    /// The service's checks, each with [`CheckDefinition::service_id`] set to this service. A
+    /// check's ID defaults to `service:<id>` if it is the only one, and otherwise to
+    /// `service:<id>:<n>`, counting from 1.
     #[serde(default)]
     pub checks: Vec<CheckDefinition>,
-    /// The ACL token to register with; empty for the agent's own.
+    /// The ACL token to register with; empty to use the agent's token.
     #[serde(default)]
     pub token: String,
 }
 
 impl ServiceDefinition {
-    /// Whether another one says the same, in the same spelling.
+    /// Returns whether two definitions are equal, including the case of the ID and name.
     #[must_use]
     pub fn is_identical(&self, other: &Self) -> bool {
         let has_same_case =
@@ -61,43 +61,42 @@ impl ServiceDefinition {
     }
 }
 
-/// A check as its owner states it.
+/// A check as defined in a configuration file or through the agent API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckDefinition {
-    /// Unique on the agent.
+    /// Unique within the agent.
     pub id: CheckId,
     pub name: String,
     #[serde(default)]
     pub notes: String,
-    /// The service that it is about; without one, the node.
+    /// The checked service, or `None` for a node-level check.
     #[serde(default)]
     pub service_id: Option<ServiceId>,
-    /// What it says before its first run; critical unless stated.
+    /// Status before the first run. Defaults to critical.
     #[serde(default)]
     pub initial_status: Option<HealthStatus>,
-    /// What is done to find out.
     pub probe: Probe,
-    /// Successes in a row that turn it passing; 0 is as good as 1.
+    /// Consecutive successes required to become passing; 0 is treated as 1.
     #[serde(default)]
     pub success_before_passing: u32,
-    /// Failures in a row that turn it warning; the critical one's where it is 0.
+    /// Consecutive failures required to become warning; 0 means `failures_before_critical`.
     #[serde(default)]
     pub failures_before_warning: u32,
-    /// Failures in a row that turn it critical; 0 is as good as 1.
+    /// Consecutive failures required to become critical; 0 is treated as 1.
     #[serde(default)]
     pub failures_before_critical: u32,
-    /// Kept output, in bytes; the agent's setting where none was stated.
+    /// Limit on the stored output. Defaults to the agent's setting.
     #[serde(default)]
     pub output_bytes_max: Option<usize>,
-    /// How long it may be critical before its service is deregistered.
+    /// How long the check may be critical before its service is deregistered.
     #[serde(default)]
     pub deregister_after: Option<Duration>,
-    /// The ACL token to register with; empty for the agent's own.
+    /// The ACL token to register with; empty to use the agent's token.
     #[serde(default)]
     pub token: String,
 }
 
-/// What the agent that ran on this machine before kept on disk.
+/// State left on disk by the agent that previously ran on this host.
 #[derive(Debug)]
 pub struct InheritedState {
     /// Services that were registered over HTTP, without their checks.
@@ -106,44 +105,38 @@ pub struct InheritedState {
     pub reports: Vec<TtlReport>,
 }
 
-/// What a client last reported to a TTL check.
+/// The last result that a client reported for a TTL check.
 #[derive(Debug)]
 pub struct TtlReport {
     pub check: CheckId,
     pub status: HealthStatus,
     pub output: String,
-    /// When the TTL is over.
     pub expires_at: Now,
 }
 
-/// What a check does to find out.
+/// The method that a check uses to determine health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
-    /// Waits to be told; critical when nobody spoke for so long.
-    Ttl {
-        /// How long a word counts.
-        ttl: Duration,
-    },
-    /// Asks over HTTP: 2xx passes, 429 warns, anything else is critical.
+    /// Waits for a client to report the status. Critical if no report arrives within the TTL.
+    Ttl { ttl: Duration },
+    /// Sends an HTTP request: 2xx is passing, 429 is warning, anything else is critical.
     Http {
         url: String,
-        /// `GET` unless stated.
+        /// Defaults to `GET`.
         method: String,
-        /// Header lines to send.
         header: BTreeMap<String, Vec<String>>,
         body: String,
-        /// Whether any certificate will do.
         tls_skip_verify: bool,
         /// The name to send as SNI and to verify, instead of the URL's host.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tls_server_name: Option<String>,
-        /// Whether a redirect is the answer, which is critical.
+        /// If set, a redirect is not followed and makes the check critical.
         #[serde(default)]
         disable_redirects: bool,
         timing: ProbeTiming,
     },
     Tcp {
-        /// `host:port`.
+        /// The target, as `host:port`.
         address: String,
         /// If set, the check also requires a TLS handshake.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,79 +145,78 @@ pub enum Probe {
     },
     /// Sends a datagram: critical only if the port is refused or unreachable.
     Udp {
-        /// `host:port`.
+        /// The target, as `host:port`.
         address: String,
         timing: ProbeTiming,
     },
-    /// Asks the health service of gRPC: passing if it says so.
+    /// Calls the gRPC health service: passing if the server reports that it is healthy.
     Grpc {
-        /// `host:port`.
+        /// The target, as `host:port`.
         address: String,
-        /// Which service of the server; empty for the server as a whole.
+        /// The gRPC service to check; empty for the server as a whole.
         #[serde(default)]
         service: String,
-        /// Encrypted, if so.
+        /// `None` for a plaintext connection.
         #[serde(default)]
         tls: Option<ProbeTls>,
         timing: ProbeTiming,
     },
-    /// Sends an HTTP/2 PING: passing if it comes back.
+    /// Sends an HTTP/2 PING: passing if it is acknowledged.
     H2Ping {
-        /// `host:port`.
+        /// The target, as `host:port`.
         address: String,
-        /// Encrypted, if so.
+        /// `None` for a plaintext connection.
         #[serde(default)]
         tls: Option<ProbeTls>,
         timing: ProbeTiming,
     },
-    /// Runs a program: exit 0 passes, 1 warns, anything else is critical.
+    /// Runs a program: exit code 0 is passing, 1 is warning, anything else is critical.
     Script { args: Vec<String>, timing: ProbeTiming },
-    /// Runs a program in a Docker container; exit codes mean what they mean for other programs.
+    /// Runs a program in a Docker container. Exit codes are interpreted as for `Script`.
     Docker {
-        /// The container's id or name.
+        /// The container's ID or name.
         container: String,
         args: Vec<String>,
         timing: ProbeTiming,
     },
-    /// Asks systemd: an active unit passes, one on its way there warns, anything else is critical.
+    /// Queries systemd: an active unit is passing, a unit that is starting is warning, anything
+    /// else is critical.
     OsService {
-        /// The unit, `nginx` or `nginx.service`.
+        /// The unit name, such as `nginx` or `nginx.service`.
         name: String,
         timing: ProbeTiming,
     },
-    /// Says what the checks of a service or node say.
+    /// Mirrors the health of another service or node.
     Alias {
-        /// The node; this one where none was stated.
+        /// Defaults to the local node.
         node: Option<NodeName>,
-        /// The service; the whole node where none was stated.
+        /// `None` to mirror the health of the whole node.
         service: Option<ServiceId>,
     },
-    /// Nothing: it says critical for as long as it is there. Only maintenance has such checks.
+    /// Always critical. Used only to mark a node or service as in maintenance.
     Maintenance,
 }
 
-/// How an encrypted connection is made.
+/// TLS options for a probe's connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeTls {
-    /// Whether any certificate will do.
+    /// Whether to skip verification of the server's certificate.
     #[serde(default)]
     pub skip_verify: bool,
-    /// Whose certificate it has to be, where that is not the host.
+    /// The name to verify the certificate against, instead of the target host.
     #[serde(default)]
     pub server_name: Option<String>,
 }
 
-/// How often a probe runs and how long it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeTiming {
-    /// From one run's start to the next one's, at least 1 s.
+    /// Time between the starts of consecutive runs; at least 1 s.
     pub interval: Duration,
-    /// How long a run may take.
     pub timeout: Duration,
 }
 
 impl Probe {
-    /// The word of the API's `Type`.
+    /// Returns the value of the API's `Type` field.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -242,32 +234,34 @@ impl Probe {
         }
     }
 
-    /// Whether it runs a program that the definition names, which an agent has to allow.
+    /// Returns whether the probe runs a user-specified program, which the agent's configuration
+    /// must allow.
     #[must_use]
     pub fn runs_user_program(&self) -> bool {
         matches!(self, Self::Script { .. } | Self::Docker { .. })
     }
 
-    /// Whether a run starts a process on this machine.
+    /// Returns whether the probe spawns a local process.
     #[must_use]
     pub fn starts_process(&self) -> bool {
         matches!(self, Self::Script { .. } | Self::OsService { .. })
     }
 
-    /// How long a client's report counts, for a check that clients report to.
+    /// Returns the TTL, or `None` if this is not a TTL check.
     #[must_use]
     pub fn ttl(&self) -> Option<Duration> {
         if let Self::Ttl { ttl } = self { Some(*ttl) } else { None }
     }
 
-    /// What an alias check follows: a node, this one where none is named; and a service on it, or the whole node.
+    /// Returns the node and service that an alias check mirrors. A missing node means the local
+    /// node, and a missing service means the whole node.
     #[must_use]
     pub fn alias_target(&self) -> Option<(Option<&NodeName>, Option<&ServiceId>)> {
         let Self::Alias { node, service } = self else { return None };
         Some((node.as_ref(), service.as_ref()))
     }
 
-    /// When it runs, if it does so by the clock.
+    /// Returns the interval and timeout, or `None` if the probe does not run periodically.
     #[must_use]
     pub fn timing(&self) -> Option<ProbeTiming> {
         match self {

@@ -1,4 +1,5 @@
-//! What has to be known before an instance or a node is stopped: the API sends it, and `maint -drain` reads it.
+//! Defines the report that `maint -drain` fetches from the API to decide when an instance or node
+//! can be stopped.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +8,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DrainReport {
-    /// The names of the services that are drained.
+    /// Names of the services being drained.
     pub services: BTreeSet<String>,
-    /// Those of them that are in DNS, and would have no instance there afterwards.
+    /// The drained services that are in DNS now but would have no instance left there.
     pub last_of: BTreeSet<String>,
     /// Whether the catalog shows all of the instances in maintenance.
     pub is_out: bool,
-    /// The longest TTL of an answer that names one of them, in seconds.
+    /// The longest TTL, in seconds, of an answer that contains a drained instance.
     #[serde(rename = "TTL")]
     pub ttl: u32,
 }

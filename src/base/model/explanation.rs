@@ -1,7 +1,8 @@
-//! Why DNS answers a question as it does, station by station: what `dns` finds out, the API sends as JSON, and
-//! the command line reads.
+//! Defines the stage-by-stage explanation of a DNS answer, which the responder builds, the API
+//! returns as JSON, and the CLI prints.
 //!
-//! Names of fields and the words of [`InstanceVerdict`] are for programs and stay; all other texts are for people.
+//! Field names and [`InstanceVerdict`] values are a stable interface for programs. All other
+//! strings are meant for humans.
 
 use std::net::IpAddr;
 
@@ -11,158 +12,156 @@ use crate::model::health::HealthStatus;
 use crate::model::limits::EDNS_UDP_SIZE;
 use crate::model::transport::DnsTransport;
 
-/// What somebody wants to have explained.
+/// Describes the DNS query to explain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExplainRequest {
-    /// The name, as it stands in zone files.
+    /// The query name in zone file syntax.
     pub name: String,
-    /// The type's word or `TYPEn`.
+    /// The query type, as a mnemonic or `TYPEn`.
     pub qtype: String,
-    /// How the query would come.
     pub transport: DnsTransport,
-    /// Bytes that the client takes in one datagram; nothing without EDNS.
+    /// The client's EDNS UDP payload size in bytes, or `None` for a query without EDNS.
     pub udp_size: Option<u16>,
-    /// Whether DNSSEC records are wanted (DO); only with EDNS.
+    /// The DO bit, which requests DNSSEC records. Requires EDNS.
     pub dnssec_ok: bool,
-    /// From where the query would come.
+    /// Source address of the simulated query.
     pub client: IpAddr,
 }
 
 impl ExplainRequest {
-    /// The UDP size of a query that states none: what today's resolvers offer.
+    /// UDP payload size used if the request does not specify one. Matches what current resolvers
+    /// advertise.
     pub const UDP_SIZE_DEFAULT: u16 = EDNS_UDP_SIZE;
 }
 
-/// The five stations of a query. Question, each name with its target and outcome, answer, message.
+/// The five stages of answering a query: the question, the target and the outcome of each name, the
+/// answer, and the encoded message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsExplanation {
     pub question: QuestionReport,
-    /// Each name that was looked up: the one that was asked, then what it is an alias of. None where the answer
-    /// depends on no name.
+    /// The names that were looked up: the query name, followed by its CNAME targets. Empty if the
+    /// answer does not depend on a name.
     pub names: Vec<NameReport>,
-    /// What recursors have to be asked first, each as `NAME TYPE`; they were not asked for this. Where there is
-    /// any, neither answer nor message are known.
+    /// Recursor lookups that the answer needs, each as `NAME TYPE`. They are not performed for an
+    /// explanation, so `answer` and `message` are `None` if there are any.
     pub asks: Vec<String>,
-    /// What there is to say.
+    /// The complete answer, before size limits apply.
     pub answer: Option<AnswerReport>,
-    /// What is sent of it.
+    /// The part of the answer that is actually sent.
     pub message: Option<MessageReport>,
 }
 
-/// The first station: what was asked, and by whom.
+/// The first stage of an explanation: the question and the client that sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionReport {
-    /// The name, with a dot at its end; empty where the query has no question.
+    /// The query name with a trailing dot; empty if the query has no question.
     pub name: String,
     #[serde(rename = "type")]
     pub kind: String,
     pub class: String,
     pub transport: DnsTransport,
     pub client: IpAddr,
-    /// Flags that are set: `rd`, `cd`.
+    /// The header flags that are set, such as `rd` and `cd`.
     pub flags: Vec<String>,
     /// The client's OPT record, if it sent one.
     pub edns: Option<EdnsReport>,
 }
 
-/// What a client's OPT record says.
+/// The contents of the client's OPT record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdnsReport {
-    /// Bytes that it takes in one datagram.
+    /// The client's maximum UDP payload size, in bytes.
     pub udp_size: u16,
-    /// Whether it wants DNSSEC records.
+    /// The DO bit, which requests DNSSEC records.
     pub dnssec_ok: bool,
-    /// Options that matter to the answer.
+    /// The EDNS options that affect the answer.
     pub options: Vec<String>,
 }
 
-/// The second and third station of one name: what it means, and what is known of that.
+/// The second and third stages of an explanation: what a name refers to, and the result of looking
+/// it up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameReport {
     pub name: String,
-    /// What it stands below.
     pub zone: ZoneReport,
-    /// What it means there: ``service `web`, tag `v1` ``.
+    /// What the name refers to within its zone, such as ``service `web`, tag `v1` ``.
     pub meaning: String,
-    /// What is known: `2 of 3 instances may be told`.
+    /// Human-readable lookup result, such as the number of eligible instances.
     pub outcome: String,
-    /// When that last changed; nothing where it is not the catalog's.
+    /// Revision at which the result last changed, or `None` if it does not come from the catalog.
     pub revision: Option<u64>,
-    /// Every instance of the service that the name means, in the catalog's order.
+    /// All instances of the named service, in catalog order.
     pub instances: Vec<InstanceReport>,
 }
 
-/// The suffix that a name stands below.
+/// The zone that contains a name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneReport {
-    /// What kind of suffix it is.
     pub kind: ZoneKind,
-    /// It; the root where the name is not ours.
+    /// The zone's apex, or the root if the name is outside the served zones.
     pub apex: String,
 }
 
-/// What kind of suffix a name stands below.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ZoneKind {
-    /// A domain of the catalog.
+    /// A domain that is served from the catalog.
     Domain,
     StaticZone,
     Reverse,
-    /// None of ours.
+    /// The name is outside all served zones.
     Outside,
 }
 
-/// What became of an instance.
+/// Explains why an instance was included in an answer or excluded from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceReport {
     pub node: String,
     pub service_id: String,
-    /// Where it is reached.
     pub address: String,
     pub port: u16,
-    /// The worst word of its checks.
+    /// The worst status among the instance's checks.
     pub status: HealthStatus,
-    /// The id of the check that makes it critical.
+    /// ID of the check that makes the instance critical, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
-    /// Whether it is told.
     pub verdict: InstanceVerdict,
-    /// The rule that decided, with the values that it decided by.
+    /// The rule that led to the verdict, with the relevant values.
     pub reason: String,
 }
 
-/// Whether an instance is told, or which rule drops it.
+/// Whether an instance is included in a DNS answer, or which rule excludes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstanceVerdict {
-    /// It is in the message.
+    /// The instance is included in the response.
     #[serde(rename = "told")]
     Included,
-    /// It may be told, but there is no message.
+    /// The instance is eligible, but no response was built.
     #[serde(rename = "kept")]
     Eligible,
-    /// The agent's token may not see it.
+    /// The agent's token may not read the instance.
     Hidden,
-    /// It lacks the tag that was asked for.
+    /// The instance does not have the requested tag.
     OtherTag,
-    /// It, or its node, lacks metadata that was asked for.
+    /// The instance or its node does not have the requested metadata.
     OtherMeta,
-    /// A proxy of the mesh was asked for.
+    /// The query asks for a service mesh proxy, and the instance is not one.
     Mesh,
-    /// A check is critical.
+    /// One of the instance's checks is critical.
     Critical,
-    /// A check warns, and `only_passing` is set.
+    /// One of the instance's checks is warning, and `only_passing` is set.
     Warning,
-    /// It has no record of the type that was asked for.
+    /// The instance has no record of the requested type.
     OtherType,
     /// Another instance has the same record.
     Duplicate,
-    /// It is only reached by a host name, which is no record beside addresses.
+    /// The instance has only a host name, and a CNAME cannot coexist with the address records of
+    /// other instances.
     AliasBesideAddresses,
-    /// DNS cannot spell where it is reached.
+    /// The instance's address cannot be represented in DNS.
     Unspellable,
-    /// The answer has as many records as it may have.
+    /// The answer has already reached its record limit.
     OverLimit,
 }
 
@@ -187,52 +186,51 @@ impl InstanceVerdict {
     }
 }
 
-/// The fourth station: what there is to say, before anybody asks whether it fits.
+/// The fourth stage of an explanation: the complete answer, before size limits apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerReport {
-    /// The code: `NOERROR`.
+    /// The response code, such as `NOERROR`.
     pub rcode: String,
-    /// Whether we are the authority (AA).
+    /// The AA bit.
     pub is_authoritative: bool,
-    /// The answer section: `NAME TTL CLASS TYPE DATA`.
+    /// The answer section, with each record as `NAME TTL CLASS TYPE DATA`.
     pub answers: Vec<String>,
-    /// Whether each message has its answers in an order of its own, drawn by chance.
+    /// Whether the answer records are shuffled for each response.
     pub is_shuffled: bool,
-    /// How many of the answers a message has at most; nothing for all.
+    /// Maximum number of answer records per response, or `None` for no limit.
     pub answers_max: Option<usize>,
     pub authorities: Vec<String>,
-    /// The additional section, the OPT record left out.
+    /// The additional section, excluding the OPT record.
     pub additionals: Vec<String>,
-    /// What the message says of itself (RFC 8914).
+    /// Extended DNS errors (RFC 8914).
     pub errors: Vec<ExtendedErrorReport>,
-    /// Until when a listener answers the same question from its cache, or why it does not.
+    /// Describes how long a listener caches this answer, or why it does not cache it.
     pub cache: String,
 }
 
-/// An extended error (RFC 8914 §2).
+/// An extended DNS error (RFC 8914 §2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtendedErrorReport {
     pub code: u16,
     pub text: String,
 }
 
-/// The fifth station: what is sent.
+/// The fifth stage of an explanation: the encoded response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageReport {
-    /// How long the message is.
     pub bytes: usize,
-    /// How long it may be.
     pub bytes_max: usize,
-    /// Records that its answer section may have, whatever their length; nothing for any number.
+    /// Maximum number of records in the answer section regardless of their size, or `None` for no
+    /// limit.
     pub records_max: Option<usize>,
-    /// Whether it says that answers are missing (TC).
+    /// The TC bit.
     pub is_truncated: bool,
-    /// Records in the answer section.
+    /// Number of records in the answer section.
     pub answers: usize,
-    /// Records in the authority section.
+    /// Number of records in the authority section.
     pub authorities: usize,
-    /// Records in the additional section, the OPT record left out.
+    /// Number of records in the additional section, excluding the OPT record.
     pub additionals: usize,
-    /// What the answer has and the message lacks, and why.
+    /// Describes which parts of the answer were omitted from the response, and why.
     pub left_out: Vec<String>,
 }

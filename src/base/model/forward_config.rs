@@ -1,38 +1,36 @@
-//! What an operator may set about forwarding: who is asked for names that are not ours, and how.
+//! Defines the settings for forwarding DNS queries to recursors.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// `recursors`, `dns_config.recursor_timeout` and `dns_config.recursor_strategy`.
+/// The settings `recursors`, `dns_config.recursor_timeout` and `dns_config.recursor_strategy`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardConfig {
-    /// Who is asked, in the order stated, each once; none switches forwarding off.
+    /// The recursors in configured order, without duplicates. An empty list disables forwarding.
     pub recursors: Vec<Recursor>,
-    /// Who of them is asked first.
     pub strategy: RecursorStrategy,
-    /// How long one of them has to answer before the next is asked.
+    /// How long to wait for a recursor before trying the next one.
     pub timeout: Duration,
 }
 
-/// Somebody who answers what we cannot, or where to read who does.
+/// A configured upstream resolver, or a source of resolver addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recursor {
-    /// An address and port.
     Address(SocketAddr),
-    /// A host and port. The system knows its addresses, which may change.
+    /// A host name and port. The system resolver provides the addresses, which may change.
     Host(String, u16),
-    /// The name servers of this machine's `/etc/resolv.conf`.
+    /// The name servers in `/etc/resolv.conf`.
     System,
 }
 
-/// Who of several recursors is asked first.
+/// Determines which recursor is queried first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecursorStrategy {
-    /// The first that is stated; the others are there for when it fails.
+    /// Tries the recursors in configured order, using later ones as fallbacks.
     #[default]
     Sequential,
-    /// Any, so that all share the load.
+    /// Picks a random recursor, to spread the load.
     Random,
 }
 
@@ -45,7 +43,7 @@ impl RecursorStrategy {
         }
     }
 
-    /// The strategy that a word names, in Consul's spelling.
+    /// Parses a strategy name as used in Consul's configuration.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
@@ -75,8 +73,8 @@ impl Default for ForwardConfig {
     }
 }
 
-/// The port of a recursor that names none.
+/// Default port of a recursor.
 pub const DNS_PORT: u16 = 53;
 
-/// The word for [`Recursor::System`].
+/// The configuration value that selects [`Recursor::System`].
 pub const SYSTEM_RECURSOR: &str = "system";

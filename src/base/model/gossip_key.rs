@@ -1,4 +1,4 @@
-//! Text → a key for gossip, and what is to be done with the keys of a pool.
+//! Defines gossip encryption keys and the keyring operations on a gossip pool.
 
 use std::fmt;
 
@@ -8,63 +8,61 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::name::NodeName;
 
-/// A key that all agents of a pool share. `Debug` hides it.
+/// An encryption key shared by all agents of a gossip pool. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct GossipKey(Vec<u8>);
 
-/// What each agent of a pool is to do with its keys.
+/// An operation that every agent of a gossip pool performs on its keyring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyringOperation {
-    /// Say which it has.
+    /// Reports the installed keys.
     List,
-    /// Understand messages with this one too.
+    /// Adds a key for decrypting messages.
     Install(GossipKey),
-    /// Encrypt with this one.
+    /// Makes a key the primary key, which encrypts outgoing messages.
     Use(GossipKey),
     Remove(GossipKey),
 }
 
-/// The keys of one agent after an order.
+/// An agent's keys after a keyring operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyringReport {
     pub keys: Vec<GossipKey>,
-    /// Why the order was not carried out.
+    /// The error message, if the operation failed.
     pub refusal: Option<String>,
 }
 
-/// What one member of a pool says to an order.
+/// One member's response to a keyring operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberKeyringReport {
     pub node: NodeName,
     pub report: KeyringReport,
 }
 
-/// Why a text is no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GossipKeyError {
-    /// It is not written in base64.
     #[error("a gossip key is written in base64, as `lictor keygen` prints it")]
     Base64,
-    /// It has so many bytes.
+    /// The decoded key has an invalid length, given in bytes.
     #[error("a gossip key has 16 or 32 bytes, and this one {0}; `lictor keygen` prints one")]
     Length(usize),
 }
 
 impl GossipKey {
-    /// Reads a key in base64.
+    /// Parses a base64-encoded key.
     ///
     /// # Errors
-    /// [`GossipKeyError`], where it is none.
+    /// Returns an error if `text` is not valid base64 or the key has the wrong length.
     pub fn new(text: &str) -> Result<Self, GossipKeyError> {
         let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| GossipKeyError::Base64)?;
         Self::from_bytes(&bytes)
     }
 
-    /// Takes a key as it is.
+    /// Creates a key from raw bytes.
     ///
     /// # Errors
-    /// [`GossipKeyError::Length`], where it has another length than a key.
+    /// Returns [`GossipKeyError::Length`] unless there are 16 or 32 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, GossipKeyError> {
         match bytes.len() {
             16 | 32 => Ok(Self(bytes.to_vec())),
@@ -72,7 +70,7 @@ impl GossipKey {
         }
     }
 
-    /// Its bytes: 16 or 32.
+    /// Returns the raw key, which is 16 or 32 bytes long.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -93,7 +91,7 @@ impl From<GossipKey> for String {
     }
 }
 
-/// In base64, for who may see it.
+/// Formats the key in base64. Unlike `Debug`, this reveals the secret.
 impl fmt::Display for GossipKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&BASE64_STANDARD.encode(&self.0))

@@ -1,4 +1,4 @@
-//! What checks say, and what it means for an instance.
+//! Defines health statuses and their severity.
 
 use std::fmt;
 
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
-/// What one check says; ordered from good to bad.
+/// The status of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthStatus {
     Passing,
-    /// Works, but somebody should look; still answered unless `only_passing`.
+    /// Working, but needs attention. Included in DNS answers unless `only_passing` is set.
     Warning,
-    /// Does not work; never answered.
+    /// Not working. Never included in DNS answers.
     Critical,
 }
 
 impl HealthStatus {
-    /// The word of the API.
+    /// Returns the name used in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -28,7 +28,7 @@ impl HealthStatus {
         }
     }
 
-    /// The status that an API word names.
+    /// Parses a status name as used in the API.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
@@ -39,7 +39,7 @@ impl HealthStatus {
         }
     }
 
-    /// The worst of several; passing if there are none.
+    /// Returns the worst of `statuses`, or `Passing` if there are none.
     #[must_use]
     pub fn worst(statuses: impl IntoIterator<Item = Self>) -> Self {
         statuses.into_iter().max().unwrap_or(Self::Passing)
@@ -52,7 +52,8 @@ impl fmt::Display for HealthStatus {
     }
 }
 
-/// The order in which people should look at what fails. Unlike [`HealthStatus`], it tells maintenance from a failure.
+/// Sort order for displaying health, most urgent first. Unlike [`HealthStatus`], it distinguishes
+/// maintenance from failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthSeverity {
@@ -63,7 +64,8 @@ pub enum HealthSeverity {
 }
 
 impl HealthSeverity {
-    /// What this means when the check with that id says it.
+    /// Returns `Maintenance` if `id` names a maintenance check that is not passing, and `self`
+    /// otherwise.
     #[must_use]
     pub fn for_check(self, id: &str) -> Self {
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);

@@ -1,15 +1,15 @@
-//! How the nodes are marked that `lictor import -follow` copies from another cluster.
+//! Defines the markers on nodes that `lictor import -follow` copies from another cluster.
 
-/// The key that the one copier holds the lock of. It writes the key every few seconds for as long as its source answers,
-/// with the milliseconds since 1970 as its flags.
+/// The KV key that the single active importer locks. While its source responds, the importer
+/// rewrites the key every few seconds, with the Unix time in milliseconds as its flags.
 pub const IMPORT_LOCK_KEY: &str = "lictor/import";
 
-/// The key in the metadata of a copied node.
+/// The metadata key that marks an imported node.
 pub const IMPORTED_META_KEY: &str = "lictor-copy";
 
-/// The check of a copied node that says what its `serfHealth` says in the source. Under that id, the leader would take the
-/// node for one that has lost its agent.
+/// ID of the check that mirrors an imported node's `serfHealth`. Under the original ID, the leader
+/// would treat the node as having lost its agent.
 pub const IMPORTED_CHECK_ID: &str = "lictor-copy";
 
-/// The output of that check while the copy is up to date.
+/// Output of the `IMPORTED_CHECK_ID` check while the copy is up to date.
 pub const IMPORTED_CHECK_OUTPUT: &str = "its node is a copy by `lictor import -follow`";

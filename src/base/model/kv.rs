@@ -1,4 +1,4 @@
-//! An entry of the key/value store.
+//! Defines an entry of the key/value store.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -7,31 +7,29 @@ use crate::model::name::KvKey;
 use crate::model::number::Revision;
 use crate::model::session::SessionId;
 
-/// A key and what stands under it.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvPair {
     pub key: KvKey,
-    /// Any bytes, at most [`crate::model::limits::KV_VALUE_BYTES_MAX`].
+    /// Arbitrary bytes, at most [`crate::model::limits::KV_VALUE_BYTES_MAX`].
     pub value: Bytes,
-    /// A number that the client chose.
+    /// An opaque number set by the client.
     #[serde(default)]
     pub flags: u64,
-    /// How often a lock on it was acquired.
+    /// Number of times the key's lock has been acquired.
     #[serde(default)]
     pub lock_index: u64,
-    /// The session that holds its lock.
+    /// The session that holds the key's lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
-    /// When it was created.
     #[serde(default)]
     pub create_revision: Revision,
-    /// When it last changed.
     #[serde(default)]
     pub modify_revision: Revision,
 }
 
 impl KvPair {
-    /// What stands under a key where nothing does.
+    /// Returns an entry with an empty value, to represent a key that does not exist.
     #[must_use]
     pub fn empty(key: KvKey) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Somebody whom the gossip sees: an agent, alive or not.
+//! Defines a member of the gossip pool.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use crate::model::name::NodeName;
 
-/// What is known of an agent's life; the numbers are the API's.
+/// The liveness of a member. The discriminants are the values used in the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberStatus {
     Alive = 1,
-    /// Said that it is about to go.
+    /// The member has announced that it is about to leave.
     Leaving = 2,
-    /// Went, and said so.
+    /// The member has left gracefully.
     Left = 3,
     Failed = 4,
 }
 
 impl MemberStatus {
-    /// The word that `members` prints.
+    /// Returns the name that `lictor members` prints.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -30,27 +30,26 @@ impl MemberStatus {
     }
 }
 
-/// An agent of the cluster.
+/// An agent in the gossip pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub name: NodeName,
-    /// Where its gossip is reached.
+    /// The member's gossip address.
     pub address: IpAddr,
     pub port: u16,
-    /// Whether it is a server, its datacenter, its version: Consul's keys.
+    /// The member's role, datacenter and version, under the same keys as in Consul.
     pub tags: Arc<BTreeMap<String, String>>,
-    /// What is known of its life.
     pub status: MemberStatus,
 }
 
 impl Member {
-    /// Whether it is a server.
     #[must_use]
     pub fn is_server(&self) -> bool {
         self.tags.get("role").is_some_and(|role| role == "consul")
     }
 
-    /// A server as the pool of all datacenters has it, where it is called `n1.dc1`; nothing of an agent that is none.
+    /// Returns this server as it appears in the WAN pool, with a name like `n1.dc1`. Returns `None`
+    /// for a client agent.
     #[must_use]
     pub fn to_wan_member(&self) -> Option<Self> {
         let tag = |key: &str| self.tags.get(key).map(String::as_str);

@@ -1,16 +1,17 @@
-//! What a service states for a service mesh: kept and shown, since its clients compare; nothing here acts on it.
+//! Defines a service's mesh settings. lictor does not act on them, but stores and returns them
+//! because clients compare them.
 
 use serde::{Deserialize, Serialize};
 
-/// Kind, proxy and Connect settings of a service.
+/// The kind, proxy and Connect settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MeshConfig {
-    /// `connect-proxy`, `mesh-gateway` and so on; empty for a typical service.
+    /// The service kind, such as `connect-proxy` or `mesh-gateway`; empty for an ordinary service.
     pub kind: String,
-    /// The settings of a proxy, as a JSON object in Consul's spelling; empty where none are stated. Text, since a
-    /// replicated state may hold no fractions.
+    /// The proxy settings as a JSON object in Consul's format, or empty if unset. Stored as a
+    /// string because replicated state must not contain floats.
     pub proxy: String,
-    /// Whether the service speaks the mesh's protocol itself.
+    /// Whether the service supports the mesh protocol natively.
     pub is_native: bool,
 }

@@ -1,4 +1,4 @@
-//! Pairs of text → Meta: which metadata can be kept, with Consul's words for what cannot.
+//! Validates node and service metadata, with the same error messages as Consul.
 
 use std::fmt;
 
@@ -7,64 +7,60 @@ use crate::model::node::Meta;
 use crate::model::redact::{HIDDEN, redact};
 use crate::model::secret_name::is_secret_name;
 
-/// Why metadata cannot be kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetaError {
-    /// More than [`META_ENTRIES_MAX`] pairs.
+    /// There are more than [`META_ENTRIES_MAX`] pairs.
     TooMany,
-    /// A pair is unusable.
     InvalidPair {
         key: String,
-        /// Its value, as much of it as is allowed.
+        /// The value, truncated to the maximum length.
         value: String,
-        /// What is wrong with it.
         reason: MetaPairError,
     },
 }
 
-/// What is wrong with a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetaPairError {
-    /// The key is empty.
     EmptyKey,
-    /// The key holds something other than ASCII letters, digits, `_` and `-`.
+    /// The key contains a character other than ASCII letters, digits, `_` and `-`.
     InvalidKey,
-    /// The key has more than [`META_KEY_BYTES_MAX`] bytes.
+    /// The key is longer than [`META_KEY_BYTES_MAX`] bytes.
     KeyTooLong,
-    /// The key begins with `consul-`.
+    /// The key starts with `consul-`.
     ReservedKey,
-    /// The value has more than [`META_VALUE_BYTES_MAX`] bytes.
+    /// The value is longer than [`META_VALUE_BYTES_MAX`] bytes.
     ValueTooLong,
 }
 
-/// Metadata of a service, or of the node that an agent is: its keys are words.
+/// Validates the metadata of a service or of an agent's node, including the key syntax.
 ///
 /// # Errors
-/// [`MetaError`], of the first pair that is unusable.
+/// Returns an error if there are too many pairs or a pair is invalid.
 pub fn parse(meta: Meta) -> Result<Meta, MetaError> {
     validate_pairs(meta, find_key_error)
 }
 
-/// Metadata of a node in a catalog registration, whose keys Consul does not look at: `consul-network-segment`
-/// is one that programs register.
+/// Validates node metadata in a catalog registration. Like Consul, this accepts any key, since
+/// programs register keys such as `consul-network-segment`.
 ///
 /// # Errors
-/// [`MetaError`], where there is too much of it.
+/// Returns an error if the metadata exceeds a size limit.
 pub fn parse_lenient(meta: Meta) -> Result<Meta, MetaError> {
     validate_pairs(meta, |_| None)
 }
 
-/// Metadata that a prepared query wants of nodes, which may begin with `consul-`: such nodes there are.
+/// Validates the node metadata filter of a prepared query. Keys may start with `consul-`, since
+/// nodes can have such keys.
 ///
 /// # Errors
-/// [`MetaError`], of the first pair that no node can carry.
+/// Returns an error if there are too many pairs or a pair is invalid.
 pub fn parse_filter(meta: Meta) -> Result<Meta, MetaError> {
     validate_pairs(meta, |key| {
         find_key_error(key).filter(|reason| *reason != MetaPairError::ReservedKey)
     })
 }
 
-/// What is wrong with a key that is to be a word.
+/// Returns the reason why `key` is invalid, if any.
 fn find_key_error(key: &str) -> Option<MetaPairError> {
     let is_key_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     if key.is_empty() {

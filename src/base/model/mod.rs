@@ -1,9 +1,10 @@
-//! The vocabulary that every other room speaks: validated names, numbers with units, and the things a
-//! catalog holds.
+//! Defines the types that all other modules share: validated names, numbers with units, and catalog
+//! entries.
 //!
-//! Invariants: a value of these types is legal by construction, so no other room validates again; names
-//! are folded once, here, and compare by their folded form.
-//! Deliberately absent: I/O, clocks, randomness, and any crate but serde.
+//! Values of these types are valid by construction, so other modules do not validate them again.
+//! Names are case-folded once, here, and compared in folded form.
+//!
+//! This module deliberately has no I/O, clocks or randomness.
 
 pub mod limits;
 

@@ -1,4 +1,4 @@
-//! Numbers that cross a function, each a type of its own.
+//! Defines newtypes for numbers that are passed between functions.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::limits::WEIGHT_MAX;
 
-/// The number that Consul calls index: the log position of the last change to something. Zero means
+/// The Raft log position of an item's last change, which Consul calls its index. Zero means
 /// "never".
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -20,29 +20,29 @@ impl fmt::Display for Revision {
     }
 }
 
-/// Seconds that a resolver may keep a record (RFC 2181 §8: at most 2^31 − 1).
+/// The TTL of a DNS record in seconds; at most 2^31 − 1 (RFC 2181 §8).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct Ttl(pub u32);
 
-/// How much of the traffic an instance takes, by its health: SRV weights (RFC 2782).
+/// An instance's SRV weights (RFC 2782), which set its share of traffic for each health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weights {
-    /// Weight while all checks pass, 1 to 65535.
+    /// Weight while all checks are passing; 1 to 65535.
     pub passing: u16,
-    /// Weight while a check warns, 0 to 65535.
+    /// Weight while a check is warning; 0 to 65535.
     pub warning: u16,
 }
 
-/// Why two numbers are no weights; Display is Consul's text.
+/// The error for out-of-range weights. The messages match Consul's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WeightsError {
-    /// A service that passes would get nothing.
+    /// The passing weight is below 1, so a healthy instance would get no traffic.
     NonPositivePassing,
     NegativeWarning,
-    /// More than [`WEIGHT_MAX`].
+    /// A weight exceeds [`WEIGHT_MAX`].
     TooLarge,
 }
 
@@ -59,10 +59,10 @@ impl fmt::Display for WeightsError {
 impl std::error::Error for WeightsError {}
 
 impl Weights {
-    /// Parses what was stated.
+    /// Validates the configured weights.
     ///
     /// # Errors
-    /// [`WeightsError`], where it is out of range.
+    /// Returns an error if a weight is out of range.
     pub fn new(passing: i64, warning: i64) -> Result<Self, WeightsError> {
         if passing < 1 {
             return Err(WeightsError::NonPositivePassing);
@@ -78,7 +78,7 @@ impl Weights {
 }
 
 impl Weights {
-    /// The weights that come nearest to what was stated.
+    /// Creates weights by clamping each value to its valid range.
     #[must_use]
     pub fn clamped(passing: i64, warning: i64) -> Self {
         let clamp_to_u16 = |number: i64, min: u16| {
@@ -94,7 +94,7 @@ impl Default for Weights {
     }
 }
 
-/// A number that is no port.
+/// The error for an out-of-range port number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PortError(pub i64);
 
@@ -106,10 +106,10 @@ impl fmt::Display for PortError {
 
 impl std::error::Error for PortError {}
 
-/// A port as it was stated; 0 for none.
+/// Validates a port number. 0 means no port.
 ///
 /// # Errors
-/// [`PortError`], where it is not between 0 and 65535.
+/// Returns an error if `number` is not between 0 and 65535.
 pub fn parse_port(number: i64) -> Result<u16, PortError> {
     u16::try_from(number).map_err(|_| PortError(number))
 }

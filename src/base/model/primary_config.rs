@@ -1,5 +1,7 @@
-//! Who may transfer and update which zones: `dns_keys`, `dns_secondaries` and `dns_zones`. Names are spelled as in a zone
-//! file, in lower case and with the last dot.
+//! Defines the permissions for zone transfers and dynamic updates: `dns_keys`, `dns_secondaries`
+//! and `dns_zones`.
+//!
+//! Names use zone file syntax, in lowercase and with a trailing dot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,33 +12,33 @@ use ring::hmac;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrimaryConfig {
     pub keys: BTreeMap<String, TsigKeyConfig>,
-    /// Secondaries that cannot sign, with the zones that they may transfer.
+    /// Secondaries without a TSIG key, and the zones that each may transfer.
     pub secondaries: BTreeMap<SocketAddr, BTreeSet<String>>,
-    /// The zones that take updates.
+    /// The zones that accept dynamic updates.
     pub zones: BTreeSet<String>,
 }
 
-/// A key for TSIG (RFC 8945), and what it may do.
+/// A TSIG key (RFC 8945) and its permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TsigKeyConfig {
     /// One of [`TSIG_ALGORITHMS`].
     pub algorithm: (&'static str, hmac::Algorithm),
     pub secret: TsigSecret,
     pub transfer: BTreeSet<String>,
-    /// Secondaries that hear when one of those zones changes.
+    /// Secondaries to notify when a zone in `transfer` changes.
     pub notify: Vec<SocketAddr>,
-    /// The zones that it may update, each with what it may change there.
+    /// The zones that the key may update, and the changes allowed in each.
     pub update: BTreeMap<String, UpdatePermission>,
 }
 
-/// `Debug` hides it.
+/// The secret of a TSIG key. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TsigSecret(pub Vec<u8>);
 
-/// What a key may change in a zone; a list that is not stated allows everything.
+/// The names and record types that a key may change in a zone. `None` allows all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdatePermission {
-    /// Name patterns in lower case; `names::dns::primary` matches them.
+    /// Lowercase name patterns, matched in `src/dns/responder/primary/pattern.rs`.
     pub names: Option<Vec<String>>,
     pub types: Option<Vec<u16>>,
 }
@@ -54,7 +56,8 @@ impl fmt::Debug for TsigSecret {
     }
 }
 
-/// SHA-1 is lego's default. MD5 must not be used (RFC 8945 §6).
+/// The supported TSIG algorithms. SHA-1 is included because the ACME client lego uses it by
+/// default. MD5 must not be used (RFC 8945 §6).
 pub static TSIG_ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
     ("hmac-sha1", hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
     ("hmac-sha256", hmac::HMAC_SHA256),

@@ -1,26 +1,29 @@
-//! Secret → Principal: who asks for something, so that the servers can decide whether to allow it.
+//! Identifies the originator of a request, so that the servers can authorize it.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Who asks for a read or a write.
+/// The originator of a read or write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Principal {
-    /// This agent itself, and no client: it registers its services, and as the leader expires sessions.
+    /// The agent itself, for example when it registers its services or, as the leader, expires
+    /// sessions.
     Agent,
-    /// The same, for a service or check that states no token: the agent's default token decides.
+    /// The agent acting for a service or check that has no token. The agent's default token
+    /// applies.
     Services,
-    /// A client that showed a token.
+    /// A client that presented a token.
     Token(TokenSecret),
-    /// A client that showed no token: the agent's default token decides what it may do.
+    /// A client without a token. The agent's default token applies.
     Anonymous,
-    /// The DNS of this agent, which has a token of its own.
+    /// The agent's DNS server, which has its own token.
     Dns,
 }
 
-/// The secret of a token, Consul's `SecretID`. `Debug` hides it, since whoever reads it may use the token.
+/// The secret of an ACL token (Consul's `SecretID`). `Debug` redacts it, since the secret alone
+/// grants access.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSecret(Arc<str>);
 
@@ -30,7 +33,7 @@ impl TokenSecret {
         Self(Arc::from(secret))
     }
 
-    /// Its text, for who may see it.
+    /// Returns the unredacted secret.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -38,7 +41,7 @@ impl TokenSecret {
 }
 
 impl Principal {
-    /// The client that shows this secret; an empty one is none.
+    /// Returns the principal for a client's secret. A missing or empty secret is anonymous.
     #[must_use]
     pub fn from_secret(secret: Option<&str>) -> Self {
         match secret {
@@ -47,7 +50,7 @@ impl Principal {
         }
     }
 
-    /// The secret that was shown.
+    /// Returns the secret that the client presented, if any.
     #[must_use]
     pub fn secret(&self) -> Option<&str> {
         match self {

@@ -1,6 +1,6 @@
 //! Recognizes the names of fields, parameters and headers whose values are secrets.
 
-/// The suffixes of such names, in lower case.
+/// Lowercase suffixes that mark a name as belonging to a secret.
 pub const SECRET_NAME_SUFFIXES: [&str; 17] = [
     "token",
     "secret",

@@ -1,4 +1,4 @@
-//! A service instance, as the catalog holds it.
+//! Defines a service instance as stored in the catalog.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,30 +12,31 @@ use crate::model::name::{NameError, ServiceId, ServiceName, Tag};
 use crate::model::node::Meta;
 use crate::model::number::{Revision, Weights};
 
-/// The id of the service that the leader keeps on nodes of servers. Consul's, since clients look for it.
+/// ID of the service that the leader registers on server nodes. It matches Consul's because clients
+/// look for it.
 pub const CONSUL_SERVICE: &str = "consul";
 
-/// What the leader states of each server, and nobody else of a service.
+/// A metadata key that only the leader sets, on each server's `consul` service.
 const SERVER_META_KEY: &str = "raft_version";
 
-/// An address and port for one network, of a service.
+/// A service's address and port on one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedAddress {
-    /// Address or host name. As in Consul any text will do: only who knows the network connects to it.
+    /// An IP address or host name. As in Consul, any string is accepted, since only clients that
+    /// know the network use it.
     pub address: String,
-    /// Port; 0 where none was given.
+    /// 0 if no port was given.
     #[serde(default)]
     pub port: u16,
 }
 
-/// Why texts are no tags of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TagsError {
-    /// There are this many, more than [`SERVICE_TAGS_MAX`].
+    /// The number of tags exceeds [`SERVICE_TAGS_MAX`].
     TooMany(usize),
-    /// Together they have this many bytes, more than [`SERVICE_TAGS_BYTES_MAX`].
+    /// The total size of the tags exceeds [`SERVICE_TAGS_BYTES_MAX`].
     TooLong(usize),
-    /// Those at these places are none.
+    /// The index and error of each invalid tag.
     Invalid(Vec<(usize, NameError)>),
 }
 
@@ -58,10 +59,10 @@ impl fmt::Display for TagsError {
 
 impl std::error::Error for TagsError {}
 
-/// The tags of a service.
+/// Parses the tags of a service.
 ///
 /// # Errors
-/// [`TagsError`], where there are too many, they are too long together, or some are unusable.
+/// Returns an error if there are too many tags, their total size is too large, or a tag is invalid.
 pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
     if SERVICE_TAGS_MAX < texts.len() {
         return Err(TagsError::TooMany(texts.len()));
@@ -84,49 +85,46 @@ pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
 /// One instance of a service on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// Unique on its node.
+    /// Unique within the node.
     pub id: ServiceId,
-    /// What clients ask for.
     pub name: ServiceName,
-    /// Labels, in the order in which they were given.
+    /// Tags in registration order.
     #[serde(default)]
     pub tags: Vec<Tag>,
-    /// Its own address; without one it is reached at its node's.
+    /// `None` if the instance uses its node's address.
     #[serde(default)]
     pub address: Option<Address>,
-    /// Addresses by the network that they are for.
+    /// Addresses keyed by network.
     #[serde(default)]
     pub tagged_addresses: BTreeMap<String, TaggedAddress>,
     #[serde(default)]
     pub meta: Meta,
-    /// Port; 0 where none was given.
+    /// 0 if no port was given.
     #[serde(default)]
     pub port: u16,
-    /// Share of the traffic by health.
+    /// Relative share of traffic for each health status.
     #[serde(default)]
     pub weights: Weights,
-    /// Whether others may change the tags in the catalog without the owning agent putting them back.
+    /// If set, the owning agent does not revert external changes to the tags in the catalog.
     #[serde(default)]
     pub enable_tag_override: bool,
-    /// What it is in a service mesh, if it is part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Box<MeshConfig>>,
-    /// When it was first registered.
     #[serde(default)]
     pub create_revision: Revision,
-    /// When it last changed.
     #[serde(default)]
     pub modify_revision: Revision,
 }
 
 impl Service {
-    /// Whether it is the one that the leader keeps on a server's node. An agent may state another one of the same id.
+    /// Returns whether this is the `consul` service that the leader maintains on a server's node.
+    /// An agent may register another service with the same ID.
     #[must_use]
     pub fn is_leader_managed(&self) -> bool {
         self.id.folded() == CONSUL_SERVICE && self.meta.contains_key(SERVER_META_KEY)
     }
 
-    /// Whether another one says the same, in the same spelling.
+    /// Returns whether two instances are equal, including the case of the ID and name.
     #[must_use]
     pub fn is_identical(&self, other: &Self) -> bool {
         let has_same_case =

@@ -1,15 +1,16 @@
-//! How an operator wants metrics to be called, and which of them to be told: Consul's `telemetry`.
+//! Defines Consul's `telemetry` settings, which control how metrics are named and filtered.
 
-/// What `telemetry` says of names.
+/// The naming and filtering settings for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TelemetryConfig {
-    /// What names begin with that are Consul's (`metrics_prefix`).
+    /// Prefix of the Consul-compatible metric names (`metrics_prefix`).
     pub prefix: String,
-    /// Whether gauges are told without this machine's name in theirs.
+    /// Whether to omit the host name from gauge names.
     pub disable_hostname: bool,
-    /// Beginnings of names, and whether such metrics are told (`prefix_filter`); the longest decides.
+    /// Name prefixes, and whether to report matching metrics (`prefix_filter`). The longest match
+    /// wins.
     pub filters: Vec<(String, bool)>,
-    /// Whether those are told that no filter speaks of.
+    /// Whether to report metrics that match no filter.
     pub filter_default: bool,
 }
 
@@ -25,7 +26,7 @@ impl Default for TelemetryConfig {
 }
 
 impl TelemetryConfig {
-    /// Whether a metric is told.
+    /// Returns whether the filters allow reporting the metric `name`.
     #[must_use]
     pub fn is_enabled(&self, name: &str) -> bool {
         let matching = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix));

@@ -1,25 +1,24 @@
-//! How a DNS message travels.
+//! Defines the transports over which DNS messages are sent.
 
 use serde::{Deserialize, Serialize};
 
-/// How a query came.
+/// The transport over which a query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnsTransport {
-    /// One datagram, and one back.
     Udp,
-    /// A stream: answers may be as long as DNS allows.
+    /// Plain TCP, which allows answers of the maximum DNS message size.
     Tcp,
-    /// A stream in TLS (RFC 7858).
+    /// DNS over TLS (RFC 7858).
     Tls,
-    /// One request of HTTPS, and one message back (RFC 8484).
+    /// DNS over HTTPS (RFC 8484).
     Https,
-    /// A stream of QUIC for each query (RFC 9250).
+    /// DNS over QUIC (RFC 9250).
     Quic,
 }
 
 impl DnsTransport {
-    /// The transport in clear text that a word names.
+    /// Parses the name of an unencrypted transport.
     #[must_use]
     pub fn parse_plaintext(name: &str) -> Option<Self> {
         match name {

@@ -1,4 +1,4 @@
-//! Text → a UUID in its usual form. The texts of the faults are Consul's, since clients search for them.
+//! Parses UUIDs in hyphenated form. Error messages match Consul's, because clients search for them.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,19 +7,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A UUID with its hyphens. It is shown as it was stated, and the same in any case of letters.
+/// A hyphenated UUID that preserves its original case but compares case-insensitively.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct UuidText(Arc<str>);
 
-/// Why a text is no UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UuidError {
-    /// It has another length than 36 bytes.
+    /// The string is not 36 bytes long.
     Length,
-    /// Its hyphens do not stand where a UUID has them.
     MisplacedHyphens,
-    /// It holds something other than hexadecimal digits.
     InvalidDigit(char),
 }
 
@@ -42,10 +39,10 @@ impl fmt::Display for UuidError {
 impl std::error::Error for UuidError {}
 
 impl UuidText {
-    /// Parses a UUID in any case of letters.
+    /// Parses a UUID in upper or lower case.
     ///
     /// # Errors
-    /// [`UuidError`], where it is none.
+    /// Returns an error if `text` is not a hyphenated UUID.
     pub fn new(text: &str) -> Result<Self, UuidError> {
         if text.len() != 36 {
             return Err(UuidError::Length);
@@ -66,7 +63,7 @@ impl UuidText {
         &self.0
     }
 
-    /// Whether a text is the same UUID.
+    /// Returns whether `text` is the same UUID, ignoring case.
     #[must_use]
     pub fn eq_str(&self, text: &str) -> bool {
         self.0.eq_ignore_ascii_case(text)

@@ -1,8 +1,8 @@
-//! Which version this is, for people and for clients of Consul's.
+//! Defines the version strings reported to users and to Consul clients.
 
-/// The Consul whose API this is. Clients compare it with what they need: Nomad places no job with a service below 1.7.0,
-/// and consul-esm does not start.
+/// The Consul version whose API lictor implements. Clients check it: below 1.7.0, Nomad does not
+/// place jobs with services and consul-esm does not start.
 pub const CONSUL_VERSION: &str = "1.8.7";
 
-/// The program itself, where Consul names the commit that it was built from.
+/// lictor's name and version, reported in the field where Consul puts its Git commit.
 pub const BUILD_REVISION: &str = concat!("lictor-", env!("CARGO_PKG_VERSION"));

@@ -1,24 +1,25 @@
-//! Watches, of the command line and of the configuration: what each type asks of the API, and what is news in the answers.
+//! Maps each watch type to its API query and detects changes in the responses, for both CLI and
+//! configured watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// A watch of the configuration.
+/// A watch defined in the agent's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchDefinition {
-    /// What the log calls it: `key app/name`.
+    /// The name used in log messages, such as `key app/name`.
     pub name: String,
     pub query: WatchQuery,
-    /// Empty for the agent's default token.
+    /// The ACL token; empty to use the agent's default token.
     pub token: String,
     pub handler: WatchHandler,
-    /// How long the handler may take.
+    /// Timeout for each invocation of the handler.
     pub timeout: Duration,
 }
 
-/// What gets the data at each change.
+/// The handler that receives a watch's data on each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchHandler {
     /// A program with its arguments.
@@ -31,35 +32,36 @@ pub enum WatchHandler {
     },
 }
 
-/// The blocking query of a watch. Nothing in it is percent-encoded.
+/// The blocking query of a watch. The fields are not percent-encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchQuery {
     pub route: &'static str,
-    /// What follows the route in the path: a key, a service.
+    /// The rest of the path after `route`, such as a key or service name.
     pub subject: String,
-    /// Parameters; a flag has no value.
+    /// Query parameters. A flag has the value `None`.
     pub params: Vec<(&'static str, Option<String>)>,
     shape: WatchResponseShape,
 }
 
-/// How the answer of the API becomes what a handler gets.
+/// Determines how an API response is converted to the handler's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WatchResponseShape {
-    /// Shown as it is.
+    /// The response is passed through unchanged.
     Plain,
-    /// Key/value entries; `null` where there are none.
+    /// A list of KV entries, or `null` if there are none.
     Entries,
-    /// The only one of them.
+    /// A single KV entry.
     Entry,
-    /// Events: at a change, only the new ones are shown.
+    /// A list of events. After the first response, only new events are passed on.
     Events,
 }
 
 impl WatchQuery {
-    /// The query of a type, with the `key`, `prefix`, `service`, `tag`, `passingonly`, `state` and `name` that were stated.
+    /// Builds the query for the watch type `kind`. The options are `key`, `prefix`, `service`,
+    /// `tag`, `passingonly`, `state` and `name`.
     ///
     /// # Errors
-    /// Consul's text, where one is missing or does not belong to the type.
+    /// Returns Consul's error message if an option is missing or not valid for this type.
     pub fn new(kind: &str, options: &[(&'static str, String)]) -> Result<Self, String> {
         use WatchResponseShape::{Entries, Entry, Events, Plain};
         let find = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| &**value);
@@ -68,7 +70,7 @@ impl WatchQuery {
                 .filter(|value| !value.is_empty())
                 .ok_or_else(|| format!("Must specify a single {name} to watch"))
         };
-        // Consul's clients drop a slash in front.
+        // Consul's clients strip a leading slash.
         let key = |name| single(name).map(|key| key.strip_prefix('/').unwrap_or(key));
         let (route, subject, shape, allowed): (_, _, _, &[&str]) = match kind {
             "key" => (KV_ROUTE, key("key")?, Entry, &["key"]),
@@ -104,18 +106,20 @@ impl WatchQuery {
     }
 }
 
-/// What a watch has seen so far.
+/// The state that a watch keeps between responses.
 #[derive(Debug, Default)]
 pub struct WatchProgress {
-    /// The index for the next query; 0 has it answered at once.
+    /// The index for the next blocking query; 0 makes it return immediately.
     pub index: u64,
     pub previous: Option<Value>,
 }
 
 impl WatchProgress {
-    /// Takes an answer in; `null` stands for 404. Returns what the handler gets, if anything is new.
+    /// Processes a response, in which `null` represents a 404. Returns the handler's input, or
+    /// `None` if nothing changed.
     pub fn advance(&mut self, query: &WatchQuery, index: u64, response: Value) -> Option<Value> {
-        // An index that goes back is one of a state that was restored. Those of events are no numbers of a row.
+        // A decreasing index means that a snapshot was restored. Event indexes are exempt because
+        // they are not monotonic.
         let has_index_reset =
             index.max(1) < self.index && query.shape != WatchResponseShape::Events;
         self.index = if has_index_reset { 0 } else { index.max(1) };
@@ -134,7 +138,7 @@ impl WatchProgress {
     }
 }
 
-/// What is new, if anything is.
+/// Returns the data to pass to the handler, or `None` if `value` contains nothing new.
 fn changed_value(
     shape: WatchResponseShape,
     previous: Option<&Value>,
@@ -155,7 +159,7 @@ fn changed_value(
     Some(value.clone())
 }
 
-/// An entry as Consul's programs are given it.
+/// Converts a KV entry to the JSON that Consul passes to watch handlers.
 fn to_kv_pair_json(entry: &Value) -> Value {
     json!({
         "Key": entry["Key"],
@@ -168,5 +172,5 @@ fn to_kv_pair_json(entry: &Value) -> Value {
     })
 }
 
-/// The route of watches of keys.
+/// The API route for `key` and `keyprefix` watches.
 pub const KV_ROUTE: &str = "/v1/kv/";

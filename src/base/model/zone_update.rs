@@ -1,6 +1,8 @@
-//! A dynamic update (RFC 2136), as the servers agree on it. Names are spelled as in a zone file, in lower case and with the
-//! last dot. Data is in wire form, with its names uncompressed and in lower case, so that equal records have equal bytes.
-//! Records that are equal in this form differ at most in [`ZoneRecord::spelling`].
+//! Defines the replicated form of a dynamic update (RFC 2136).
+//!
+//! Names use zone file syntax, in lowercase and with a trailing dot. Record data is in wire format
+//! with uncompressed lowercase names, so that equal records have equal bytes. Records that are
+//! equal in this form can differ only in [`ZoneRecord::spelling`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,46 +10,47 @@ use serde::{Deserialize, Serialize};
 use crate::model::limits::TSIG_FUDGE_SECONDS;
 use crate::model::time::Now;
 
-/// An update whose form and signature were checked, and whose key may make it.
+/// A dynamic update that has been validated, authenticated and authorized.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneUpdate {
     pub zone: String,
-    /// What the apex has before the zone's first change: SOA and NS.
+    /// The initial SOA and NS records of the apex, used if this is the zone's first update.
     pub seed: Vec<ZoneRecord>,
-    /// Each with the name that it is about.
+    /// The prerequisites, each with its owner name.
     pub prerequisites: Vec<(String, UpdatePrerequisite)>,
     pub changes: Vec<(String, ZoneChange)>,
     pub receipt: UpdateReceipt,
 }
 
-/// A record of class IN, without its name.
+/// A class IN record without its owner name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneRecord {
     pub kind: u16,
     pub ttl: u32,
-    /// The form that is compared.
+    /// The canonical RDATA, used for comparisons.
     pub data: Bytes,
-    /// The data with names in the case that the client wrote, if that differs. It affects no outcome, limit or serial,
-    /// because older servers ignore the field and must reach the same state.
+    /// The RDATA with names in the client's original case, if that differs from `data`. It must not
+    /// affect any outcome, limit or serial, because older servers ignore this field and must reach
+    /// the same state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spelling: Option<Bytes>,
 }
 
 impl ZoneRecord {
-    /// A record that is compared as `data` and served as `spelled`.
+    /// Creates a record that is compared as `data` and served as `original`.
     #[must_use]
     pub fn new(kind: u16, ttl: u32, data: Bytes, original: &[u8]) -> Self {
         let spelling = (data != original).then(|| Bytes::copy_from_slice(original));
         Self { kind, ttl, data, spelling }
     }
 
-    /// The data for answers and transfers.
+    /// Returns the RDATA in its original case, for answers and transfers.
     #[must_use]
     pub fn original_data(&self) -> &[u8] {
         self.spelling.as_ref().unwrap_or(&self.data)
     }
 
-    /// The serial, if this is an SOA record.
+    /// Returns the serial if this is an SOA record.
     #[must_use]
     pub fn serial(&self) -> Option<u32> {
         let numbers =
@@ -68,43 +71,46 @@ impl ZoneRecord {
     }
 }
 
-/// RFC 2136 §2.4. Without a type, a prerequisite is about all records of the name.
+/// A prerequisite of an update (RFC 2136 §2.4). Without a type, it applies to all records of the
+/// name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdatePrerequisite {
     Present(Option<u16>),
     Absent(Option<u16>),
-    /// The set of the type has exactly this data, which is sorted.
+    /// The record set of this type must have exactly this RDATA. The list is sorted.
     Equal(u16, Vec<Bytes>),
 }
 
-/// What an update does to the records of one name (RFC 2136 §2.5).
+/// A change to the records of one name (RFC 2136 §2.5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ZoneChange {
     Add(ZoneRecord),
-    /// Deletes the set of a type; without one, all sets.
+    /// Deletes the record set of the given type, or all sets if `None`.
     DeleteSets(Option<u16>),
     DeleteRecord(u16, Bytes),
 }
 
-/// Names a signed message, so that a repetition gets the first result at any server, and changes nothing.
+/// Identifies a signed update, so that any server answers a replay with the original result and
+/// does not apply it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UpdateReceipt {
-    /// From when on no server accepts the signature.
+    /// The time from which no server accepts the signature.
     pub until: Now,
-    /// The beginning of its MAC.
+    /// The first bytes of the message's MAC.
     pub mac: u64,
 }
 
 impl UpdateReceipt {
-    /// For a signature of this time, in seconds since 1970, which servers accept for `fudge` seconds more.
+    /// Creates a receipt for a message signed at Unix time `time`, which servers accept for another
+    /// `fudge` seconds.
     #[must_use]
     pub fn new(time: u64, fudge: u64, mac: u64) -> Self {
         Self { until: Now((time + fudge + CLOCK_SKEW_SECONDS) * 1_000), mac }
     }
 
-    /// A moment that had passed when the client signed.
+    /// Returns a lower bound for the time at which the client signed the update.
     #[must_use]
     pub fn signed_after(self) -> Now {
         let seconds = u64::from(TSIG_FUDGE_SECONDS) + CLOCK_SKEW_SECONDS;
@@ -112,12 +118,13 @@ impl UpdateReceipt {
     }
 }
 
-/// What became of an update. Unless it is done, nothing has changed.
+/// The result of a dynamic update. Only `Done` and `DoneWithout` modify the zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateOutcome {
     Done,
-    /// Done, except for the change of this number, which would have put a CNAME beside other types.
+    /// The update was applied except for the change with this number, which would have made a CNAME
+    /// coexist with other records.
     DoneWithout(usize),
     NameAbsent,
     NamePresent,
@@ -127,10 +134,11 @@ pub enum UpdateOutcome {
     ZoneFull,
 }
 
-/// A receipt outlives its signature, since another server's clock may be behind the leader's.
+/// How long a receipt outlives its signature, since another server's clock may be behind the
+/// leader's.
 const CLOCK_SKEW_SECONDS: u64 = 60;
 
 const SOA_TYPE: u16 = 6;
 
-/// An SOA ends with its serial and four timers (RFC 1035 §3.3.13).
+/// SOA RDATA ends with the serial and four timers (RFC 1035 §3.3.13).
 const SOA_NUMBERS_BYTES: usize = 20;

@@ -1,12 +1,13 @@
-//! Parts of the program that run until it stops → started again where a panic ends them.
+//! Restarts long-running components after a panic.
 //!
-//! A panic is a bug, and costs as little as it can: a request or a run of a check is [caught](catch_panic) and answered with an
-//! error; a [`TaskSupervisor`] pauses, and goes on with the state that it had. What cannot go on ends the process, so that whoever
-//! started it starts it again: see `RaftNode::ended`.
+//! A panic is a bug, and its impact should be as small as possible. A panic in a request or a check
+//! run is [caught](catch_panic) and turned into an error. A [`TaskSupervisor`] backs off, then
+//! restarts its component with the existing state. A component that cannot continue ends the
+//! process, so that the service manager restarts it; see `RaftNode::wait_for_fatal_error`.
 //!
 //! ```text
-//! let mut part = Part::new("cluster log", &stop);
-//! while part.has_panicked(log.run(&stop)).await {}
+//! let mut supervisor = TaskSupervisor::new("cluster log", &stop);
+//! while supervisor.should_restart_after(log.run(&stop)).await {}
 //! ```
 
 mod panic;
@@ -27,30 +28,31 @@ use crate::model::time::GoDuration;
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};
 pub use self::process::{in_current_process, spawn_blocking};
 
-/// A part of the program, and how it did until now.
+/// Tracks the panics of a long-running component and paces its restarts.
 pub struct TaskSupervisor {
     stop: CancellationToken,
-    /// How long the next pause is.
+    /// Delay before the next restart.
     backoff: Duration,
-    /// Its entry in [`supervised_tasks`].
+    /// This component's entry in [`supervised_tasks`].
     task: Arc<SupervisedTask>,
 }
 
-/// What others may know of a [`TaskSupervisor`].
+/// The publicly visible status of a [`TaskSupervisor`].
 pub struct SupervisedTask {
-    /// What the log calls it.
+    /// The name used in log messages.
     pub name: &'static str,
     pub started_at: Instant,
     pub panics: AtomicU32,
 }
 
-/// The parts that run in this process, in the order of their starts.
+/// Returns the components that are running in this process, in start order.
 pub fn supervised_tasks() -> Vec<Arc<SupervisedTask>> {
     lock(&TASKS).iter().filter_map(Weak::upgrade).collect()
 }
 
 impl TaskSupervisor {
-    /// A part that the log calls so, and that runs until `stop`.
+    /// Creates a supervisor for a component that runs until `stop` is cancelled. `name` appears in
+    /// log messages.
     #[must_use]
     pub fn new(name: &'static str, stop: &CancellationToken) -> Self {
         let task = Arc::new(SupervisedTask {
@@ -64,8 +66,10 @@ impl TaskSupervisor {
         Self { stop: stop.clone(), backoff: BACKOFF_MIN, task }
     }
 
-    /// Runs it to its end; whether that was a panic, and it is to be run again. It has paused then, unless the stop came:
-    /// a part that has something to do at the stop still does it.
+    /// Runs `work`, and returns `true` if it panicked and should be restarted.
+    ///
+    /// Sleeps for the backoff before returning `true`. A shutdown during the backoff cuts it short,
+    /// so that the component runs once more and can clean up.
     pub async fn should_restart_after(&mut self, work: impl Future<Output = ()>) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic_async(work).await else { return false };
@@ -75,7 +79,8 @@ impl TaskSupervisor {
         !is_stopping
     }
 
-    /// The same for a part that has a thread of its own. Unparking the thread ends the pause.
+    /// Blocking version of `should_restart_after`, for a component on its own thread. Unparking the
+    /// thread cuts the backoff short.
     pub fn should_restart_after_blocking(&mut self, work: impl FnOnce()) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic(work) else { return false };
@@ -83,7 +88,7 @@ impl TaskSupervisor {
         true
     }
 
-    /// Says in the log that it panicked; how long to pause.
+    /// Logs a panic and returns the delay before the restart.
     fn record_panic(&mut self, panic: &CaughtPanic, uptime: Duration) -> Duration {
         let backoff = if BACKOFF_RESET_AFTER <= uptime { BACKOFF_MIN } else { self.backoff };
         self.backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -99,13 +104,13 @@ impl TaskSupervisor {
 
 static TASKS: Mutex<Vec<Weak<SupervisedTask>>> = Mutex::new(Vec::new());
 
-/// The pause after the first panic.
+/// Restart delay after the first panic.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest one: each begins with a line in the log.
+/// Maximum restart delay. Every restart writes a log line.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// A part that ran so long begins with the shortest pause again.
+/// The backoff is reset if the component ran this long without a panic.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Panic → a value with its text and place, for code that goes on without what panicked.
+//! Catches panics and returns their message and location, so that the caller can continue.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -8,18 +8,19 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::pin::pin;
 use std::task::Poll;
 
-/// What a panic said, and where.
+/// The message and source location of a panic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaughtPanic {
     pub reason: String,
-    /// `src/file.rs:line:column`; empty where no [`intercept_panic`] runs in the hook.
+    /// The location as `src/file.rs:line:column`; empty unless the panic hook calls
+    /// [`intercept_panic`].
     pub location: String,
 }
 
-/// Runs `work`. The caller says in the log what a panic costs: the hook prints nothing about it.
+/// Runs `work` and catches any panic. The panic hook does not print it, so the caller must log it.
 ///
 /// # Errors
-/// The panic that ended it.
+/// Returns the panic if `work` panics.
 pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
     CATCH_DEPTH.set(CATCH_DEPTH.get() + 1);
     let result = catch_unwind(AssertUnwindSafe(work));
@@ -28,10 +29,10 @@ pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
     result.map_err(|payload| recorded.unwrap_or_else(|| CaughtPanic::new(&*payload, String::new())))
 }
 
-/// The same for a future.
+/// Awaits `work` and catches any panic, like `catch_panic`.
 ///
 /// # Errors
-/// The panic that ended it.
+/// Returns the panic if `work` panics.
 pub async fn catch_panic_async<T>(work: impl Future<Output = T>) -> Result<T, CaughtPanic> {
     let mut work = pin!(work);
     poll_fn(|context| match catch_panic(|| work.as_mut().poll(context)) {
@@ -42,7 +43,8 @@ pub async fn catch_panic_async<T>(work: impl Future<Output = T>) -> Result<T, Ca
     .await
 }
 
-/// For the panic hook: the panic, unless [`catch_panic`] returns it to a caller who tells of it.
+/// Records a panic from within the panic hook. Returns it for the hook to report, or `None` if
+/// [`catch_panic`] will return it to its caller.
 #[must_use = "nobody else tells of it"]
 pub fn intercept_panic(info: &PanicHookInfo<'_>) -> Option<CaughtPanic> {
     let panic = CaughtPanic::new(
@@ -57,9 +59,9 @@ pub fn intercept_panic(info: &PanicHookInfo<'_>) -> Option<CaughtPanic> {
 }
 
 thread_local! {
-    /// How many calls of [`catch_panic`] this thread is in.
+    /// Nesting depth of [`catch_panic`] calls on this thread.
     static CATCH_DEPTH: Cell<usize> = const { Cell::new(0) };
-    /// The last panic in one of them.
+    /// The most recent panic inside `catch_panic` on this thread.
     static LAST_PANIC: RefCell<Option<CaughtPanic>> = const { RefCell::new(None) };
 }
 

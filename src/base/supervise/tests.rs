@@ -1,4 +1,4 @@
-//! What a panic costs.
+//! Tests catching panics and restarting components.
 
 use std::cell::Cell;
 use std::panic;
@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, Once};
 
 use super::*;
 
-/// Has panics of [`catch_panic`] known with their place, and those of failing tests printed as before.
+/// Installs a hook that records the location of panics inside [`catch_panic`], and prints all other
+/// panics as usual.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -35,7 +36,7 @@ fn inner_panic_does_not_leak_into_outer() {
         let inner = catch_panic(|| panic!("inner")).unwrap_err();
         panic::resume_unwind(Box::new(format!("{} was caught", inner.reason)));
     });
-    // Nothing runs the hook for it, so that it has no place.
+    // `resume_unwind` does not run the panic hook, so there is no location.
     let reason = "inner was caught".to_owned();
     assert_eq!(panic, Err::<(), _>(CaughtPanic { reason, location: String::new() }));
 }
@@ -52,7 +53,7 @@ async fn restarts_keep_state_and_back_off_exponentially() {
         let count = so_far.len();
         starts.set(so_far);
         match count {
-            // This one did well for a while.
+            // This run lasts long enough to reset the backoff.
             10 => sleep(BACKOFF_RESET_AFTER).await,
             12 => return,
             _ => {}
@@ -80,7 +81,7 @@ async fn stop_interrupts_backoff_and_ends_restarts() {
         stop.cancel();
     };
     tokio::join!(async { while supervisor.should_restart_after(run()).await {} }, stopping);
-    // At 0, 100 and, because of the stop, at 150 ms.
+    // The runs start at 0 ms, at 100 ms and, because of the shutdown, at 150 ms.
     assert_eq!((runs.get(), started.elapsed().as_millis()), (3, 150));
 }
 

@@ -1,5 +1,5 @@
-//! Servers that are no agents calling each other: those of checks, logins and the command line → what a connection to
-//! them is opened with.
+//! Builds TLS client configurations for connections other than agent RPC: checks, logins and the
+//! CLI.
 
 use std::sync::Arc;
 
@@ -11,21 +11,21 @@ use rustls::pki_types::CertificateDer;
 use crate::tls::files::TlsIdentity;
 use crate::tls::{AnyCertVerifier, TlsError, trust};
 
-/// Whose certificates count.
+/// Determines which server certificates a client trusts.
 #[derive(Clone, Debug)]
 pub enum TrustRoots {
-    /// Anybody's.
+    /// Accepts any certificate.
     SkipVerify,
-    /// Those that this machine trusts, and whoever they vouch for.
+    /// Trusts the system's root certificates and any certificate issued by them.
     System,
-    /// These, and whoever they vouch for.
+    /// Trusts the given certificates and any certificate issued by them.
     Custom(Vec<CertificateDer<'static>>),
 }
 
-/// What connections are opened with, by somebody who may have a certificate too.
+/// Builds a TLS client configuration, optionally with a client certificate.
 ///
 /// # Errors
-/// [`TlsError`], where a certificate cannot be used, or the machine trusts nobody.
+/// Returns an error if a certificate is unusable or the system has no root certificates.
 pub fn client_config(
     roots: TrustRoots,
     identity: Option<TlsIdentity>,

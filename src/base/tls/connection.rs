@@ -1,4 +1,4 @@
-//! TCP connections between agents, of HTTPS and of DNS → encrypted ones, where the settings ask for it.
+//! Wraps agent RPC, HTTPS and DNS connections in TLS, if the configuration requires it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,21 +18,22 @@ use crate::tls::{AgentTls, ServerCertNames};
 
 /// A connection between two agents.
 pub enum AgentConnection {
-    /// In clear text.
     Plaintext(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-/// What an agent that connected may not do here, and why. By default, it may do everything.
+/// The reasons, if any, for refusing requests from a connected agent. The default allows
+/// everything.
 #[derive(Debug, Default)]
 pub struct PeerRestriction {
     all: Option<&'static str>,
-    /// What only servers do.
+    /// If set, the reason for refusing server-to-server connections from this peer.
     server_only: Option<String>,
 }
 
 impl PeerRestriction {
-    /// Why a connection is refused; one for `servers` carries what only they say to each other.
+    /// Returns the reason for refusing the connection, if any. `is_for_servers` marks a connection
+    /// for server-to-server traffic.
     #[must_use]
     pub fn refusal_reason(&self, is_for_servers: bool) -> Option<&str> {
         self.all.or_else(|| self.server_only.as_deref().filter(|_| is_for_servers))
@@ -40,10 +41,10 @@ impl PeerRestriction {
 }
 
 impl AgentTls {
-    /// Encrypts the connection of another agent, if it begins so.
+    /// Accepts a connection from another agent, using TLS if the peer starts a handshake.
     ///
     /// # Errors
-    /// Where the two find no way, or the other agent does not prove who it is.
+    /// Returns an error if the handshake fails or the peer cannot be authenticated.
     pub async fn accept(
         &self,
         stream: TcpStream,
@@ -65,10 +66,10 @@ impl AgentTls {
         Ok((stream, PeerRestriction { all: None, server_only }))
     }
 
-    /// Encrypts a connection to a server, if this agent is told to.
+    /// Wraps a connection to a server in TLS if `verify_outgoing` is set.
     ///
     /// # Errors
-    /// Where the two find no way, or the server does not prove who it is.
+    /// Returns an error if the handshake fails or the server cannot be authenticated.
     pub async fn connect(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
         let contexts = self.0.contexts.load_full();
         let Some(config) = &contexts.outgoing else {
@@ -86,10 +87,11 @@ impl AgentTls {
         Ok(AgentConnection::Encrypted(Box::new(TlsStream::Client(stream))))
     }
 
-    /// Encrypts a connection of the HTTPS API.
+    /// Performs the TLS handshake for an HTTPS connection.
     ///
     /// # Errors
-    /// Where the client speaks something else, or does not prove who it is although it has to.
+    /// Returns an error if the handshake fails or a required client certificate is missing or
+    /// invalid.
     pub async fn accept_https(
         &self,
         stream: TcpStream,
@@ -98,10 +100,10 @@ impl AgentTls {
         TlsAcceptor::from(config).accept(stream).await
     }
 
-    /// Encrypts a connection of DNS.
+    /// Performs the handshake for a DNS over TLS connection.
     ///
     /// # Errors
-    /// As [`AgentTls::accept_https`].
+    /// Fails in the same cases as [`AgentTls::accept_https`].
     pub async fn accept_dns(
         &self,
         stream: TcpStream,
@@ -110,10 +112,10 @@ impl AgentTls {
         TlsAcceptor::from(config).accept(stream).await
     }
 
-    /// What the next connection of DNS over QUIC is opened with.
+    /// Returns the current TLS configuration for DNS over QUIC.
     ///
     /// # Errors
-    /// Where the configuration has no port for encrypted DNS.
+    /// Returns an error if no port is configured for encrypted DNS.
     pub fn quic_config(&self) -> io::Result<Arc<ServerConfig>> {
         require_config(self.0.contexts.load().dns_quic.as_ref())
     }
@@ -123,7 +125,7 @@ fn require_config(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerCo
     config.cloned().ok_or_else(|| io::Error::other("this agent has no certificate"))
 }
 
-/// Why an agent is none of this datacenter's servers; nothing where it is one.
+/// Returns an error message unless `certificate` identifies a server of the local datacenter.
 fn non_server_reason(
     names: &ServerCertNames,
     certificate: Option<&CertificateDer<'_>>,
@@ -145,7 +147,6 @@ const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 const PLAINTEXT_REFUSAL: &str = "this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours";
 
 impl AgentConnection {
-    /// Runs a call on whichever it is.
     fn as_stream(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncStream + '_)> {
         match self.get_mut() {
             Self::Plaintext(stream) => Pin::new(stream),

@@ -1,4 +1,4 @@
-//! TlsConfig → what rustls opens connections with.
+//! Builds the rustls configurations from a `TlsConfig`.
 
 use std::sync::Arc;
 
@@ -14,24 +14,23 @@ use crate::tls::health_checks::CheckTlsContext;
 use crate::tls::names::AnyNameVerifier;
 use crate::tls::{ServerCertNames, TlsError, TlsIdentity, files, trust};
 
-/// For each purpose what a connection is opened with; nothing where it is not encrypted.
+/// The rustls configuration for each kind of connection; `None` if that kind is not encrypted.
 #[derive(Default)]
 pub(in crate::tls) struct TlsContexts {
     pub(in crate::tls) https: Option<Arc<ServerConfig>>,
     pub(in crate::tls) https_has_dns: bool,
     pub(in crate::tls) dns_tls: Option<Arc<ServerConfig>>,
     pub(in crate::tls) dns_quic: Option<Arc<ServerConfig>>,
-    /// Calls of other agents.
+    /// Configuration for RPC connections from other agents.
     pub(in crate::tls) incoming: Option<Arc<ServerConfig>>,
-    /// Calls to other agents.
+    /// Configuration for RPC connections to other agents.
     pub(in crate::tls) outgoing: Option<Arc<ClientConfig>>,
-    /// Connections of health checks.
     pub(in crate::tls) checks: Arc<CheckTlsContext>,
-    /// Whether other agents need a certificate.
+    /// Whether other agents must present a certificate.
     pub(in crate::tls) verifies_incoming: bool,
-    /// What servers are called in their certificates, where that is checked.
+    /// The names expected in server certificates, or `None` if `verify_server_hostname` is off.
     pub(in crate::tls) names: Option<ServerCertNames>,
-    /// When the certificates end that are used for it.
+    /// Expiry times of the loaded certificates.
     pub(in crate::tls) expiries: Vec<CertificateExpiry>,
 }
 
@@ -40,7 +39,8 @@ impl TlsContexts {
         config: &TlsConfig,
         names: ServerCertNames,
     ) -> Result<Self, TlsError> {
-        // The first one that a client offers is chosen: clients of the API stay with HTTP/1.1, and its limits.
+        // ALPN selects the first of these protocols that the client offers, so API clients stay on
+        // HTTP/1.1 and its limits.
         let http: &[_] =
             if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
         let dns = config.dns.as_ref().map(dns_server_config).transpose()?;
@@ -63,14 +63,16 @@ impl TlsContexts {
     }
 }
 
-/// For connections that come in; nothing without a certificate.
+/// Builds the configuration for incoming connections, or returns `None` if no certificate is
+/// configured.
 fn server_config(files: &TlsFiles) -> Result<Option<ServerConfig>, TlsError> {
     files::load_identity(files)?
         .map(|identity| server_config_with_identity(files, identity))
         .transpose()
 }
 
-/// Without a certificate it makes one up: clients that verify nothing still hide their questions (RFC 7858 §4.1).
+/// Builds the configuration for encrypted DNS. Without a certificate it generates a self-signed
+/// one, which still gives privacy to clients that do not verify it (RFC 7858 §4.1).
 fn dns_server_config(files: &TlsFiles) -> Result<ServerConfig, TlsError> {
     let self_signed = || -> Result<_, TlsError> {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
@@ -103,7 +105,7 @@ fn server_config_with_identity(
     config.map_err(|error| key_mismatch_error(files, &error))
 }
 
-/// For connections to servers, which have to prove who they are.
+/// Builds the configuration for RPC connections to servers, whose certificates are always verified.
 fn rpc_client_config(config: &TlsConfig) -> Result<ClientConfig, TlsError> {
     let files = &config.rpc;
     let provider = crypto_provider(files);
@@ -124,11 +126,11 @@ fn rpc_client_config(config: &TlsConfig) -> Result<ClientConfig, TlsError> {
     }
 }
 
-/// The cipher suites that are offered.
+/// Returns a crypto provider restricted to the configured cipher suites.
 pub(in crate::tls) fn crypto_provider(files: &TlsFiles) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !files.cipher_suites.is_empty() {
-        // Those of TLS 1.3 are no choice, in Consul neither.
+        // As in Consul, TLS 1.3 cipher suites are not configurable.
         provider.cipher_suites.retain(|suite| {
             let name = format!("{:?}", suite.suite());
             suite.tls13().is_some() || files.cipher_suites.contains(&name)
@@ -137,7 +139,7 @@ pub(in crate::tls) fn crypto_provider(files: &TlsFiles) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// The versions of TLS that are offered.
+/// Returns the TLS versions to offer.
 pub(in crate::tls) fn protocol_versions(
     files: &TlsFiles,
 ) -> &'static [&'static SupportedProtocolVersion] {
@@ -146,7 +148,7 @@ pub(in crate::tls) fn protocol_versions(
 
 static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&version::TLS13];
 
-/// What is wrong with an agent's own certificate or key.
+/// Builds the error for an agent certificate that cannot be used with its key.
 fn key_mismatch_error(files: &TlsFiles, error: &rustls::Error) -> TlsError {
     let path = files.cert_file.as_deref().unwrap_or_else(|| "".as_ref());
     TlsError::invalid_content(path, format!("cannot be used with its key: {error}"))
@@ -154,5 +156,5 @@ fn key_mismatch_error(files: &TlsFiles, error: &rustls::Error) -> TlsError {
 
 const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// What the handshake calls HTTP/2.
+/// The ALPN identifier of HTTP/2.
 pub const ALPN_HTTP2: &[u8] = b"h2";

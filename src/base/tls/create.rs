@@ -1,4 +1,4 @@
-//! An authority of one's own, and certificates that it issues, with the names and terms that Consul gives them.
+//! Creates a private CA and issues certificates with the same names and attributes as Consul.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -15,26 +15,25 @@ use rustls::crypto::ring::sign::any_supported_type;
 
 use crate::tls::{TlsError, files};
 
-/// A certificate and its key, both in PEM form.
+/// A certificate and its private key, both in PEM format.
 pub struct PemCertificate {
-    /// Everybody may see it.
     pub certificate: String,
-    /// Nobody else may.
+    /// The private key, which must be kept secret.
     pub key: String,
 }
 
-/// How long a certificate is valid.
 #[derive(Clone, Copy)]
 pub struct ValidityPeriod {
-    /// Time since 1970.
+    /// The current time, as a duration since the Unix epoch.
     pub now: Duration,
     pub days: u32,
 }
 
-/// Creates an authority. Where `domains` are stated, nobody trusts it for names outside them.
+/// Creates a self-signed CA. If `domains` is not empty, name constraints restrict the CA to those
+/// domains.
 ///
 /// # Errors
-/// [`TlsError`], for a domain that is no name.
+/// Returns an error if a domain is not a valid name.
 pub fn create_ca(
     name: &str,
     domains: &[String],
@@ -57,23 +56,24 @@ pub fn create_ca(
     Ok(PemCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// Whom a certificate is for.
+/// The identity that a certificate is issued for.
 pub struct CertificateSubject {
-    /// Its names in DNS; the first is also the subject.
+    /// The DNS names. The first is also used as the common name.
     pub names: Vec<String>,
     pub addresses: Vec<IpAddr>,
-    /// Whether it may answer connections, and not only open them.
+    /// Whether the certificate is valid for server authentication as well as client authentication.
     pub is_server: bool,
 }
 
-/// An authority whose files were read.
+/// A CA certificate and its signing key, loaded from files.
 pub struct CertificateAuthority(Issuer<'static, CaSigningKey>);
 
 impl CertificateAuthority {
-    /// Reads what [`create_ca`] created, or Consul.
+    /// Loads a CA created by [`create_ca`] or by Consul.
     ///
     /// # Errors
-    /// [`TlsError`], also for a key that belongs to another certificate.
+    /// Returns an error if a file is unreadable or invalid, or the key does not match the
+    /// certificate.
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let certificates = files::read_certificates(certificate)?;
         let ca_certificate =
@@ -95,10 +95,10 @@ impl CertificateAuthority {
         Ok(Self(issuer))
     }
 
-    /// Issues a certificate with a key of its own.
+    /// Issues a certificate with a newly generated key.
     ///
     /// # Errors
-    /// [`TlsError`], for a name that is none.
+    /// Returns an error if a DNS name is invalid.
     pub fn issue(
         &self,
         subject: CertificateSubject,
@@ -131,13 +131,14 @@ fn certificate_params(name: &str, validity: ValidityPeriod) -> CertificateParams
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = date_time_ymd(1970, 1, 1) + validity.now;
-    // Clocks of other machines may be behind.
+    // Backdate the certificate, since the clocks of other hosts may be behind.
     params.not_before = now - CLOCK_SKEW_MAX;
     params.not_after = now + Duration::from_secs(u64::from(validity.days) * 24 * 3_600);
     params
 }
 
-/// A key in any form that rustls reads; rcgen's own would not read Consul's.
+/// A signing key in any format that rustls supports. rcgen's own key type cannot read Consul's
+/// keys.
 struct CaSigningKey {
     signer: Arc<dyn rustls::sign::SigningKey>,
     public: SubjectPublicKeyInfo,
@@ -161,7 +162,7 @@ impl SigningKey for CaSigningKey {
     }
 }
 
-/// How each kind of key signs certificates.
+/// The signature scheme for each supported key type.
 const SIGNATURE_SCHEMES: &[SignatureScheme] = &[
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,

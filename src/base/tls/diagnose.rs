@@ -1,4 +1,4 @@
-//! The certificates of two agents → what is right and what is wrong between them.
+//! Diagnoses certificate problems of the local agent and between two agents.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,14 +20,13 @@ use crate::model::tls_config::TlsFiles;
 use crate::tls::names::AnyNameVerifier;
 use crate::tls::{AnyCertVerifier, TlsError, files, trust};
 
-/// One thing that was looked at.
+/// The result of one diagnostic check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFinding {
-    /// Whether it is as it should be.
     pub is_ok: bool,
-    /// What it is about.
+    /// A short label for the checked item, such as `key` or `issued by`.
     pub subject: &'static str,
-    /// What was seen, and what to do if it is wrong.
+    /// The observed result, with advice if the check failed.
     pub message: String,
 }
 
@@ -39,7 +38,7 @@ impl TlsFinding {
     }
 }
 
-/// Looks at this agent's own certificate: others judge it by the same authority.
+/// Checks the local agent's certificate against its own CA, which other agents use as well.
 #[must_use]
 pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
     let authorities = match files::load_ca_certificates(files) {
@@ -67,11 +66,11 @@ pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
     findings
 }
 
-/// Connects to another agent, and looks at its certificate and at what it says of this agent's. `name` is what its
-/// certificate should be for.
+/// Connects to another agent, and checks its certificate and whether it accepts the local one.
+/// `name` is the name expected in the peer's certificate.
 ///
 /// # Errors
-/// [`TlsError`], where this agent's own files cannot be read.
+/// Returns an error if the local certificate files cannot be read.
 pub async fn check_peer(
     files: &TlsFiles,
     address: SocketAddr,
@@ -110,8 +109,8 @@ pub async fn check_peer(
     Ok(findings)
 }
 
-/// What the other agent says of this one's certificate. With TLS 1.3 it may refuse it after the connection is open; where
-/// it accepts it, the connection ends without a word.
+/// Checks whether the peer accepts the local certificate. With TLS 1.3 a rejection may arrive after
+/// the handshake; a peer that accepts it closes the connection silently.
 async fn check_client_auth(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {
@@ -122,7 +121,7 @@ async fn check_client_auth(
         Ok(stream) => stream,
         Err(error) => return refused(error),
     };
-    // Whether it still listens does not matter.
+    // Ignore the error, since the peer may have closed the connection already.
     let _ = stream.shutdown().await;
     match timeout(TIMEOUT, stream.read_u8()).await {
         Ok(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => refused(error),
@@ -130,7 +129,7 @@ async fn check_client_auth(
     }
 }
 
-/// What is found about a certificate, where that itself is the only authority.
+/// Inspects a certificate, using it as its own CA.
 #[doc(hidden)]
 #[must_use]
 pub fn inspect_self_signed(certificate: &[u8], name: &str) -> Vec<TlsFinding> {
@@ -139,7 +138,7 @@ pub fn inspect_self_signed(certificate: &[u8], name: &str) -> Vec<TlsFinding> {
     inspect_chain(&[certificate], trusted, Some(name))
 }
 
-/// Who issued a certificate, until when it is valid, and for which names.
+/// Checks a certificate's issuer, validity period and names.
 fn inspect_chain(
     chain: &[CertificateDer<'static>],
     authorities: Vec<CertificateDer<'static>>,
@@ -191,14 +190,14 @@ fn inspect_chain(
     findings
 }
 
-/// What is wrong with a certificate, as agents check it.
+/// Verifies a certificate in the same way as agents do, and returns the error, if any.
 fn find_certificate_error(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     authorities: Vec<CertificateDer<'static>>,
     name: Option<&str>,
 ) -> Option<CertificateError> {
-    // One that is no certificate leaves nobody to trust.
+    // If a CA certificate is invalid, no issuer can be trusted.
     let verifier = trust::server_verifier(authorities, Arc::new(ring::default_provider()));
     let Ok(verifier) = verifier else { return Some(CertificateError::UnknownIssuer) };
     let verifier: Arc<dyn ServerCertVerifier> =
@@ -214,7 +213,7 @@ fn find_certificate_error(
     }
 }
 
-/// Whom a certificate is for.
+/// Returns the DNS names and IP addresses that a certificate is valid for.
 fn subject_alt_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.into_iter().flat_map(|names| &names.value.general_names);
@@ -234,5 +233,5 @@ fn format_general_name(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// How long the other agent may take for each step.
+/// Timeout for each step of the connection to the peer.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,22 +1,17 @@
-//! Why there is no TLS.
+//! Defines the errors that occur while loading or creating certificates.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What is wrong with the files of certificates, for people.
+/// A user-facing error about certificate or key files.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file that cannot be read or written.
     #[error(transparent)]
     File(#[from] io::Error),
-    /// A file that holds something else.
+    /// A file does not contain the expected certificate or key.
     #[error("{}: {reason}", path.display())]
-    InvalidContent {
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// What the files hold does not go together.
+    InvalidContent { path: PathBuf, reason: String },
+    /// The certificates and keys cannot be used together.
     #[error("the certificates cannot be used: {0}")]
     Unusable(String),
 }

@@ -1,4 +1,4 @@
-//! The files of a configuration → certificates that have ended, or end soon.
+//! Detects configured certificates that have expired or will expire soon.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use crate::model::time::Now;
 use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::{AgentTls, TlsError, files};
 
-/// When the certificates of a file end.
+/// The expiry time of the certificates in one file.
 #[derive(Clone, Debug)]
 pub(in crate::tls) struct CertificateExpiry {
     path: PathBuf,
-    /// The agent's own certificate, or one that it trusts.
+    /// Whether this is the agent's own certificate rather than a trusted CA.
     is_identity: bool,
     not_after: ASN1Time,
 }
 
-/// When the certificates in all files of a configuration end.
+/// Reads the expiry time of every certificate file in `config`.
 pub(in crate::tls) fn read_expiries(
     config: &TlsConfig,
 ) -> Result<Vec<CertificateExpiry>, TlsError> {
@@ -29,7 +29,7 @@ pub(in crate::tls) fn read_expiries(
         let identities = cert_file.iter().map(|path| (path.clone(), true));
         for (path, is_identity) in identities.chain(authorities.map(|path| (path, false))) {
             if let Some(not_after) = read_expiry(&path, is_identity)? {
-                // A file that is both is the agent's own.
+                // If a file is used as both identity and CA, the identity entry wins.
                 let expiry = CertificateExpiry { path: path.clone(), is_identity, not_after };
                 expiries.entry(path).or_insert(expiry);
             }
@@ -38,7 +38,8 @@ pub(in crate::tls) fn read_expiries(
     Ok(expiries.into_values().collect())
 }
 
-/// An agent's own certificate needs all that lead to its issuer; of those that it trusts one is enough.
+/// Returns when a file's certificates expire. An identity chain expires with its first certificate,
+/// and a CA bundle with its last.
 fn read_expiry(path: &Path, is_identity: bool) -> Result<Option<ASN1Time>, TlsError> {
     let certificates = files::read_certificates(path)?;
     let parsed =
@@ -73,13 +74,14 @@ impl CertificateExpiry {
 }
 
 impl AgentTls {
-    /// A line for each file whose certificate has ended, or ends within 30 days.
+    /// Returns a warning for each file whose certificate has expired or expires within 30 days.
     #[must_use]
     pub fn expiry_warnings(&self, now: Now) -> Vec<String> {
         self.0.contexts.load().expiries.iter().filter_map(|expiry| expiry.warning(now)).collect()
     }
 
-    /// The time until the first of this agent's own certificates ends, below 0 after that; nothing where it has none.
+    /// Returns the time until the first of the agent's own certificates expires, which is negative
+    /// after expiry. Returns `None` if the agent has no certificate.
     #[must_use]
     pub fn seconds_until_expiry(&self, now: Now) -> Option<i64> {
         let contexts = self.0.contexts.load();
@@ -90,5 +92,5 @@ impl AgentTls {
 
 const DAY_SECS: i64 = 24 * 3_600;
 
-/// A certificate that ends earlier than this is warned of.
+/// Certificates that expire within this time cause a warning.
 const EXPIRY_WARNING_SECS: i64 = 30 * DAY_SECS;

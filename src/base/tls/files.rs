@@ -1,4 +1,4 @@
-//! Files in PEM form → certificates and keys.
+//! Reads certificates and private keys from PEM files.
 
 use std::path::{Path, PathBuf};
 
@@ -11,13 +11,13 @@ use crate::model::text;
 use crate::model::tls_config::TlsFiles;
 use crate::tls::TlsError;
 
-/// A certificate with those that lead to its issuer, and its key.
+/// A certificate chain and its private key.
 pub type TlsIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The certificates of a file, at least one.
+/// Reads all certificates from a PEM file.
 ///
 /// # Errors
-/// [`TlsError`], which names the file.
+/// Returns an error if the file is unreadable, invalid or contains no certificate.
 pub(in crate::tls) fn read_certificates(
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
@@ -32,7 +32,7 @@ pub(in crate::tls) fn read_certificates(
     }
 }
 
-/// The key of a file.
+/// Reads an unencrypted private key from a PEM file.
 pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let key = PrivateKeyDer::from_pem_slice(&read_pem(path)?);
     key.map_err(|_| {
@@ -40,7 +40,7 @@ pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, Tl
     })
 }
 
-/// This agent's own certificate, if it has one.
+/// Loads the agent's certificate and key, or returns `None` if they are not configured.
 pub(in crate::tls) fn load_identity(files: &TlsFiles) -> Result<Option<TlsIdentity>, TlsError> {
     let (Some(certificate), Some(key)) = (&files.cert_file, &files.key_file) else {
         return Ok(None);
@@ -48,10 +48,10 @@ pub(in crate::tls) fn load_identity(files: &TlsFiles) -> Result<Option<TlsIdenti
     read_identity(certificate, key).map(Some)
 }
 
-/// A certificate and its key.
+/// Reads a certificate chain and its private key.
 ///
 /// # Errors
-/// [`TlsError`], which names the file.
+/// Returns an error that names the unreadable or invalid file.
 pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsError> {
     let certificates = read_certificates(certificate)?;
     if let Some(reason) = certificates.first().and_then(unsupported_reason) {
@@ -60,7 +60,8 @@ pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsE
     Ok((certificates, read_key(key)?))
 }
 
-/// Why no connection can be opened with a certificate, although OpenSSL makes such ones.
+/// Explains why a certificate is unsupported, if it is. OpenSSL can create certificates that lictor
+/// cannot use.
 fn unsupported_reason(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let hint = "`lictor tls cert create` makes one that works";
@@ -81,10 +82,10 @@ fn unsupported_reason(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(format!("it has {key}; {hint}"))
 }
 
-/// The certificates of a file, and of all files in a folder.
+/// Reads the CA certificates from `file` and from every file in `dir`.
 ///
 /// # Errors
-/// [`TlsError`], which names the file.
+/// Returns an error that names the unreadable or invalid file.
 pub fn read_ca_certificates(
     file: Option<&Path>,
     dir: Option<&Path>,
@@ -99,7 +100,6 @@ pub fn read_ca_certificates(
     Ok(certificates)
 }
 
-/// The files of a folder.
 pub(in crate::tls) fn list_files(dir: &Path) -> Result<Vec<PathBuf>, TlsError> {
     let mut files = Vec::new();
     for entry in fs_err::read_dir(dir)? {
@@ -111,20 +111,20 @@ pub(in crate::tls) fn list_files(dir: &Path) -> Result<Vec<PathBuf>, TlsError> {
     Ok(files)
 }
 
-/// Who issues the certificates of others; nobody where none is stated.
+/// Loads the configured CA certificates. The list is empty if none are configured.
 pub(in crate::tls) fn load_ca_certificates(
     files: &TlsFiles,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     read_ca_certificates(files.ca_file.as_deref(), files.ca_path.as_deref())
 }
 
-/// A file in PEM form, which is ASCII but for remarks between its parts.
+/// Reads a PEM file. Decoding is lossy because only comments between the blocks can be non-ASCII.
 fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(text::decode_lossy(&fs_err::read(path)?).into_owned().into_bytes())
 }
 
-/// Shorter keys are not safe any more.
+/// Shorter RSA keys are no longer considered secure.
 const RSA_BITS_MIN: usize = 2_048;
 
-/// The lengths of the keys of the curves that are supported.
+/// Key sizes of the supported elliptic curves, P-256 and P-384.
 const CURVE_BITS: [usize; 2] = [256, 384];

@@ -1,7 +1,8 @@
 //! Builds the TLS client configuration of health checks.
 //!
-//! Checks trust the system's root certificates. With `enable_agent_tls_for_checks` they also trust the CA of
-//! `tls.internal_rpc`, present its certificate, and use its protocol versions and cipher suites.
+//! Checks trust the system's root certificates. With `enable_agent_tls_for_checks` they also trust
+//! the CA of `tls.internal_rpc`, present its certificate, and use its protocol versions and cipher
+//! suites.
 
 use std::sync::Arc;
 
@@ -15,16 +16,17 @@ use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::{AgentTls, AnyCertVerifier, TlsError, TlsIdentity, contexts, files, trust};
 
 impl AgentTls {
-    /// Returns the configuration for the next connection of a health check.
+    /// Returns the TLS configuration for a health check's next connection.
     ///
     /// # Errors
-    /// [`TlsError`], if there is no root certificate to verify the server with.
+    /// Returns an error if there is no root certificate to verify the server with.
     pub async fn health_check_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
         let context = Arc::clone(&self.0.contexts.load().checks);
         let cell = if skip_verify { &context.unverified } else { &context.verified };
         let config = cell.get_or_try_init(|| async {
             let context = Arc::clone(&context);
-            // The system's root certificates are read from disk.
+            // Building the configuration blocks, since it reads the system's root certificates from
+            // disk.
             let built = tokio::task::spawn_blocking(move || context.build(skip_verify)).await;
             built.map_err(TlsError::unusable)?
         });
@@ -38,14 +40,16 @@ pub(in crate::tls) struct CheckTlsContext {
     settings: TlsFiles,
     authorities: Vec<CertificateDer<'static>>,
     identity: Option<TlsIdentity>,
-    /// Built on first use, so that an agent without TLS checks never loads the system's root certificates.
+    /// Built on first use, so that an agent without TLS checks never loads the system's root
+    /// certificates.
     verified: OnceCell<ClientConfig>,
-    /// For `tls_skip_verify`.
+    /// The configuration for checks with `tls_skip_verify`.
     unverified: OnceCell<ClientConfig>,
 }
 
 impl CheckTlsContext {
-    /// Reads the agent's files at once: a check must not see files that no reload has accepted.
+    /// Reads the agent's certificate files eagerly, so that checks never use files that a reload
+    /// has not accepted.
     pub(in crate::tls) fn new(config: &TlsConfig) -> Result<Self, TlsError> {
         if !config.checks_use_agent_tls {
             return Ok(Self::default());

@@ -1,13 +1,14 @@
-//! Files with certificates → connections that are encrypted, and whose other end is known.
+//! Loads certificates and uses them to encrypt and authenticate connections.
 //!
-//! ```text
-//!   TlsConfig ─ files.rs ─► certificates, keys ─ contexts.rs ─► what the next connection is opened with ─► connection.rs
-//! ```
-//! Invariants
-//! - A reload that fails changes nothing, and one that succeeds counts for the next connection; none is ended by it.
-//! - An agent that is told to verify the other end never falls back to a connection in clear text.
+//! `files.rs` reads the certificates and keys named in a `TlsConfig`, `contexts.rs` builds rustls
+//! configurations from them, and `connection.rs` opens connections with those.
 //!
-//! [`create`] makes certificates for people who have none, and [`diagnose`] says what is wrong with those that they have.
+//! Invariants:
+//! - A failed reload changes nothing. A successful reload applies to new connections and closes no
+//!   existing ones.
+//! - An agent that is configured to verify its peers never falls back to plaintext.
+//!
+//! [`create`] generates certificates, and [`diagnose`] finds problems with existing ones.
 
 mod error;
 
@@ -50,39 +51,41 @@ pub use self::names::{AnyCertVerifier, ServerCertNames};
 use crate::model::name::Datacenter;
 use crate::model::tls_config::TlsConfig;
 
-/// What connections of an agent are opened with; by default, they are not encrypted. Clones are the same one.
+/// The reloadable TLS state of an agent. The default encrypts nothing. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct AgentTls(Arc<AgentTlsInner>);
 
 #[derive(Default)]
 struct AgentTlsInner {
     contexts: ArcSwap<TlsContexts>,
-    /// Where the servers of all datacenters are: the names in their certificates differ.
+    /// The datacenter of each server address, which determines the name expected in its
+    /// certificate.
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
 }
 
 impl AgentTls {
-    /// Reads all files.
+    /// Loads all certificate and key files.
     ///
     /// # Errors
-    /// [`TlsError`], which names the file.
+    /// Returns an error that names the unreadable or invalid file.
     pub fn new(config: &TlsConfig, names: ServerCertNames) -> Result<Self, TlsError> {
         let contexts = ArcSwap::from_pointee(TlsContexts::new(config, names)?);
         Ok(Self(Arc::new(AgentTlsInner { contexts, datacenters: ArcSwap::default() })))
     }
 
-    /// Whether HTTPS carries DNS too.
+    /// Returns whether the HTTPS port also serves DNS.
     #[must_use]
     pub fn https_has_dns(&self) -> bool {
         self.0.contexts.load().https_has_dns
     }
 
-    /// Opens the next connections as another one does, which read the files later.
+    /// Switches new connections to the certificates and settings of `newer`.
     pub fn reload_from(&self, newer: &Self) {
         self.0.contexts.store(newer.0.contexts.load_full());
     }
 
-    /// Says in which datacenters servers are, if they are not all in the agent's own.
+    /// Records the datacenter of each server. Unlisted servers are assumed to be in the local
+    /// datacenter.
     pub fn set_server_datacenters(&self, datacenters: BTreeMap<SocketAddr, Datacenter>) {
         if **self.0.datacenters.load() != datacenters {
             self.0.datacenters.store(Arc::new(datacenters));
@@ -96,7 +99,8 @@ impl fmt::Debug for AgentTls {
     }
 }
 
-/// Whether a connection broke because its two ends found no way, or one did not trust the other.
+/// Returns whether `error` comes from rustls, such as a failed negotiation or a rejected
+/// certificate.
 #[must_use]
 pub fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>)

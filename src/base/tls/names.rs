@@ -1,4 +1,5 @@
-//! Which names servers have in their certificates, and who checks them.
+//! Defines the names in server certificates, and the verifiers that skip name or certificate
+//! checks.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,24 +13,24 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use crate::model::lock::lock;
 use crate::model::name::Datacenter;
 
-/// What the names of servers are made of: `server.DATACENTER.DOMAIN`.
+/// The components of the name in a server's certificate, `server.DATACENTER.DOMAIN`.
 #[derive(Clone, Debug)]
 pub struct ServerCertNames {
-    /// The agent's own datacenter.
+    /// The local datacenter.
     pub datacenter: Datacenter,
-    /// The suffix of its names in DNS.
+    /// The agent's DNS domain.
     pub domain: String,
 }
 
 impl ServerCertNames {
-    /// The name of the servers of a datacenter.
+    /// Returns the name that the servers of `datacenter` have in their certificates.
     #[must_use]
     pub fn for_datacenter(&self, datacenter: &Datacenter) -> String {
         format!("server.{datacenter}.{}", self.domain)
     }
 }
 
-/// Checks who issued a certificate, and until when it is valid, but not for which name.
+/// Verifies a certificate's issuer and validity period, but not its name.
 #[derive(Debug)]
 pub(in crate::tls) struct AnyNameVerifier(pub(in crate::tls) Arc<dyn ServerCertVerifier>);
 
@@ -45,7 +46,7 @@ impl ServerCertVerifier for AnyNameVerifier {
         let verified =
             self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
-            // The name is looked at last, when all else is right.
+            // The name is checked last, so a name error means that all other checks passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),
@@ -76,7 +77,7 @@ impl ServerCertVerifier for AnyNameVerifier {
     }
 }
 
-/// Takes any certificate, but only from whoever has its key, and remembers it.
+/// Accepts any certificate as long as the peer holds its private key, and records the chain.
 #[derive(Debug)]
 pub struct AnyCertVerifier {
     algorithms: WebPkiSupportedAlgorithms,
@@ -91,7 +92,7 @@ impl Default for AnyCertVerifier {
 }
 
 impl AnyCertVerifier {
-    /// The last certificate that it took, with those that lead to its issuer.
+    /// Returns the most recently presented certificate chain.
     #[must_use]
     pub fn last_chain(&self) -> Vec<CertificateDer<'static>> {
         lock(&self.seen).clone()

@@ -1,4 +1,4 @@
-//! Two agents on this machine, with certificates of all kinds.
+//! Tests TLS between two local agents with various certificates.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use super::diagnose::{self, TlsFinding};
 use super::*;
 use crate::model::tls_config::TlsFiles;
 
-/// A folder with an authority `ca`, another one `other-ca`, and certificates.
+/// A temporary directory with two CAs, `ca` and `other-ca`, and certificates issued by them.
 struct CertFixture(tempfile::TempDir);
 
 #[expect(clippy::disallowed_methods, reason = "certificates are judged by the real time")]
@@ -61,7 +61,7 @@ impl CertFixture {
         self.save(name, &authority.issue(subject, validity).unwrap());
     }
 
-    /// The files of an agent; `certificate` is empty where it has none.
+    /// Returns an agent's file settings. An empty `certificate` means that the agent has none.
     fn files(&self, certificate: &str) -> TlsFiles {
         let path_for = |end: &str| {
             (!certificate.is_empty()).then(|| self.path(&format!("{certificate}{end}")))
@@ -70,7 +70,7 @@ impl CertFixture {
         TlsFiles { ca_file: Some(self.path("ca")), cert_file, key_file, ..TlsFiles::default() }
     }
 
-    /// An agent that checks what `checks` names: `in`, `out`, `name`.
+    /// Creates an agent with the verification options in `checks`: any of `in`, `out` and `name`.
     fn agent(&self, certificate: &str, checks: &str) -> AgentTls {
         let has = |check: &str| checks.split(' ').any(|word| word == check);
         let config = TlsConfig {
@@ -87,7 +87,7 @@ fn server_names() -> ServerCertNames {
     ServerCertNames { datacenter: Datacenter::new("dc1").unwrap(), domain: "consul".to_owned() }
 }
 
-/// Has one agent call another one, and says how both see it.
+/// Connects `client` to `server` and describes the outcome on both sides.
 async fn describe_handshake(client: &AgentTls, server: &AgentTls) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
@@ -129,7 +129,8 @@ async fn handshake_follows_both_agents_settings() {
     let strict = fixture.agent("server", "in out name");
     let client = fixture.agent("client", "in out name");
     check(&plain, &plain, &expect!["in clear text"]).await;
-    // The steps by which a cluster is switched to TLS: certificates, then encrypted calls, then no others.
+    // The steps of migrating a cluster to TLS: install certificates, encrypt outgoing calls, then
+    // reject plaintext.
     check(&plain, &ready, &expect!["in clear text"]).await;
     check(&fixture.agent("server", "out"), &ready, &expect!["encrypted"]).await;
     check(&strict, &strict, &expect!["encrypted"]).await;
@@ -199,13 +200,13 @@ fn consul_ca_can_issue_certificates() {
         ..TlsFiles::default()
     };
     let findings = diagnose::check_local(&files);
-    // That it was issued by this authority holds as long as that is valid itself.
+    // The issuer check passes for as long as the test CA itself is valid.
     assert!(findings.iter().any(|finding| finding.subject == "issued by" && finding.is_ok));
     let error = CertificateAuthority::read(&ca, &own_key).err().unwrap().to_string();
     assert!(error.contains("does not belong to"), "{error}");
 }
 
-/// What is found, without the moments.
+/// Formats findings without their timestamps.
 fn format_findings(findings: &[TlsFinding]) -> String {
     let lines = findings.iter().map(|TlsFinding { is_ok, subject, message }| {
         let message = message.split(" at ").next().unwrap_or_default();
@@ -226,7 +227,7 @@ async fn peer_check_reports_certificate_problems() {
         let to = listener.local_addr().unwrap();
         let serve = async {
             let accepted = server.accept(listener.accept().await.unwrap().0).await;
-            // As agents do it: the end of a connection that said nothing is no reason for an answer.
+            // Like a real agent, do not respond if the client closes without sending anything.
             if let Ok((mut stream, _)) = accepted {
                 let _ = tokio::io::AsyncReadExt::read_u8(&mut stream).await;
             }

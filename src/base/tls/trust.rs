@@ -1,7 +1,8 @@
-//! The certificates that a configuration trusts → verifiers for the other end of a connection.
+//! Builds peer certificate verifiers from the trusted certificates.
 //!
-//! They issue the certificates of others, as rustls has it. Each of them is also trusted itself, as in Consul: a small
-//! site has one self-signed certificate for all of its agents, and names it in `ca_file`.
+//! Trusted certificates act as CAs, as usual in rustls. As in Consul, each is also accepted as a
+//! peer's own certificate, because small sites use one self-signed certificate for all agents and
+//! list it in `ca_file`.
 
 use std::sync::Arc;
 
@@ -18,14 +19,14 @@ use rustls::{
 
 use crate::tls::TlsError;
 
-/// Verifies as `issued` does, and takes the certificates that are `listed`.
+/// Verifies certificates with `inner`, and also accepts those in `pinned`.
 #[derive(Debug)]
 struct PinningVerifier<V: ?Sized> {
     pinned: Vec<CertificateDer<'static>>,
     inner: Arc<V>,
 }
 
-/// For connections to servers.
+/// Builds a verifier for server certificates.
 pub(in crate::tls) fn server_verifier(
     trusted: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
@@ -35,7 +36,7 @@ pub(in crate::tls) fn server_verifier(
     Ok(Arc::new(PinningVerifier { pinned: trusted, inner }))
 }
 
-/// For connections to servers that the machine trusts, or that an `additional` certificate vouches for.
+/// Builds a verifier for server certificates that trusts the system's roots and `additional`.
 pub(in crate::tls) fn system_verifier(
     additional: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
@@ -43,14 +44,14 @@ pub(in crate::tls) fn system_verifier(
     let mut pinned = rustls_native_certs::load_native_certs().certs;
     pinned.extend_from_slice(additional);
     let mut roots = RootCertStore::empty();
-    // One that cannot be read vouches for nobody, and the others count.
+    // Skip certificates that cannot be parsed, and trust the rest.
     roots.add_parsable_certificates(pinned.iter().cloned());
     let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
     let inner = inner.build().map_err(TlsError::unusable)?;
     Ok(Arc::new(PinningVerifier { pinned, inner }))
 }
 
-/// For connections of clients, which need a certificate.
+/// Builds a verifier that requires a client certificate.
 pub(in crate::tls) fn client_verifier(
     trusted: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
@@ -69,10 +70,10 @@ fn root_store(trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>,
 }
 
 impl<V: ?Sized> PinningVerifier<V> {
-    /// Whether a certificate that nobody vouches for is one of those that are trusted themselves.
+    /// Returns whether a certificate that failed normal verification is pinned.
     ///
     /// # Errors
-    /// What is wrong with it apart from that.
+    /// Returns an error if it is pinned but outside its validity period or not valid for `name`.
     fn is_pinned_and_valid(
         &self,
         certificate: &CertificateDer<'_>,
@@ -93,8 +94,8 @@ impl<V: ?Sized> PinningVerifier<V> {
             return Err(CertificateError::Expired.into());
         }
         if let Some(name) = name {
-            // Without a readable subjectAltName the certificate matches no name, but it is still trusted: callers
-            // that do not verify names ignore exactly this error.
+            // Without a readable subjectAltName the certificate matches no name, but it is still
+            // trusted: callers that do not verify names ignore exactly this error.
             if !matches!(parsed.subject_alternative_name(), Ok(Some(_))) {
                 return Err(CertificateError::NotValidForName.into());
             }

@@ -1,8 +1,10 @@
-//! Where something is reached: an IP address, or a host name that DNS answers with a CNAME.
+//! Defines the address of a node or service: an IP address, or a host name that DNS returns as a
+//! CNAME.
 //!
-//! Like a tag, an address is told as it was stated, and whoever spells it anew has changed it: some compare texts,
-//! or write a port behind the `]`. What counts for DNS is [`Address::ip`]. Registrations over the API may state any text,
-//! or none; so does Consul, and DNS leaves it out.
+//! Like a tag, an address keeps the exact string that was registered, and a different notation
+//! counts as a change, because some clients compare strings or append a port after the `]`. DNS
+//! uses [`Address::ip`]. As in Consul, the API accepts any string as an address, even an empty one;
+//! DNS omits such addresses.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,37 +14,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::limits::ADDRESS_BYTES_MAX;
 
-/// A node's or a service's address.
+/// The address of a node or service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Address {
-    /// An IPv4 or IPv6 address: an A or AAAA record.
+    /// An IPv4 or IPv6 address, served as an A or AAAA record.
     Ip(IpAddr),
-    /// The same in another spelling than ours: `[::1]`, `2001:DB8::1`. One pointer, since each instance of a
-    /// catalog holds an address.
+    /// An IP address in non-canonical notation, such as `[::1]` or `2001:DB8::1`. Stored behind a
+    /// pointer to keep the enum small, since every catalog instance has an address.
     NonCanonicalIp(Arc<NonCanonicalIp>),
-    /// A host name: a CNAME record.
+    /// A host name, served as a CNAME record.
     Host(Arc<str>),
-    /// What is neither, or nothing: only shown to clients.
+    /// Any other string, possibly empty. Returned by the API but not used in DNS.
     Text(Arc<str>),
 }
 
-/// An IP address as somebody spelled it.
+/// An IP address together with its original notation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NonCanonicalIp {
     ip: IpAddr,
     text: Box<str>,
 }
 
-/// Why a text is no address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressError {
     Empty,
-    /// `0.0.0.0` or `::`, which nobody can connect to.
+    /// The address is `0.0.0.0` or `::`, which clients cannot connect to.
     Unspecified,
-    /// Neither an IP address nor a host name of letters, digits, hyphens, underscores and dots.
+    /// The string is neither an IP address nor a host name of letters, digits, hyphens, underscores
+    /// and dots.
     InvalidHost(String),
-    /// More than [`ADDRESS_BYTES_MAX`] bytes.
+    /// The string is longer than [`ADDRESS_BYTES_MAX`] bytes.
     TooLong(usize),
 }
 
@@ -69,10 +71,10 @@ impl fmt::Display for AddressError {
 impl std::error::Error for AddressError {}
 
 impl Address {
-    /// Parses an address. An IPv6 address may stand in brackets.
+    /// Parses an IP address or host name. An IPv6 address may be enclosed in brackets.
     ///
     /// # Errors
-    /// [`AddressError`], where the text is empty, an unspecified address or no host name.
+    /// Returns an error if `text` is empty, an unspecified address or an invalid host name.
     pub fn new(text: &str) -> Result<Self, AddressError> {
         if text.is_empty() {
             return Err(AddressError::Empty);
@@ -98,10 +100,10 @@ impl Address {
         }
     }
 
-    /// Takes what a client of the API states as an address, whatever it is.
+    /// Parses an address from an API client, accepting any string.
     ///
     /// # Errors
-    /// [`AddressError::TooLong`].
+    /// Returns [`AddressError::TooLong`] if `text` exceeds `ADDRESS_BYTES_MAX`.
     pub fn parse_lenient(text: &str) -> Result<Self, AddressError> {
         if ADDRESS_BYTES_MAX < text.len() {
             return Err(AddressError::TooLong(text.len()));
@@ -109,15 +111,14 @@ impl Address {
         Ok(Self::from(text.to_owned()))
     }
 
-    /// Parses an address that need not be stated: an empty text is none.
+    /// Parses an optional address. An empty string yields `None`.
     ///
     /// # Errors
-    /// As [`Address::new`].
+    /// Returns an error if [`Address::new`] rejects a non-empty string.
     pub fn parse_optional(text: &str) -> Result<Option<Self>, AddressError> {
         if text.is_empty() { Ok(None) } else { Self::new(text).map(Some) }
     }
 
-    /// The IP address, if it is one.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
@@ -160,7 +161,8 @@ impl fmt::Debug for Address {
     }
 }
 
-/// What to bind a socket to that sends to `peer`: any address of the same family, and any port.
+/// Returns the local address to bind for sending to `peer`: the wildcard address of the same
+/// family, with port 0.
 #[must_use]
 pub fn wildcard_bind_address(peer: SocketAddr) -> SocketAddr {
     match peer {

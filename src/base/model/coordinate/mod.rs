@@ -1,36 +1,37 @@
-//! Network coordinates (Vivaldi, as Serf speaks it): two of them → the estimated round trip between their nodes.
+//! Estimates the round-trip time between nodes from their network coordinates (Serf's variant of
+//! Vivaldi).
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Where a node is in the network, measured by itself. Lengths are in seconds.
+/// A node's self-measured network coordinate. Distances are in seconds.
 ///
-/// Numbers are kept as their bits: the catalog compares and copies them, and must never compute with them, since
-/// replicas have to stay byte-identical.
+/// Floats are stored as bit patterns. The catalog compares and copies them but must never compute
+/// with them, because replicas have to stay byte-identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinate {
     /// Position in Euclidean space.
     vec: [FloatBits; COORDINATE_DIMENSIONS],
-    /// How unsure the position is; no length.
+    /// Uncertainty of the position; dimensionless.
     error: FloatBits,
-    /// What measurements differ from the estimate on average.
+    /// Average difference between measured and estimated round-trip times.
     adjustment: FloatBits,
-    /// The way to where the space begins: an access link, which every path of the node takes.
+    /// Latency of the node's access link, which adds to every path from the node.
     height: FloatBits,
 }
 
-/// The bits of a number that is finite.
+/// The bit pattern of a finite `f64`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 struct FloatBits(u64);
 
-/// The numbers of a coordinate, for those who read or write them.
+/// The components of a coordinate as floats, for computation and I/O.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CoordinateValues {
     /// Position, in seconds.
     pub vec: [f64; COORDINATE_DIMENSIONS],
-    /// How unsure it is.
+    /// Uncertainty of the position.
     pub error: f64,
     /// Offset, in seconds.
     pub adjustment: f64,
@@ -38,16 +39,16 @@ pub struct CoordinateValues {
     pub height: f64,
 }
 
-/// A number of a coordinate that is not finite: nothing could be compared with it.
+/// The error for a coordinate with a NaN or infinite component, which would break comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid coordinate")]
 pub struct CoordinateError;
 
 impl Coordinate {
-    /// Keeps numbers.
+    /// Creates a coordinate from its components.
     ///
     /// # Errors
-    /// [`CoordinateError`], where one of them is not finite.
+    /// Returns an error if a component is not finite.
     pub fn new(values: &CoordinateValues) -> Result<Self, CoordinateError> {
         let CoordinateValues { vec, error, adjustment, height } = values;
         let is_finite = vec.iter().chain([error, adjustment, height]).all(|n| n.is_finite());
@@ -62,7 +63,7 @@ impl Coordinate {
         })
     }
 
-    /// Where a node is that has measured nothing yet (Serf's defaults).
+    /// Returns the initial coordinate of a node without measurements (Serf's defaults).
     #[must_use]
     pub fn origin() -> Self {
         let zero = FloatBits::from_f64(0.0);
@@ -84,22 +85,23 @@ impl Coordinate {
         }
     }
 
-    /// How long a packet takes to another node and back, estimated. Adjustments count only while the result stays
-    /// positive, as in Serf.
+    /// Estimates the round-trip time to another node. As in Serf, adjustments apply only if the
+    /// result stays positive.
     #[must_use]
     pub fn estimate_rtt(&self, other: &Self) -> Duration {
         let (this, other) = (self.values(), other.values());
         let raw = this.distance(&other);
         let adjusted = raw + this.adjustment + other.adjustment;
         let seconds = if 0.0 < adjusted { adjusted } else { raw };
-        // Far beyond any network, or less than nothing: clients may send any numbers.
+        // Clients may send arbitrary values, so the result can be huge, negative or NaN.
         let seconds = if seconds.is_nan() { f64::MAX } else { seconds.max(0.0) };
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
 }
 
 impl CoordinateValues {
-    /// The way to another place and back in seconds, as the space has it: without adjustments.
+    /// Returns the distance to `other` as a round-trip time in seconds, including heights but not
+    /// adjustments.
     #[must_use]
     pub fn distance(&self, other: &Self) -> f64 {
         let squares = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b));
@@ -117,7 +119,7 @@ impl FloatBits {
     }
 }
 
-/// Numbers of a position (Serf's default, which Consul does not change).
+/// Serf's default number of dimensions, which Consul also uses.
 pub const COORDINATE_DIMENSIONS: usize = 8;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use crate::model::coordinate::{Coordinate, CoordinateError, CoordinateValues};
 
-/// A coordinate by the first of its positions, its adjustment and height.
+/// Creates a coordinate at position `x` on the first axis.
 fn coordinate_at(x: f64, adjustment: f64, height: f64) -> Result<Coordinate, CoordinateError> {
     let vec = [x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
     Coordinate::new(&CoordinateValues { vec, error: 1.5, adjustment, height })

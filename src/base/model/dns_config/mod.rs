@@ -1,4 +1,4 @@
-//! What an operator may set about DNS answers: Consul's `dns_config` and the domains.
+//! Defines the settings for DNS answers: Consul's `dns_config` and the served domains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,84 +11,85 @@ use crate::model::name::{Datacenter, NodeName};
 use crate::model::number::Ttl;
 use crate::model::primary_config::PrimaryConfig;
 
-/// What DNS answers depend on besides the catalog.
+/// The configuration that, together with the catalog, determines DNS answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsConfig {
-    /// The suffix that is ours, lower case, without the last dot: `consul`.
+    /// The served domain in lowercase, without a trailing dot, such as `consul`.
     pub domain: String,
-    /// A second suffix that is ours.
+    /// An optional second served domain.
     pub alt_domain: Option<String>,
     pub datacenter: Datacenter,
-    /// This agent's node: the name server where the catalog knows no other.
+    /// The local node, which is listed as the name server if the catalog has no other.
     pub node: NodeName,
-    /// Whether names outside of our domains are asked of others.
+    /// Whether queries for names outside the served domains are forwarded to recursors.
     pub is_recursive: bool,
-    /// Whether clients get addresses of other datacenters that can be reached from here (`translate_wan_addrs`).
+    /// Whether answers about other datacenters use addresses that are reachable from this one.
     pub translate_wan_addrs: bool,
     pub access: DnsAccessList,
-    /// Empty at an agent that is no server.
+    /// Empty on a client agent.
     pub primary: PrimaryConfig,
-    /// At an agent that is no server: the zones of `dns_zones`, whose names it asks servers for.
+    /// On a client agent, the zones in `dns_zones`. Queries for them are forwarded to the servers.
     pub server_zones: BTreeSet<String>,
-    /// What `dns_config` sets.
     pub settings: DnsSettings,
 }
 
-/// `dns_config`, as far as it concerns answers.
+/// The `dns_config` settings that affect answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsSettings {
     /// TTL of node answers.
     pub node_ttl: Ttl,
     /// TTL of service answers.
     pub service_ttl: PerService<Ttl>,
-    /// How many addresses of a service are drawn by weight for an answer; 0 for all, without a draw.
+    /// Number of addresses per answer, chosen at random by weight; 0 returns all addresses.
     pub answers: PerService<u16>,
-    /// Whether instances that warn are left out too.
+    /// Whether to also exclude instances whose status is warning.
     pub only_passing: bool,
-    /// Records of our names in an answer over UDP without EDNS, 1 to 8.
+    /// Maximum number of records in a UDP answer for a served name if the query has no EDNS; 1 to 8.
     pub udp_answer_limit: u8,
-    /// Largest answer over UDP, in bytes, whatever a client offers.
+    /// Maximum size of a UDP answer in bytes, regardless of the size that the client advertises.
     pub max_udp_size: u16,
-    /// Addresses of an A, AAAA or ANY answer; 0 for no limit.
+    /// Maximum number of addresses in an A, AAAA or ANY answer; 0 for no limit.
     pub a_record_limit: u16,
-    /// When an answer says that records are missing (TC).
     pub truncation: TruncationPolicy,
-    /// Whether names are written in full.
+    /// Whether to disable DNS name compression.
     pub disable_compression: bool,
-    /// Whether a node's metadata is added as TXT.
+    /// Whether to add node metadata as TXT records.
     pub additional_node_meta_txt: bool,
-    /// Whether clients are told who answers and which version it is (CHAOS names, NSID).
+    /// Whether to reveal the server's identity and version to clients (CHAOS queries, NSID).
     pub enable_identity: bool,
-    /// Whether services and instances are listed (DNS-SD).
+    /// Whether clients can list services and instances with DNS-SD.
     pub enable_browsing: bool,
-    /// The keys of a service's metadata that are shown there; `*` stands for all.
+    /// The service metadata keys that DNS-SD exposes; `*` matches all keys.
     pub browsing_meta: Vec<String>,
-    /// How old a catalog may be that answers are made of.
+    /// Maximum staleness of the catalog used to answer queries.
     pub stale_age_max: Duration,
-    /// Number of instances up to which a client agent prefetches all services; 0 turns prefetching off.
+    /// Number of instances up to which a client agent prefetches all services; 0 turns prefetching
+    /// off.
     pub prefetch_limit: u32,
     pub soa: SoaTimers,
 }
 
-/// Which missing records set TC: `enable_truncate`.
+/// Determines when omitted records set the TC bit (the `enable_truncate` setting).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncationPolicy {
-    /// None; a client never asks again over TCP.
+    /// Never sets TC, so clients never retry over TCP.
     Never,
-    /// Those for which there was no room (RFC 2181 §9). Consul's limits leave out others without a word, so that a
-    /// client that cannot use TCP still gets an answer.
+    /// Sets TC if records do not fit in the message (RFC 2181 §9). Records beyond Consul's limits
+    /// are dropped silently, so that clients without TCP still get an answer.
     WhenFull,
-    /// Those for which there was no room, and those beyond `udp_answer_limit`.
+    /// Sets TC if records do not fit in the message or exceed `udp_answer_limit`.
     Always,
 }
 
-/// How old a catalog has to be for its answers to say so: Consul counts `dns.stale_queries` from there on.
+/// Catalog age from which answers are marked as stale. Consul uses the same threshold for
+/// `dns.stale_queries`.
 pub const STALE_AGE_MIN: Duration = Duration::from_secs(5);
 
-/// Ten years, Consul's `max_stale`: an old answer is better than none.
+/// Ten years, like Consul's `max_stale`: a stale answer is better than none.
 const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_secs(87_600 * 3_600);
 
-/// A setting by the name of a service: `web`, `web*` for all names that begin so, `*` for all.
+/// A setting keyed by service name pattern: `web` matches exactly, `web*` matches by prefix, and
+/// `*` matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PerService<T>(BTreeMap<String, T>);
 
@@ -97,7 +98,8 @@ impl<T: Copy + Default> PerService<T> {
         self.0.entry(pattern.to_lowercase()).or_insert(value);
     }
 
-    /// The value of a service: its own, else that of the longest prefix, else 0.
+    /// Returns the value for a service: an exact match, else the longest matching prefix, else
+    /// `T::default()`.
     #[must_use]
     pub fn lookup(&self, folded_name: &str) -> T {
         let by_prefix = || {
@@ -109,22 +111,22 @@ impl<T: Copy + Default> PerService<T> {
         self.0.get(folded_name).copied().or_else(by_prefix).unwrap_or_default()
     }
 
-    /// Each pattern with its value.
+    /// Iterates over the patterns and their values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, T)> {
         self.0.iter().map(|(pattern, value)| (pattern.as_str(), *value))
     }
 }
 
-/// The timers of our SOA record, in seconds (RFC 1035 §3.3.13).
+/// The timers of the SOA record, in seconds (RFC 1035 §3.3.13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SoaTimers {
-    /// How often secondaries look.
+    /// Interval at which secondaries check for zone changes.
     pub refresh: u32,
-    /// How soon they look again after a failure.
+    /// Delay before a secondary retries a failed refresh.
     pub retry: u32,
-    /// When they give up.
+    /// Time after which a secondary that cannot refresh stops serving the zone.
     pub expire: u32,
-    /// How long a "no" may be kept (RFC 2308 §4).
+    /// TTL of negative answers (RFC 2308 §4).
     pub min_ttl: u32,
 }
 
@@ -158,7 +160,7 @@ impl Default for DnsSettings {
 }
 
 impl DnsConfig {
-    /// Consul's defaults, for an agent of this name.
+    /// Creates a configuration with Consul's defaults.
     #[must_use]
     pub fn new(datacenter: Datacenter, node: NodeName) -> Self {
         let (domain, settings) = ("consul".to_owned(), DnsSettings::default());
@@ -177,17 +179,17 @@ impl DnsConfig {
     }
 }
 
-/// Which clients may ask: the longest prefix that holds a client decides, and a refusal between equals.
+/// Determines which clients may send queries. The longest matching prefix wins, and deny wins a
+/// tie.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DnsAccessList {
-    /// Clients that may; where there are any, others may not.
+    /// If not empty, clients outside these networks are denied.
     pub allowed: Vec<IpNet>,
-    /// Clients that may not.
     pub denied: Vec<IpNet>,
 }
 
 impl DnsAccessList {
-    /// Whether a client may ask. An IPv4 address inside an IPv6 one counts as what it is.
+    /// Returns whether `client` may send queries. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
     pub fn allows(&self, client: IpAddr) -> bool {
         if self.allowed.is_empty() && self.denied.is_empty() {

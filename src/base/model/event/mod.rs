@@ -1,4 +1,4 @@
-//! A user event: a name and a small payload that somebody fires, and the agents that it is for.
+//! Defines user events: a name, a small payload, and a filter that selects the receiving agents.
 
 use std::fmt;
 
@@ -8,42 +8,41 @@ use crate::model::limits::{EVENT_BYTES_MAX, EVENT_REGEX_BYTES_MAX};
 
 #[derive(Clone, Debug)]
 pub struct UserEvent {
-    /// Its UUID, as a number.
+    /// The event's UUID.
     pub id: u128,
-    /// What it is called.
     pub name: String,
-    /// Anything; empty for nothing.
+    /// Arbitrary bytes; may be empty.
     pub payload: Vec<u8>,
-    /// Whom it is for.
     pub filter: EventFilter,
-    /// When it was fired, in Lamport's time: what was fired after it was seen has a greater one. 0 before it is fired.
+    /// Lamport timestamp, or 0 if the event has not been fired yet. Any event fired after this one
+    /// was seen has a greater timestamp.
     pub lamport_time: u64,
 }
 
-/// Whom an event is for: all conditions that are stated hold. Patterns match anywhere in a text.
+/// Selects the agents that receive an event. All patterns that are set must match; they are
+/// unanchored.
 #[derive(Clone, Debug, Default)]
 pub struct EventFilter {
     node: Option<Regex>,
-    /// One of the agent's services.
+    /// Must match one of the agent's services.
     service: Option<Regex>,
-    /// One of that service's tags.
+    /// Must match one of the tags of the matching service.
     tag: Option<Regex>,
 }
 
-/// Why an event cannot be fired. The texts are Consul's.
+/// An error that prevents an event from being fired. The messages match Consul's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventError {
-    /// It has no name.
     NoName,
-    /// A tag of no service.
+    /// The event has a tag filter but no service filter.
     TagWithoutService,
-    /// A condition is no regular expression.
+    /// A filter is not a valid regular expression.
     InvalidPattern {
-        /// Which condition: `node`.
+        /// Name of the invalid filter, such as `node`.
         field: &'static str,
         reason: String,
     },
-    /// It would not fit into a datagram of the gossip, where it has to share one.
+    /// The event does not fit in a gossip datagram alongside other messages.
     TooLarge,
 }
 
@@ -68,10 +67,10 @@ impl fmt::Display for EventError {
 impl std::error::Error for EventError {}
 
 impl EventFilter {
-    /// Parses conditions; an empty text states none.
+    /// Compiles the filter patterns. An empty string means no filter.
     ///
     /// # Errors
-    /// [`EventError`].
+    /// Returns an error if a pattern is invalid, or if `tag` is set without `service`.
     pub fn new(node: &str, service: &str, tag: &str) -> Result<Self, EventError> {
         if !tag.is_empty() && service.is_empty() {
             return Err(EventError::TagWithoutService);
@@ -81,37 +80,35 @@ impl EventFilter {
         Ok(Self { node, service, tag: compile_pattern("tag", tag)? })
     }
 
-    /// The condition on the node, as it was stated; empty for none.
+    /// Returns the node pattern, or an empty string if there is none.
     #[must_use]
     pub fn node(&self) -> &str {
         pattern_str(self.node.as_ref())
     }
 
-    /// The condition on services, as it was stated; empty for none.
+    /// Returns the service pattern, or an empty string if there is none.
     #[must_use]
     pub fn service(&self) -> &str {
         pattern_str(self.service.as_ref())
     }
 
-    /// The condition on tags, as it was stated; empty for none.
+    /// Returns the tag pattern, or an empty string if there is none.
     #[must_use]
     pub fn tag(&self) -> &str {
         pattern_str(self.tag.as_ref())
     }
 
-    /// Whether a node is meant, as far as its name decides.
     #[must_use]
     pub fn matches_node(&self, name: &str) -> bool {
         self.node.as_ref().is_none_or(|pattern| pattern.is_match(name))
     }
 
-    /// Whether a service has to be there.
+    /// Returns whether the event is only for agents that have a matching service.
     #[must_use]
     pub fn requires_service(&self) -> bool {
         self.service.is_some()
     }
 
-    /// Whether a service is one of those that are wanted.
     pub fn matches_service<'a>(&self, name: &str, tags: impl IntoIterator<Item = &'a str>) -> bool {
         self.service.as_ref().is_none_or(|pattern| pattern.is_match(name))
             && self
@@ -122,10 +119,10 @@ impl EventFilter {
 }
 
 impl UserEvent {
-    /// Makes an event that was not fired yet.
+    /// Creates an event that has not been fired yet.
     ///
     /// # Errors
-    /// [`EventError`], where nobody could be told of it.
+    /// Returns an error if the name is empty or the event is too large.
     pub fn new(
         id: u128,
         name: &str,
@@ -142,7 +139,8 @@ impl UserEvent {
         Ok(event)
     }
 
-    /// What blocking queries compare: both halves of the UUID, one upon the other. Never 0, and it does not grow.
+    /// Returns the index for blocking queries: the XOR of the two halves of the UUID. It is never 0
+    /// and is not monotonic.
     #[must_use]
     pub fn index(&self) -> u64 {
         let bytes = self.id.to_be_bytes();
@@ -150,8 +148,8 @@ impl UserEvent {
         halves.fold(0, |index, half| index ^ half).max(1)
     }
 
-    /// What Serf counts of it: its name stands in its own message and in Consul's, whose other parts take
-    /// [`FRAME_BYTES`].
+    /// Returns the size of the event as Serf counts it. The name appears twice, in Serf's message
+    /// and in Consul's, and the framing adds [`FRAME_BYTES`].
     fn gossip_bytes(&self) -> usize {
         let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
         let non_empty = filter.iter().filter(|text| !text.is_empty());
@@ -166,7 +164,7 @@ fn compile_pattern(field: &'static str, text: &str) -> Result<Option<Regex>, Eve
     }
     let built = RegexBuilder::new(text).size_limit(EVENT_REGEX_BYTES_MAX).build();
     built.map(Some).map_err(|error| {
-        // The first lines draw where it is; the last one says what it is.
+        // The error's first lines only mark the position; its last line has the reason.
         let text = error.to_string();
         let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
         EventError::InvalidPattern { field, reason: reason.to_owned() }
@@ -177,10 +175,10 @@ fn pattern_str(pattern: Option<&Regex>) -> &str {
     pattern.map_or("", Regex::as_str)
 }
 
-/// What a message takes beside the name, payload and conditions, in bytes: measured on Consul 1.8.7.
+/// Size of an event message without its name, payload and filters, as measured on Consul 1.8.7.
 const FRAME_BYTES: usize = 96;
 
-/// What a condition takes beside its text.
+/// Encoding overhead of each filter pattern.
 const FILTER_FRAME_BYTES: usize = 4;
 
 #[cfg(test)]

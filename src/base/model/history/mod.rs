@@ -1,4 +1,4 @@
-//! The last changes of checks, services, nodes and members, in memory, for whoever asks what happened.
+//! Keeps an in-memory history of recent changes to checks, services, nodes and members.
 
 mod summary;
 
@@ -18,48 +18,48 @@ use crate::model::number::Revision;
 use crate::model::service::Service;
 use crate::model::time::Now;
 
-/// The last [`HISTORY_ENTRIES_MAX`] changes; clones are the same ones.
+/// The most recent [`HISTORY_ENTRIES_MAX`] changes. Clones share the same log.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
 
-/// Changes, the oldest first.
+/// A list of changes, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HistoryLog {
-    /// Changes before this moment may be missing.
+    /// Changes before this time may be missing.
     pub since: Now,
     pub entries: VecDeque<HistoryEntry>,
 }
 
-/// One change. All servers make the same entry of a change of the catalog.
+/// A single change. For a catalog change, all servers produce the same entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryEntry {
-    /// 0 where the change is not the catalog's.
+    /// 0 if this is not a catalog change.
     pub revision: Revision,
     pub time: Now,
     pub kind: HistoryKind,
     pub node: NodeName,
     pub service: Option<ServiceName>,
-    /// The id of the check or instance; empty for other kinds.
+    /// ID of the check or instance; empty for other kinds of entry.
     pub id: String,
-    /// What it became: `critical`, `registered`, `failed`.
+    /// The new state, such as `critical`, `registered` or `failed`.
     pub state: String,
-    /// The first line of a check's output, or the reason of a maintenance.
+    /// The first line of a check's output, or the reason for a maintenance.
     pub output: String,
 }
 
-/// What an entry is about, the most urgent kind first.
+/// The subject of a history entry, ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryKind {
     Leader,
     Check,
-    /// A node of the catalog, or its agent.
+    /// A catalog node or its agent.
     Node,
     Service,
 }
 
 impl ChangeHistory {
-    /// Adds changes, and forgets the oldest ones.
+    /// Appends changes, evicting the oldest entries if the log is full.
     pub fn extend(&self, entries: impl IntoIterator<Item = HistoryEntry>) {
         for entry in entries {
             let mut log = lock(&self.0);
@@ -72,7 +72,7 @@ impl ChangeHistory {
         }
     }
 
-    /// All that is remembered by an agent that runs since `begun`.
+    /// Returns a copy of the log, with `since` no earlier than the agent's start time.
     #[must_use]
     pub fn snapshot(&self, started_at: Now) -> HistoryLog {
         let log = lock(&self.0).clone();
@@ -81,7 +81,7 @@ impl ChangeHistory {
 }
 
 impl HistoryEntry {
-    /// A change without its time and revision, which whoever records it fills in.
+    /// Creates an entry for a node. The caller fills in the time and revision.
     #[must_use]
     pub fn for_node(node: &NodeName, state: &str) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl HistoryEntry {
         Self { kind: HistoryKind::Service, id, service, ..Self::for_node(node, state) }
     }
 
-    /// A check that has another status.
+    /// Creates an entry for a check whose status has changed.
     #[must_use]
     pub fn for_check(check: &Check) -> Self {
         Self {
@@ -114,7 +114,8 @@ impl HistoryEntry {
         }
     }
 
-    /// The beginning or end of a maintenance, as a change of its node or instance.
+    /// Creates an entry for the start or end of maintenance, attributed to the affected node or
+    /// instance.
     #[must_use]
     pub fn for_maintenance(check: &Check, state: &str) -> Self {
         let output = output_headline(maintenance_reason(&check.notes).unwrap_or_default());
@@ -124,21 +125,21 @@ impl HistoryEntry {
         Self { kind: HistoryKind::Service, id, service, ..entry }
     }
 
-    /// Whether a check turned critical.
+    /// Returns whether the entry records a check becoming critical.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         self.state == HealthStatus::Critical.as_str()
     }
 }
 
-/// Whether a check flaps that turned critical at these moments, the oldest first.
+/// Returns whether a check is flapping, given the times at which it became critical, oldest first.
 #[must_use]
 pub fn is_flapping(failures: &[Now]) -> bool {
     let mut pairs = failures.iter().zip(failures.iter().skip(FLAP_FAILURES - 1));
     pairs.any(|(first, last)| last.since(*first) <= FLAP_WINDOW)
 }
 
-/// A check flaps that turns critical so often within an hour.
+/// A check is flapping if it becomes critical this many times within an hour.
 pub const FLAP_FAILURES: usize = 3;
 
 const FLAP_WINDOW: Duration = Duration::from_secs(3_600);

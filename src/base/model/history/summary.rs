@@ -1,4 +1,4 @@
-//! Changes → one line for each check, node and service, however often it changed.
+//! Summarizes the change history as one line per check, node and service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,20 +10,21 @@ use crate::model::name::ServiceName;
 use crate::model::service::CONSUL_SERVICE;
 use crate::model::time::Now;
 
-/// What happened to one thing.
+/// A summary of all changes to one check, node or service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HistoryLine {
-    /// The moments of its first and last change, by RFC 3339.
+    /// Time of the first change, in RFC 3339 format like `last`.
     pub first: String,
     pub last: String,
     pub kind: HistoryKind,
     pub flaps: bool,
-    /// A sentence for people.
+    /// Human-readable description.
     pub text: String,
 }
 
-/// Sums up changes that are in the order of time. The lines are in the order of their first changes.
+/// Summarizes `entries`, which must be in chronological order. The lines are sorted by their first
+/// change.
 #[must_use]
 pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
     let mut groups: BTreeMap<_, Vec<&HistoryEntry>> = BTreeMap::new();
@@ -32,7 +33,7 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         let service = entry.service.as_ref().map_or("", ServiceName::folded);
         let key = match entry.kind {
             HistoryKind::Leader => (entry.kind, "", ""),
-            // The line of the server says it.
+            // The line for the server's node already covers this.
             HistoryKind::Service if service == CONSUL_SERVICE => continue,
             HistoryKind::Service => (entry.kind, "", service),
             HistoryKind::Check | HistoryKind::Node => {
@@ -42,7 +43,7 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         if entry.state == "registered" {
             registered.insert((&entry.node, service));
         }
-        // A new check is critical until it has run.
+        // A new check starts out critical, so do not report its first passing result.
         let is_new = registered.contains(&(&entry.node, service)) && !groups.contains_key(&key);
         if !(is_new && entry.state == HealthStatus::Passing.as_str()) {
             groups.entry(key).or_default().push(entry);
@@ -94,7 +95,8 @@ fn summarize_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     })
 }
 
-/// A few words in their order; of more, how often each came, and the last one.
+/// Joins the values in order. If there are too many, lists the count of each value and the last
+/// value instead.
 fn format_sequence<'a>(values: impl Iterator<Item = &'a str>) -> String {
     let values: Vec<&str> = values.collect();
     let mut changes = values.clone();

@@ -1,51 +1,55 @@
-//! Bounds of the pool of agents.
+//! Defines the limits for gossip.
 
 use std::time::Duration;
 
-/// Members that an agent keeps, whatever their status. Each may take 1 KiB.
+/// Maximum number of members that an agent tracks, in any status. Each may use 1 KiB.
 pub const MEMBERS_MAX: usize = 32_768;
 
-/// Tags of a member, in bytes, encoded (Serf: 512): they share datagrams with other news.
+/// Maximum encoded size of a member's tags, as in Serf. Tags share datagrams with other updates.
 pub const MEMBER_TAGS_BYTES_MAX: usize = 512;
 
-/// Members that an agent writes down, to find one of them when it starts again.
+/// Maximum number of members that an agent persists in order to rejoin after a restart.
 pub const MEMBERS_PERSISTED_MAX: usize = 512;
 
-/// The file in which they stand, in bytes.
+/// Maximum size of the file of persisted members.
 pub const MEMBER_FILE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Largest datagram between agents, in bytes: it crosses a network with an MTU of 1,500 bytes in one piece.
+/// Maximum size of a gossip datagram, chosen to avoid fragmentation at an MTU of 1,500 bytes.
 pub const GOSSIP_DATAGRAM_BYTES_MAX: usize = 1_400;
 
-/// One frame on a stream between agents, in bytes. A state of many members takes several.
+/// Maximum size of a frame on a gossip stream. A large member list spans several frames.
 pub const GOSSIP_FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// User events that an agent remembers, so that each counts once.
+/// Number of user events that an agent remembers for deduplication.
 pub const EVENTS_SEEN_MAX: usize = 4_096;
 
-/// User events that an agent passes on at one time. Of more, the latest ones spread.
+/// Maximum number of user events that an agent broadcasts at a time. The newest events take
+/// priority.
 pub const EVENT_BROADCASTS_MAX: usize = 512;
 
-/// User events of other agents that wait to be looked at; one beyond them is lost.
+/// Capacity of the queue of received user events. Further events are dropped.
 pub const EVENTS_WAITING_MAX: usize = 1_024;
 
-/// Streams that other agents may have open at one time: hundreds join at once when the power is back.
+/// Maximum number of incoming gossip streams. Hundreds of agents may join at once after a power
+/// outage.
 pub const GOSSIP_STREAMS_MAX: usize = 1_024;
 
-/// Those of one address. Several agents may share a machine.
+/// Maximum number of incoming gossip streams per IP address. Several agents may share a host.
 pub const GOSSIP_STREAMS_PER_ADDRESS_MAX: u32 = 16;
 
-/// Time for one exchange of states over a stream, from its first byte to its last.
+/// Timeout for a complete state exchange over a stream.
 pub const GOSSIP_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Outgoing TCP connections that carry datagrams while UDP is blocked. Further datagrams are dropped.
+/// Maximum number of outgoing TCP connections that carry datagrams while UDP is blocked. Further
+/// datagrams are dropped.
 pub const GOSSIP_FALLBACK_STREAMS_MAX: usize = 64;
 
-/// Those to one member. Stays below [`GOSSIP_STREAMS_PER_ADDRESS_MAX`], so that liveness checks are still accepted.
+/// Maximum number of TCP fallback connections to one member. It is below
+/// [`GOSSIP_STREAMS_PER_ADDRESS_MAX`] so that liveness checks are still accepted.
 pub const GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX: usize = 8;
 
-/// Datagrams in the response on such a connection.
+/// Maximum number of datagrams in the response on a TCP fallback connection.
 pub const GOSSIP_FALLBACK_REPLIES_MAX: usize = 4;
 
-/// Lifetime of such a connection. It needs two round trips.
+/// Lifetime of a TCP fallback connection, which needs two round trips.
 pub const GOSSIP_FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,30 +1,32 @@
-//! Bounds of what the log says, and of what is remembered for it.
+//! Defines the limits for log output and the change history.
 
 use std::time::Duration;
 
-/// Characters of one field of a line.
 pub const LOG_FIELD_CHARS_MAX: usize = 1_024;
 
-/// Characters that are shown of the output of a check, of which the first line is shown.
+/// Maximum number of characters shown from the first line of a check's output.
 pub const HEADLINE_CHARS_MAX: usize = 160;
 
-/// Events about one subject that are told one by one; those that follow without a calm between them are summed up.
+/// Number of events per subject that are logged individually. Further events are summarized until
+/// there is a quiet period.
 pub const REPEATS_LOGGED_MAX: u32 = 5;
 
-/// Time without an event after which a subject is calm again.
+/// Time without events after which a subject's events are logged individually again.
 pub const REPEATS_QUIET_PERIOD: Duration = Duration::from_secs(60);
 
-/// Longest time until events that were not told are summed up.
+/// Maximum delay before suppressed events are summarized in the log.
 pub const REPEATS_SUMMARY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Subjects whose events are counted one by one; all others count as one subject.
+/// Maximum number of subjects whose repeated events are tracked separately. All others are counted
+/// as one subject.
 pub const REPEATS_SUBJECTS_MAX: usize = 1_024;
 
-/// Sessions that ended while they held locks and that the log does not speak of yet; of more it says nothing.
+/// Capacity of the queue for logging sessions that ended while holding locks. Further sessions are
+/// not logged.
 pub const ENDED_SESSIONS_QUEUED_MAX: usize = 1_024;
 
-/// Locks of a session that ended that are named in its line.
+/// Maximum number of locks listed in the log line for an ended session.
 pub const LOCKS_LISTED_MAX: usize = 8;
 
-/// Changes that an agent remembers of its checks, of its members, and as a server of the catalog: so many of each.
+/// Capacity of each of an agent's change histories: checks, members and, on a server, the catalog.
 pub const HISTORY_ENTRIES_MAX: usize = 1_000;

@@ -1,4 +1,4 @@
-//! Every bound of the program, in one place, with its unit in its name.
+//! Defines all limits of the program in one place. Each name includes its unit.
 
 mod acl;
 
@@ -30,365 +30,379 @@ pub use self::remote_job::*;
 pub use self::rpc::*;
 pub use self::zone::*;
 
-/// Longest name of a node, service or datacenter, in bytes. Consul has no bound; DNS cannot ask for more than
-/// 255 octets (RFC 1035 §2.3.4), so a longer name could never be discovered.
+/// Maximum length of a node, service or datacenter name. Consul has no limit, but a longer name
+/// could never be queried over DNS (RFC 1035 §2.3.4).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// Longest id of a service, in bytes: percent-encoded it still fits into a request's head.
+/// Chosen so that a percent-encoded service ID still fits in an HTTP request head.
 pub const SERVICE_ID_BYTES_MAX: usize = 16 * 1024;
 
-/// Longest id of a check, in bytes: room for those that are made of a service's id.
+/// Leaves space for check IDs that are derived from a service ID.
 pub const CHECK_ID_BYTES_MAX: usize = SERVICE_ID_BYTES_MAX + 64;
 
-/// Longest KV key, in bytes. fjall keys end at 65,535 bytes, and ours carry a prefix.
+/// fjall limits keys to 65,535 bytes, and stored keys also carry a prefix.
 pub const KV_KEY_BYTES_MAX: usize = 32 * 1024;
 
-/// Largest KV value, in bytes (Consul's `kv_max_value_size`).
+/// Matches Consul's `kv_max_value_size`.
 pub const KV_VALUE_BYTES_MAX: usize = 512 * 1024;
 
-/// How long, at most, nobody gets a lock that its holder lost (Consul's `MaxLockDelay`).
+/// Maximum time that a lock stays unavailable after its holder loses it (Consul's `MaxLockDelay`).
 pub const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Shortest TTL of a session, unless `session_ttl_min` says otherwise.
+/// Default for the `session_ttl_min` setting.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 
-/// Longest TTL of a session.
 pub const SESSION_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Checks of one session.
 pub const SESSION_CHECKS_MAX: usize = 256;
 
-/// Longest name of a session, in bytes: it is for people, and part of a replicated command.
+/// A session's name is only descriptive, and must fit in a replicated command.
 pub const SESSION_NAME_BYTES_MAX: usize = 64 * 1024;
 
-/// Network segments in which one node says where it is. Consul's servers are in all of its segments.
+/// Maximum number of network segments in which one node has a coordinate. Consul's servers belong
+/// to all segments.
 pub const COORDINATE_SEGMENTS_MAX: usize = 64;
 
-/// Checks of one service or one node definition.
+/// Maximum number of checks in one service or node definition.
 pub const CHECKS_MAX: usize = 256;
 
-/// Kept check output, in bytes, unless `check_output_max_size` says otherwise.
+/// Default limit on stored check output, which `check_output_max_size` overrides.
 pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 * 1024;
 
-/// Kept output of one check, in bytes, whatever a client or the configuration asks for: it is part of a
-/// replicated command.
+/// Hard limit on a check's stored output, regardless of client and configuration, since it must fit
+/// in a replicated command.
 pub const CHECK_OUTPUT_STORED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Longest name of a check for people, and longest notes, in bytes: with its output they share one
-/// replicated command.
+/// Maximum length of a check's name and of its notes. Both share a replicated command with the
+/// output.
 pub const CHECK_TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// Shortest time between two runs of a check, in milliseconds (Consul's `MinInterval`).
+/// Matches Consul's `MinInterval`.
 pub const CHECK_INTERVAL_MIN_MS: u64 = 1_000;
 
-/// Shortest `deregister_critical_service_after`, in milliseconds.
+/// Minimum value of `deregister_critical_service_after`.
 pub const DEREGISTER_AFTER_MIN_MS: u64 = 60_000;
 
-/// Largest weight of a service instance: an SRV weight is 16 bits (RFC 2782).
+/// Maximum weight of a service instance. SRV weights have 16 bits (RFC 2782).
 pub const WEIGHT_MAX: u16 = u16::MAX;
 
-/// Longest text of a prepared query, before and after a template is rendered, in bytes.
+/// Maximum length of a string in a prepared query, both before and after template rendering.
 pub const QUERY_TEXT_BYTES_MAX: usize = 4_096;
 
-/// Entries of one list of a prepared query: tags, checks that do not count, datacenters.
+/// Maximum length of a list in a prepared query: tags, ignored checks or datacenters.
 pub const QUERY_LIST_MAX: usize = 256;
 
-/// Longest regular expression of a template, in bytes.
+/// Maximum length of the regular expression in a prepared query template.
 pub const QUERY_REGEXP_BYTES_MAX: usize = 1_024;
 
-/// Memory of one compiled regular expression of a template, in bytes. They match in linear time.
+/// Memory limit for the compiled regular expression of a prepared query template. Matching takes
+/// linear time.
 pub const QUERY_REGEXP_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
-/// Parentheses, function calls and texts within texts of one template.
+/// Maximum nesting of parentheses, function calls and strings in a prepared query template.
 pub const QUERY_TEMPLATE_DEPTH_MAX: usize = 32;
 
-/// Largest configuration or definition file, in bytes.
+/// Maximum size of a configuration or definition file.
 pub const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Files read from one configuration folder.
+/// Maximum number of files read from one configuration directory.
 pub const CONFIG_FILES_MAX: usize = 10_000;
 
-/// Nesting of a configuration or request document.
+/// Maximum nesting depth of a configuration or request document.
 pub const DOCUMENT_DEPTH_MAX: usize = 128;
 
-/// UDP size that our own queries and answers offer (EDNS), in bytes: what crosses any path without fragments (DNS
-/// flag day 2020).
+/// UDP payload size, in bytes, that lictor advertises in queries and responses. It avoids
+/// fragmentation on any path (DNS Flag Day 2020).
 pub const EDNS_UDP_SIZE: u16 = 1_232;
 
-/// Largest UDP answer, in bytes, unless `dns_config.max_udp_size` says less: what one datagram of IPv4 holds.
+/// The largest UDP payload over IPv4. `dns_config.max_udp_size` can lower this limit.
 pub const UDP_ANSWER_BYTES_MAX: u16 = 65_507;
 
-/// UDP answer without EDNS, in bytes (RFC 1035 §4.2.1).
+/// Maximum size of a UDP answer without EDNS (RFC 1035 §4.2.1).
 pub const UDP_ANSWER_BYTES_PLAIN: u16 = 512;
 
-/// Records in one TCP answer (Consul: 4096).
+/// Matches Consul's limit.
 pub const TCP_ANSWER_RECORDS_MAX: usize = 4_096;
 
-/// Answers that one thread keeps to give them again, in bytes.
+/// Capacity of each thread's DNS answer cache.
 pub const DNS_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// How long one thread tells the same part of a service that has more instances than a message holds, while nothing
-/// about the service changes.
+/// How long a thread reuses the same sample of instances for an unchanged service that has too many
+/// for one message.
 pub const DNS_SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Queries that wait for what others say; one beyond it fails at once.
+/// Maximum number of queries waiting for a remote answer. Further queries fail immediately.
 pub const DNS_QUERIES_WAITING_MAX: usize = 8_192;
 
-/// Names of one chain of aliases that are looked up (Consul: 3).
+/// Maximum number of names followed in a CNAME chain (Consul: 3).
 pub const DNS_CNAME_CHAIN_MAX: usize = 8;
 
-/// Hosts that one answer points at whose addresses are looked up to be told beside it, and addresses of each.
+/// Maximum number of target hosts per answer that get glue records, and of addresses per host.
 pub const DNS_GLUE_HOSTS_MAX: usize = 8;
 
-/// Connections of DNS over TCP, where the process may open files enough. Half of them may be one client's: an IPv4
-/// address, or an IPv6 network of 64 bits, which a whole machine or everybody behind an address translation may share.
+/// Maximum number of DNS over TCP connections, if the file descriptor limit allows.
+///
+/// One client (an IPv4 address or an IPv6 /64) may use half of them, since a whole host or all
+/// users behind a NAT may share an address.
 pub const DNS_TCP_CONNECTIONS_MAX: usize = 16_384;
 
-/// Connections beyond them, for a moment: each has been told to give its place to a new one.
+/// Number of connections that may briefly exceed `DNS_TCP_CONNECTIONS_MAX` while they are being
+/// evicted for new ones.
 pub const DNS_TCP_EVICTING_MAX: usize = 64;
 
-/// How long a connection of DNS over TCP may be idle (RFC 7766 §6.2.3: some seconds).
+/// RFC 7766 §6.2.3 recommends an idle timeout on the order of seconds.
 pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The same while three quarters of all places are taken.
+/// Shorter idle timeout that applies while three quarters of the connection slots are in use.
 pub const DNS_TCP_BUSY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time that a client of HTTPS or of encrypted DNS has to agree on TLS.
+/// Handshake timeout for HTTPS and encrypted DNS clients.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time that a client has to send a message, beginning with its first byte.
+/// Time that a client has to send a complete message, measured from its first byte.
 pub const DNS_TCP_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time that a client has to take the replies of one write, at most [`DNS_TCP_QUEUED_BYTES_MAX`] and the
-/// last reply's bytes.
+/// Time that a client has to read one batch of responses, which is at most
+/// [`DNS_TCP_QUEUED_BYTES_MAX`] plus one response.
 pub const DNS_TCP_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of replies on one connection, beyond which no further query is answered until they are written.
+/// Limit on unwritten responses per connection. Above it, no more queries are answered until the
+/// responses are written.
 pub const DNS_TCP_QUEUED_BYTES_MAX: usize = 16 * 1024;
 
-/// Bytes that all connections of DNS over TCP may hold together, of messages that are not whole and of
-/// replies that are not written; beyond it those that hold many are closed.
+/// Limit on partial messages and unwritten responses across all DNS over TCP connections. Above it,
+/// connections with large buffers are closed.
 pub const DNS_TCP_BUFFERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes of one connection that do not count as held: a usual query or reply is less.
+/// Per-connection allowance that does not count toward `DNS_TCP_BUFFERED_BYTES_MAX`. Typical
+/// queries and responses are smaller.
 pub const DNS_TCP_BUFFER_EXEMPT_BYTES: usize = 2 * 1024;
 
-/// The head of a request for DNS over HTTP/2, in bytes; a longer query comes by POST.
+/// Maximum size of the request head for DNS over HTTP/2. Longer queries must use POST.
 pub const DNS_HTTP2_HEAD_BYTES_MAX: u32 = 8 * 1024;
 
-/// Answers of one connection that may be under way; beyond it no further query is read.
+/// Maximum number of in-flight queries per connection. At the limit, no more queries are read.
 pub const DNS_TCP_IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes of commands that wait for Raft at one time; beyond it a write waits for its turn.
+/// Maximum total size of commands waiting for Raft. Further writes wait for capacity.
 pub const PROPOSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// One replicated command, in bytes, encoded.
+/// Maximum encoded size of a replicated command.
 pub const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How long restored nodes keep what they have without their agents.
+/// How long nodes restored from a snapshot keep their registrations while their agents are absent.
 pub const RESTORED_NODE_GRACE: Duration = Duration::from_secs(3_600);
 
-/// A part of a backup that is restored, in bytes: one goes into a replicated command, and a few of them into one
-/// replication.
+/// Chunk size for restoring a snapshot. One chunk fits in a replicated command, and several fit in
+/// one replication request.
 pub const RESTORE_CHUNK_BYTES: usize = 512 * 1024;
 
-/// Largest state in a snapshot that is restored, in bytes, before it was packed.
+/// Maximum uncompressed size of the state in a snapshot being restored.
 pub const SNAPSHOT_STATE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
-/// What stands in a snapshot beside the state, in bytes each: its description, its list of checksums.
+/// Maximum size of a snapshot's metadata file and of its checksum file.
 pub const SNAPSHOT_META_BYTES_MAX: u64 = 64 * 1024;
 
-/// One record of a snapshot, in bytes: several times the largest value of a key.
+/// Maximum size of one snapshot record; several times the largest KV value.
 pub const SNAPSHOT_RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Padding after the last file of a snapshot, in bytes: `tar` fills its last record with zeros.
+/// Maximum padding after the last file in a snapshot. `tar` fills its last record with zeros.
 pub const SNAPSHOT_PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Snapshots that are made at one time; one beyond it waits for its turn.
+/// Maximum number of snapshots being created concurrently. Further requests wait.
 pub const SNAPSHOTS_RUNNING_MAX: usize = 4;
 
-/// Time that a client has to take a piece of a snapshot of [`SNAPSHOT_CHUNK_BYTES`], or to send the next bytes of
-/// one.
+/// Time that a client has to read one chunk of [`SNAPSHOT_CHUNK_BYTES`], or to send the next bytes
+/// of an upload.
 pub const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time that a client has to send all of a snapshot.
+/// Time that a client has to upload a complete snapshot.
 pub const SNAPSHOT_BODY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// A piece of a snapshot on its way to a client or from one, in bytes; a few of them are held.
+/// Chunk size for streaming a snapshot to or from a client. A few chunks are buffered.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 64 * 1024;
 
-/// How long parts of a restore are kept with which nobody goes on.
+/// How long the staged chunks of a stalled restore are retained.
 pub const STAGED_RESTORE_IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// Log entries that are read, replicated or applied at a time, in bytes; one larger entry goes alone.
+/// Maximum size of a batch of log entries to read, replicate or apply. A larger entry forms its own
+/// batch.
 pub const RAFT_APPEND_BYTES_MAX: usize = 1024 * 1024;
 
-/// Services, and again checks, that one agent states. Each costs a file, a slot of the schedule and a row
-/// of the catalog; more than this on one machine is a runaway registrar.
+/// Maximum number of services, and separately of checks, on one agent. Each costs a file, a
+/// scheduler slot and a catalog row. More than this indicates a runaway client.
 pub const AGENT_DEFINITIONS_MAX: usize = 65_536;
 
-/// The least number of files that the process has to be allowed to open (`ulimit -n`): with fewer, parts of the program
-/// may take files from each other.
+/// Minimum required file descriptor limit (`ulimit -n`). With less, components could starve each
+/// other of descriptors.
 pub const OPEN_FILES_MIN: u64 = 256;
 
-/// Tables that each of the two databases keeps open. They are written, and hardly ever read: the state is in memory.
+/// Number of table files that each of the two databases keeps open. They are rarely read, because
+/// the state is in memory.
 pub const STORE_TABLES_OPEN_MAX: usize = 24;
 
-/// Programs that one agent's checks run at one time, and so processes that may hang beside each other;
-/// one beyond it waits until another one ends or times out.
+/// Maximum number of check scripts that an agent runs concurrently, which also bounds hung
+/// processes. Further scripts wait until one exits or times out.
 pub const SCRIPTS_RUNNING_MAX: usize = 128;
 
-/// Probes other than programs that one agent runs at one time, where the process may open files enough.
-/// It takes so many hung targets to delay others, by at most their timeout.
+/// Maximum number of concurrent non-script probes, if the file descriptor limit allows. Other
+/// probes are delayed only if this many targets hang, and by at most their timeout.
 pub const NETWORK_PROBES_RUNNING_MAX: usize = 1_024;
 
-/// All probes that one agent runs at one time.
+/// Maximum number of concurrent probes of all kinds.
 pub const PROBES_RUNNING_MAX: usize = SCRIPTS_RUNNING_MAX + NETWORK_PROBES_RUNNING_MAX;
 
-/// Host names of checks that are looked up at one time, each on a thread of its own; one beyond it waits
-/// for as long as its probe may take.
+/// Maximum number of concurrent host name lookups for checks, each on its own thread. Further
+/// lookups wait up to their probe's timeout.
 pub const LOOKUPS_RUNNING_MAX: usize = 32;
 
-/// Bytes read of an HTTP check's answer before the rest is ignored; the last of them are kept as output.
+/// Maximum number of bytes read from an HTTP check's response body. The last bytes read become the
+/// check's output.
 pub const CHECK_BODY_READ_BYTES_MAX: usize = 64 * 1024;
 
-/// Header lines of one answer to a check over HTTP/2, in bytes.
+/// Maximum size of the response headers of a check over HTTP/2.
 pub const CHECK_HEADERS_BYTES_MAX: u32 = 16 * 1024;
 
-/// Largest answer to a gRPC check, in bytes: it holds one number.
+/// Maximum size of a gRPC health response, which contains only one number.
 pub const GRPC_ANSWER_BYTES_MAX: usize = 4 * 1024;
 
-/// Longest name of a systemd unit, in bytes (systemd's own bound).
+/// Matches systemd's limit on unit names.
 pub const UNIT_NAME_BYTES_MAX: usize = 255;
 
-/// Redirects that an HTTP check follows, as Go's client does.
+/// Maximum number of redirects that an HTTP check follows, as in Go's HTTP client.
 pub const CHECK_REDIRECTS_MAX: usize = 10;
 
-/// Largest file that the agent keeps for itself: a definition, or the states of all checks.
+/// Maximum size of a file that the agent persists: one definition, or the states of all checks.
 pub const PERSISTED_FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-/// Registrations and deregistrations that an agent's synchronisation has under way at one time.
+/// Maximum number of registrations and deregistrations in flight while an agent syncs with the
+/// catalog.
 pub const SYNC_COMMANDS_MAX: usize = 64;
 
-/// Checks of one such registration, in bytes: beside the largest service they stay below
-/// [`COMMAND_BYTES_MAX`].
+/// Maximum size of the checks in one sync registration. Together with the largest service, they
+/// stay below [`COMMAND_BYTES_MAX`].
 pub const SYNC_CHECKS_BYTES_MAX: usize = 1024 * 1024;
 
-/// Calls that wait for the agent's task; beyond it a caller waits for its turn.
+/// Capacity of the agent task's request queue. Callers wait if it is full.
 pub const AGENT_CALLS_MAX: usize = 64;
 
-/// Largest answer that the command line takes from an agent, and largest input that it takes from a file
-/// or stdin, in bytes: room for every value of a large KV store in one export.
+/// Maximum size of a response, input file or stdin that the CLI reads. Large enough to export a big
+/// KV store.
 pub const CLIENT_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Faults of a configuration that are printed; nobody reads more.
+/// Maximum number of configuration errors to print.
 pub const ERRORS_PRINTED_MAX: usize = 100;
 
-/// Faults of one document that are kept.
+/// Maximum number of errors to collect from one document.
 pub const ERRORS_COLLECTED_MAX: usize = 1_000;
 
-/// Entries of one map in a configuration or request document.
+/// Maximum number of entries per map in a configuration or request document.
 pub const MAP_ENTRIES_MAX: usize = 4_096;
 
-/// HCL blocks that are merged into one object.
+/// Maximum number of HCL blocks merged into one object.
 pub const HCL_BLOCKS_MAX: usize = 1_024;
 
-/// Characters of an unknown key that are compared with known ones.
+/// Maximum number of characters of an unknown key that are compared with known keys.
 pub const KEY_COMPARED_CHARS_MAX: usize = 64;
 
-/// Characters of an unknown key that an error repeats.
+/// Maximum number of characters of an unknown key quoted in an error message.
 pub const KEY_PRINTED_CHARS_MAX: usize = 256;
 
-/// Addresses of one configuration key.
+/// Maximum number of addresses in one setting.
 pub const ADDRESSES_MAX: usize = 64;
 
-/// Longest domain of ours, in bytes: names below it must fit 255 octets (RFC 1035 §2.3.4).
+/// Maximum length of a served domain. Names below it must fit in 255 octets (RFC 1035 §2.3.4).
 pub const DOMAIN_BYTES_MAX: usize = 120;
 
-/// Operations of one transaction, Consul's newer number.
+/// Matches the limit in newer Consul versions.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 128;
 
-/// What one transaction may find, keys and values together, in bytes: 128 operations could each ask for the whole
-/// store.
+/// Maximum total size of the keys and values that a transaction returns. Without it, each of 128
+/// operations could read the whole store.
 pub const TRANSACTION_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Largest `check_output_max_size`, in bytes: output is part of a replicated command.
+/// Maximum `check_output_max_size`, in bytes. The output must fit in a replicated command.
 pub const CHECK_OUTPUT_SETTING_MAX: i64 = 1024 * 1024;
 
-/// Largest `kv_max_value_size`, in bytes: a value and its key share one command of [`COMMAND_BYTES_MAX`].
+/// Maximum `kv_max_value_size`, in bytes. A value and its key must fit in [`COMMAND_BYTES_MAX`].
 pub const KV_VALUE_SETTING_MAX: i64 = 3 * 1024 * 1024;
 
-/// Largest `txn_max_req_len`, in bytes: a transaction is one command of [`COMMAND_BYTES_MAX`].
+/// Maximum `txn_max_req_len`, in bytes. A transaction is a single command, limited to
+/// [`COMMAND_BYTES_MAX`].
 pub const TXN_SETTING_MAX: i64 = 4 * 1024 * 1024;
 
-/// Recursors of one agent.
 pub const RECURSORS_MAX: usize = 16;
 
-/// Longest `recursor_timeout`, in milliseconds.
 pub const RECURSOR_TIMEOUT_MAX_MS: u64 = 10_000;
 
-/// Time for one forwarded question, whatever the number of recursors; a client asks again long before.
+/// Total time allowed for a forwarded query across all recursors. Clients retry long before it
+/// expires.
 pub const FORWARD_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Questions that are forwarded at one time; each takes a socket. One beyond it fails at once.
+/// Maximum number of concurrently forwarded queries, each of which uses a socket. Further queries
+/// fail immediately.
 pub const FORWARDS_MAX: usize = 512;
 
-/// Answers of recursors that are kept, in bytes of memory.
+/// Memory limit of the cache of recursor answers.
 pub const FORWARD_CACHE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Longest time that a record of a recursor's is kept without asking again, in seconds.
+/// Maximum time that a record from a recursor is cached.
 pub const FORWARD_TTL_MAX_SECS: u32 = 86_400;
 
-/// Longest time that a recursor's "no" is kept, in seconds (RFC 2308 §5 speaks of one to three hours).
+/// Maximum time that a negative answer from a recursor is cached (RFC 2308 §5 suggests one to three
+/// hours).
 pub const FORWARD_NEGATIVE_TTL_MAX_SECS: u32 = 3 * 3_600;
 
-/// How long after its end an answer may still be told where no recursor gives a newer one (RFC 8767 §5
-/// speaks of one to three days).
+/// How long an expired answer may still be served if no recursor provides a fresh one (RFC 8767 §5
+/// suggests one to three days).
 pub const FORWARD_STALE_MAX: Duration = Duration::from_secs(86_400);
 
-/// Replies that are no answer to our question, after which one recursor is asked over TCP instead: somebody
-/// guesses.
+/// Number of replies that do not match the query after which the forwarder assumes spoofing and
+/// retries the recursor over TCP.
 pub const MISMATCHED_REPLIES_MAX: usize = 16;
 
-/// Largest reply over UDP that is read, in bytes; we ask for [`EDNS_UDP_SIZE`], and a recursor that
-/// sends more is heard too.
+/// Maximum size of a UDP reply from a recursor. Queries advertise [`EDNS_UDP_SIZE`], but larger
+/// replies are accepted too.
 pub const UDP_REPLY_BYTES_MAX: usize = 4_096;
 
-/// Lines of a log that wait to be written; one beyond it is dropped and counted.
+/// Capacity of the log queue. Further lines are dropped and counted.
 pub const LOG_LINES_QUEUED_MAX: usize = 8_192;
 
-/// User events that an agent keeps (Consul: 256).
+/// Number of user events that an agent retains, as in Consul.
 pub const EVENTS_RETAINED_MAX: usize = 256;
 
-/// A user event with all that is said of it, in bytes, as Serf counts them: it has to share a datagram.
+/// Maximum size of a user event including its metadata, as Serf counts it. Events share a datagram
+/// with other gossip.
 pub const EVENT_BYTES_MAX: usize = 512;
 
-/// One condition of a user event, compiled, in bytes.
+/// Memory limit for one compiled filter pattern of a user event.
 pub const EVENT_REGEX_BYTES_MAX: usize = 256 * 1024;
 
-/// Clients that watch one agent's log.
+/// Maximum number of clients that stream an agent's log at the same time.
 pub const MONITORS_MAX: usize = 16;
 
-/// Log lines that wait for one of them (Consul: 512); what comes then is dropped, and counted.
+/// Maximum number of log lines queued per streaming client, as in Consul. Further lines are dropped
+/// and counted.
 pub const MONITOR_LINES_MAX: usize = 512;
 
-/// Longest text with templates of addresses, before and after they are filled in, in bytes.
+/// Maximum length of a string with address templates, both before and after rendering.
 pub const TEMPLATE_BYTES_MAX: usize = 16 * 1024;
 
-/// Parentheses and blocks within each other in a template of addresses.
+/// Maximum nesting of parentheses and blocks in an address template.
 pub const TEMPLATE_DEPTH_MAX: usize = 32;
 
-/// Steps of a template of addresses: each looks at one interface address. Takes less than a second.
+/// Maximum number of steps to evaluate an address template, which takes under a second. Each step
+/// examines one interface address.
 pub const TEMPLATE_STEPS_MAX: usize = 4_000_000;
 
-/// Memory of one compiled regular expression of a template of addresses, in bytes.
+/// Memory limit for one compiled regular expression in an address template.
 pub const TEMPLATE_REGEXP_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
-/// Addresses of interfaces that templates look at.
+/// Maximum number of interface addresses that address templates consider.
 pub const INTERFACE_ADDRESSES_MAX: usize = 2_048;
 
-/// Those that an error names.
+/// Maximum number of interface addresses listed in an error message.
 pub const INTERFACE_ADDRESSES_LISTED_MAX: usize = 24;
 
-/// Addresses that `dns_config.answers` may ask for: each is drawn by a walk over all weights.
+/// Maximum value of `dns_config.answers`. Selecting each address takes one pass over all weights.
 pub const WEIGHTED_ANSWERS_MAX: u16 = 64;

@@ -1,25 +1,25 @@
-//! Bounds of what a registration states of a node or a service.
+//! Defines the limits for node and service registrations.
 
-/// Tags of one service.
 pub const SERVICE_TAGS_MAX: usize = 512;
 
-/// Longest tag, in bytes: what proxies read there are rules, headers and lists of passwords.
+/// Maximum length of a tag. It is large because proxies read rules, headers and password lists from
+/// tags.
 pub const TAG_BYTES_MAX: usize = 64 * 1024;
 
-/// All tags of one service, in bytes: each of its checks is told with them.
+/// Maximum total size of a service's tags. They are repeated in each of the service's checks.
 pub const SERVICE_TAGS_BYTES_MAX: usize = 128 * 1024;
 
-/// Longest text that stands where an address is expected, in bytes; host names have 253 at most.
+/// Maximum length of any string registered as an address. Valid host names have at most 253 bytes.
 pub const ADDRESS_BYTES_MAX: usize = 1024;
 
-/// Longest text of what a service states for the mesh, in bytes.
+/// Maximum size of a service's mesh configuration.
 pub const MESH_BYTES_MAX: usize = 64 * 1024;
 
-/// Entries of one metadata map (Consul: 64).
+/// Maximum number of entries in a metadata map, as in Consul.
 pub const META_ENTRIES_MAX: usize = 64;
 
-/// Longest metadata key, in bytes (Consul: 128).
+/// Matches Consul's limit.
 pub const META_KEY_BYTES_MAX: usize = 128;
 
-/// Longest metadata value, in bytes (Consul: 512).
+/// Matches Consul's limit.
 pub const META_VALUE_BYTES_MAX: usize = 512;

@@ -1,11 +1,11 @@
-//! Bounds of the jobs that `exec` has agents run.
+//! Defines the limits for jobs that `lictor exec` runs on agents.
 
-/// Jobs that one agent runs at one time. A further one is ignored.
+/// Maximum number of jobs that an agent runs concurrently. Further jobs are ignored.
 pub const REMOTE_JOBS_RUNNING_MAX: usize = 16;
 
-/// Bytes of output that make a piece. Consul's agents write as many under one key; a job that prints fast is slowed down
-/// by the servers, which store each piece.
+/// Size of each output chunk, matching what Consul's agents write per key. The servers store every
+/// chunk, which throttles a job that prints quickly.
 pub const REMOTE_JOB_CHUNK_BYTES: usize = 4 * 1024;
 
-/// Output of one job on one node, in bytes: until the caller has ended, it is in the memory of all servers.
+/// Maximum output of one job on one node. All servers hold it in memory until the caller exits.
 pub const REMOTE_JOB_OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -1,6 +1,7 @@
-//! Keys of the key/value store, and what they begin with: any bytes, compared as they are.
+//! Defines keys and key prefixes of the key/value store, which are arbitrary bytes and compare
+//! bytewise.
 //!
-//! Most are text, and are stored and sent as text; those that are none are stored as bytes.
+//! A key is serialized as a string if it is valid UTF-8, and as bytes otherwise.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -12,16 +13,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::model::limits::KV_KEY_BYTES_MAX;
 use crate::model::name::NameError;
 
-/// A key: any bytes but none at all.
+/// A KV key: any non-empty byte string.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KvKey(Arc<[u8]>);
 
-/// What keys begin with: any bytes, none for all keys.
+/// A KV key prefix. The empty prefix matches all keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KvPrefix(Arc<[u8]>);
 
-/// A path of keys as Consul's commands clean it, so that both mean the same keys: without empty steps and `.`, and `..`
-/// undoes the step before it.
+/// Normalizes a key path as Consul's CLI does, so that both address the same keys. Removes empty
+/// and `.` segments, and resolves `..`.
 #[must_use]
 pub fn clean_path(path: &str) -> String {
     let mut segments = Vec::new();
@@ -39,7 +40,7 @@ impl KvKey {
     /// Parses a key.
     ///
     /// # Errors
-    /// [`NameError`], where there are no bytes or more than [`KV_KEY_BYTES_MAX`].
+    /// Returns an error if the key is empty or longer than [`KV_KEY_BYTES_MAX`].
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, NameError> {
         let bytes = bytes.as_ref();
         if bytes.is_empty() {
@@ -51,13 +52,11 @@ impl KvKey {
         Ok(Self(Arc::from(bytes)))
     }
 
-    /// The key's bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether it begins so.
     #[must_use]
     pub fn starts_with(&self, prefix: &[u8]) -> bool {
         self.0.starts_with(prefix)
@@ -65,13 +64,11 @@ impl KvKey {
 }
 
 impl KvPrefix {
-    /// Takes bytes as they are.
     #[must_use]
     pub fn new(bytes: impl AsRef<[u8]>) -> Self {
         Self(Arc::from(bytes.as_ref()))
     }
 
-    /// The bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -138,7 +135,8 @@ impl<'de> Deserialize<'de> for KvPrefix {
     }
 }
 
-/// Text where it is text, as the first versions wrote all keys.
+/// Serializes valid UTF-8 as a string, for compatibility with early versions that stored all keys
+/// as strings.
 fn serialize_str_or_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => serializer.serialize_str(text),
@@ -146,7 +144,6 @@ fn serialize_str_or_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<
     }
 }
 
-/// Takes text or bytes.
 struct StrOrBytesVisitor;
 
 impl Visitor<'_> for StrOrBytesVisitor {

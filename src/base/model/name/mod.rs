@@ -1,8 +1,8 @@
-//! Text → names: parsed once, folded once, never a bare `String` afterwards.
+//! Defines name types that are validated and case-folded once, on construction.
 //!
-//! Consul keeps the spelling that was registered and compares without regard to case; so do these types.
-//! `Eq`, `Ord` and `Hash` see only the folded form, and so does `Borrow<str>`: look a name up by folded
-//! text. A [`Tag`] is the exception: it names nothing, and whoever spells it anew has changed it.
+//! As in Consul, names preserve their registered case but compare case-insensitively. `Eq`, `Ord`,
+//! `Hash` and `Borrow<str>` use only the folded form, so map lookups need a folded string. [`Tag`]
+//! is the exception: it is not an identifier, so tags that differ in case are not equal.
 
 mod key;
 
@@ -19,18 +19,14 @@ use crate::model::limits::{
 };
 pub use crate::model::name::key::{KvKey, KvPrefix, clean_path};
 
-/// Why a text is no name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameError {
     Empty,
-    /// More than the bytes that are allowed.
     TooLong {
-        /// What was given, in bytes.
         bytes: usize,
-        /// What is allowed, in bytes.
         bytes_max: usize,
     },
-    /// A control character, which no client could type or print.
+    /// The name contains a control character, which clients could not type or print.
     ControlCharacter,
 }
 
@@ -48,12 +44,12 @@ impl fmt::Display for NameError {
 
 impl std::error::Error for NameError {}
 
-/// The shared body of all names: the spelling to show and the form to compare.
+/// The representation shared by all name types: the original string for display and the folded one
+/// for comparison.
 #[derive(Clone)]
 struct FoldedName {
-    /// As it was registered.
     original: Arc<str>,
-    /// Lower case; the same allocation as `shown` where nothing had to be folded.
+    /// The lowercase form. Shares its allocation with `original` if that is already lowercase.
     folded: Arc<str>,
 }
 
@@ -69,14 +65,13 @@ impl FoldedName {
     }
 }
 
-/// Which characters a name may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AllowedChars {
-    /// All that can be typed and printed.
+    /// Any character except control characters.
     Printable,
-    /// Any: what only clients of the API read is theirs.
+    /// Any character. Used for strings that only API clients interpret.
     Any,
-    /// Any, and none at all.
+    /// Any character, and the empty string is allowed.
     AnyOrEmpty,
 }
 
@@ -104,20 +99,20 @@ macro_rules! names {
             /// Parses a name.
             ///
             /// # Errors
-            /// [`NameError`], where the text is empty, longer than this kind of name may be, or holds control
-            /// characters that it may not hold.
+            /// Returns an error if `text` is empty, too long or contains control characters, and
+            /// this name type does not allow that.
             pub fn new(text: &str) -> Result<Self, NameError> {
                 validate_name(text, $bytes_max, $characters)?;
                 Ok(Self(FoldedName::new(text)))
             }
 
-            /// The spelling that was registered.
+            /// Returns the name in its original case.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0.original
             }
 
-            /// The form that names are compared by.
+            /// Returns the lowercase form used for comparisons.
             #[must_use]
             pub fn folded(&self) -> &str {
                 &self.0.folded
@@ -154,7 +149,7 @@ macro_rules! names {
 macro_rules! compared_folded {
     ($($name:ident)*) => {$(
         impl $name {
-            /// Whether the spelling is the same too.
+            /// Compares two names case-sensitively.
             #[must_use]
             pub fn is_spelled_like(&self, other: &Self) -> bool {
                 self.as_str() == other.as_str()
@@ -196,19 +191,22 @@ macro_rules! compared_folded {
 }
 
 names! {
-    /// A machine's name in the catalog.
+    /// The name of a node in the catalog.
     NodeName(NAME_BYTES_MAX, AllowedChars::Printable);
-    /// What is asked for: `web` in `web.service.consul`.
+    /// The name of a service, such as `web` in `web.service.consul`.
     ServiceName(NAME_BYTES_MAX, AllowedChars::Printable);
-    /// One instance of a service, unique on its node; the service's name unless stated.
+    /// The ID of a service instance, unique within its node. Defaults to the service name.
     ServiceId(SERVICE_ID_BYTES_MAX, AllowedChars::Any);
-    /// One check, unique on its node.
+    /// The ID of a check, unique within its node.
     CheckId(CHECK_ID_BYTES_MAX, AllowedChars::Any);
-    /// A label of a service instance: `v1` in `v1.web.service.consul`. Asked for in any case of letters, but filters
-    /// and clients see the spelling: equal is what is spelled alike. Many are no labels but what proxies are to do.
-    /// Scripts that split an empty list state an empty one, and compare what they read with that.
+    /// A tag of a service instance, such as `v1` in `v1.web.service.consul`.
+    ///
+    /// Queries match tags case-insensitively, but equality is case-sensitive because filters and
+    /// clients see the original case. Many tags are proxy directives rather than DNS labels. An
+    /// empty tag is allowed, because scripts that split an empty list register one and expect to
+    /// read it back.
     Tag(TAG_BYTES_MAX, AllowedChars::AnyOrEmpty);
-    /// A datacenter: `dc1` in `web.service.dc1.consul`.
+    /// The name of a datacenter, such as `dc1` in `web.service.dc1.consul`.
     Datacenter(NAME_BYTES_MAX, AllowedChars::Printable);
 }
 
@@ -223,7 +221,8 @@ impl PartialEq for Tag {
 impl Eq for Tag {}
 
 impl Datacenter {
-    /// What stands in the place of a datacenter where all of them are meant. No datacenter may be called so.
+    /// Returns the wildcard `*`, which means all datacenters. No real datacenter may have this
+    /// name.
     #[must_use]
     pub fn all() -> Self {
         Self(FoldedName::new("*"))
@@ -231,7 +230,8 @@ impl Datacenter {
 }
 
 impl ServiceName {
-    /// Whether the name is one label of DNS (RFC 1035 §2.3.4), whatever its letters.
+    /// Returns whether the name fits in a single DNS label (RFC 1035 §2.3.4). The characters are
+    /// not restricted.
     #[must_use]
     pub fn is_dns_label(&self) -> bool {
         is_dns_label(self.as_str()) && !self.as_str().contains('.')
@@ -239,13 +239,13 @@ impl ServiceName {
 }
 
 impl NodeName {
-    /// Whether DNS can ask for the name, whose dots stand between labels.
+    /// Returns whether each dot-separated part of the name fits in a DNS label.
     #[must_use]
     pub fn is_dns_name(&self) -> bool {
         self.as_str().split('.').all(is_dns_label)
     }
 
-    /// Whether DNS can carry the name as one label of letters, digits and hyphens (RFC 1123 §2.1).
+    /// Returns whether the name is a single DNS label of letters, digits and hyphens (RFC 1123 §2.1).
     #[must_use]
     pub fn is_host_label(&self) -> bool {
         is_host_label(self.as_str())

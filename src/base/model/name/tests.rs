@@ -34,7 +34,7 @@ fn tags_and_ids_allow_long_arbitrary_strings() {
         ServiceId::new(&format!("{id}x")).unwrap_err().to_string(),
         "a name of 16385 bytes is too long, 16384 are allowed"
     );
-    // Every service can have a check whose id is made of its own.
+    // Even the longest service ID must leave space for a check ID derived from it.
     assert!(CheckId::new(&format!("_service_maintenance:{id}")).is_ok());
 }
 

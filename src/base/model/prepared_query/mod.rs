@@ -1,6 +1,6 @@
-//! A prepared query: a stored question for instances of a service, asked by its name over HTTP and DNS.
+//! Defines prepared queries: stored service lookups that clients execute by name over HTTP or DNS.
 //!
-//! Texts of faults are Consul's, since clients search for them.
+//! Error messages match Consul's, because clients search for them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,16 +17,16 @@ mod validate;
 
 pub use self::validate::{PreparedQueryError, REDACTED_TOKEN};
 
-/// A prepared query's UUID, in lower case.
+/// The UUID of a prepared query, in lowercase.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PreparedQueryId(UuidText);
 
 impl PreparedQueryId {
-    /// Parses a UUID in any case of letters.
+    /// Parses a UUID, ignoring case.
     ///
     /// # Errors
-    /// [`UuidError`], where it is none.
+    /// Returns an error if `text` is not a UUID.
     pub fn new(text: &str) -> Result<Self, UuidError> {
         UuidText::new(&text.to_ascii_lowercase()).map(Self)
     }
@@ -51,105 +51,101 @@ impl fmt::Debug for PreparedQueryId {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedQuery {
-    /// What it is found by, beside its name.
     pub id: PreparedQueryId,
-    /// What it is asked by; of a template what asked names begin with. Compared in any case of letters; may be
-    /// empty.
+    /// The name that clients look up or, for a template, the prefix of such names.
+    /// Case-insensitive; may be empty.
     #[serde(default)]
     pub name: String,
-    /// The session with which it ends.
+    /// If set, the query is deleted when this session ends.
     #[serde(default)]
     pub session: Option<SessionId>,
-    /// The token that it is executed with; empty for that of whoever asks.
+    /// The ACL token to execute the query with; empty to use the caller's token.
     #[serde(default)]
     pub token: String,
-    /// Whether it is a template, and how.
     #[serde(default)]
     pub template: QueryTemplate,
     pub service: ServiceQuery,
-    /// How long DNS answers may be kept, in Go's spelling; empty where the agent decides.
+    /// TTL of DNS answers as a Go duration string; empty to use the agent's setting.
     #[serde(default)]
     pub dns_ttl: String,
-    /// When it was created.
     #[serde(default)]
     pub create_revision: Revision,
-    /// When it last changed.
     #[serde(default)]
     pub modify_revision: Revision,
 }
 
-/// How one query answers many names.
+/// Template settings, which let one prepared query answer many names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryTemplate {
-    /// Whether it does.
     #[serde(default)]
     pub kind: TemplateKind,
-    /// What is taken out of the asked name, by groups; empty for nothing.
+    /// A regular expression whose groups capture parts of the requested name; empty if unused.
     #[serde(default)]
     pub regexp: String,
-    /// Whether tags that come out empty are left out.
+    /// Whether to drop tags that render as an empty string.
     #[serde(default)]
     pub remove_empty_tags: bool,
 }
 
-/// Which names a query answers.
+/// Determines which names a prepared query matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TemplateKind {
-    /// Its own.
+    /// Not a template: matches only the query's own name.
     #[default]
     None,
-    /// Those that begin with its own.
+    /// Matches all names that start with the query's name.
     NamePrefixMatch,
 }
 
-/// Which instances of a service, in which order.
+/// Selects and orders the instances of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceQuery {
     pub service: String,
-    /// Where else to look if there is no instance here.
+    /// Other datacenters to try if there is no matching local instance.
     #[serde(default)]
     pub failover: QueryFailover,
-    /// Whether instances that warn are left out too.
+    /// Whether to also exclude instances whose status is warning.
     #[serde(default)]
     pub only_passing: bool,
-    /// Ids of checks that do not count.
+    /// IDs of checks to ignore when evaluating health.
     #[serde(default)]
     pub ignore_check_ids: Vec<String>,
-    /// Nearest to which node: its name, `_agent` for the one that is asked, `_ip` for the one that asks; empty for a
-    /// random order.
+    /// Sorts instances by distance from a node: a node name, `_agent` for the queried agent, or
+    /// `_ip` for the client. If empty, the order is random.
     #[serde(default)]
     pub near: String,
-    /// Tags that instances must carry; with `!` in front, must not.
+    /// Tags that instances must have. A tag prefixed with `!` must be absent.
     #[serde(default)]
     pub tags: Vec<String>,
-    /// Metadata that their nodes must carry.
+    /// Metadata that an instance's node must have.
     #[serde(default)]
     pub node_meta: BTreeMap<String, String>,
-    /// Metadata that they must carry.
+    /// Metadata that an instance must have.
     #[serde(default)]
     pub service_meta: BTreeMap<String, String>,
-    /// Whether the mesh's proxies are meant, of which there are none.
+    /// Whether to return only service mesh proxies, which lictor does not have.
     #[serde(default)]
     pub connect: bool,
 }
 
-/// Where else to look for instances.
+/// The datacenters to try if a prepared query finds no local instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryFailover {
-    /// In so many of the nearest datacenters. Negative numbers are refused.
+    /// Number of nearest datacenters to try. Must not be negative.
     #[serde(default)]
     pub nearest_n: i64,
-    /// In these datacenters, in their order; unknown ones are skipped.
+    /// Datacenters to try, in order. Unknown ones are skipped.
     #[serde(default)]
     pub datacenters: Vec<String>,
-    /// The same with more to say of each place; not together with the others.
+    /// A structured list of failover targets. Cannot be combined with `nearest_n` or `datacenters`.
     #[serde(default)]
     pub targets: Vec<FailoverTarget>,
 }
 
 impl QueryFailover {
-    /// Which of the other datacenters are asked, in this order. `known` has the nearest first.
+    /// Returns the remote datacenters to query, in order. `by_distance` lists the known
+    /// datacenters, nearest first.
     #[must_use]
     pub fn candidates(&self, by_distance: &[Datacenter]) -> Vec<Datacenter> {
         let nearest = usize::try_from(self.nearest_n).unwrap_or(0);
@@ -163,37 +159,37 @@ impl QueryFailover {
     }
 }
 
-/// A place to look for instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailoverTarget {
     #[serde(default)]
     pub datacenter: String,
-    /// A cluster that is no part of ours; none is known.
+    /// The name of a peered cluster. lictor has no peers.
     #[serde(default)]
     pub peer: String,
 }
 
 impl PreparedQuery {
-    /// Whether it answers names that begin with its own.
     #[must_use]
     pub fn is_template(&self) -> bool {
         self.template.kind == TemplateKind::NamePrefixMatch
     }
 
-    /// The name that rules about queries speak of, if it has one: a template's may be empty.
+    /// Returns the name that ACL rules are matched against, or `None` for an unnamed query. A
+    /// template's name may be empty.
     #[must_use]
     pub fn acl_name(&self) -> Option<&str> {
         let has_acl_name = self.is_template() || !self.name.is_empty();
         has_acl_name.then_some(self.name.as_str())
     }
 
-    /// Its name as names are compared.
+    /// Returns the lowercase name used for comparisons.
     #[must_use]
     pub fn folded_name(&self) -> String {
         self.name.to_lowercase()
     }
 
-    /// How long DNS answers may be kept (RFC 2181 §8: at most 2^31 − 1 seconds); nothing where the agent decides.
+    /// Returns the TTL of DNS answers, capped at 2^31 − 1 seconds (RFC 2181 §8), or `None` to use
+    /// the agent's setting.
     #[must_use]
     pub fn ttl(&self) -> Option<Ttl> {
         let ttl = parse_duration(&self.dns_ttl).ok()?;
@@ -203,10 +199,11 @@ impl PreparedQuery {
 }
 
 impl ServiceQuery {
-    /// Visits each text that a template renders, with its place as errors name it.
+    /// Calls `visit` on each string that a template renders, along with the field path for error
+    /// messages.
     ///
     /// # Errors
-    /// The first that a visit returns.
+    /// Returns the first error from `visit`.
     pub fn visit_strings<E>(
         &mut self,
         visit: &mut impl FnMut(&str, &mut String) -> Result<(), E>,

@@ -2,7 +2,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 
-/// A query with a name and a service, and one thing changed.
+/// Applies `change` to a valid query and asserts the result of validating it.
 fn check(change: impl FnOnce(&mut PreparedQuery), expected: &Expect) {
     let mut query = PreparedQuery {
         id: PreparedQueryId::new("f23a1eaf-39f8-47a9-a1a5-8a6a4a6bb8ef").unwrap(),

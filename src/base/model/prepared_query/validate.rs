@@ -1,4 +1,4 @@
-//! What must be true of a prepared query, whatever the catalog holds.
+//! Validates the parts of a prepared query that do not depend on the catalog.
 
 use std::fmt;
 
@@ -9,29 +9,25 @@ use crate::model::meta::{self, MetaError};
 use crate::model::prepared_query::{PreparedQuery, ServiceQuery};
 use crate::model::time::{DurationError, parse_duration};
 
-/// Why a prepared query cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PreparedQueryError {
-    /// Nobody could ask it, and nothing would end it.
+    /// The query has no name or session and is not a template, so it cannot be looked up by name
+    /// and would never be deleted.
     Unbound,
-    /// What is shown in the place of a token came back as one.
+    /// The token is the redaction placeholder, sent back by the client.
     RedactedToken,
-    /// No service is named.
     NoService,
-    /// Fewer than no datacenters.
     NegativeNearestN(i64),
-    /// Two ways of failing over at once.
+    /// `targets` is combined with `nearest_n` or `datacenters`.
     ConflictingFailover,
-    /// The metadata of nodes can be nobody's.
+    /// The node metadata filter is invalid.
     NodeMeta(MetaError),
-    /// The TTL is no duration.
     InvalidTtl(String, DurationError),
-    /// The TTL is less than nothing, by so many nanoseconds.
+    /// The TTL is negative. Holds its absolute value in nanoseconds.
     NegativeTtl(u128),
-    /// A text has more bytes than are allowed.
+    /// A string field exceeds its length limit.
     TooLong {
         field: String,
-        /// What is allowed, in bytes.
         bytes_max: usize,
     },
     /// A list has more than [`QUERY_LIST_MAX`] entries.
@@ -81,10 +77,10 @@ impl fmt::Display for PreparedQueryError {
 impl std::error::Error for PreparedQueryError {}
 
 impl PreparedQuery {
-    /// Checks what does not depend on the catalog.
+    /// Validates the fields that do not depend on the catalog.
     ///
     /// # Errors
-    /// [`PreparedQueryError`], the first that is found.
+    /// Returns the first problem found.
     pub fn validate(&self) -> Result<(), PreparedQueryError> {
         if self.name.is_empty() && !self.is_template() && self.session.is_none() {
             return Err(PreparedQueryError::Unbound);
@@ -150,5 +146,5 @@ fn validate_ttl(text: &str) -> Result<(), PreparedQueryError> {
     }
 }
 
-/// What is shown in the place of a token.
+/// The placeholder that responses show instead of a token.
 pub const REDACTED_TOKEN: &str = "<hidden>";

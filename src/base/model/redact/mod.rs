@@ -1,17 +1,18 @@
-//! Replaces credentials in free text: the user information of URLs, and values that follow a secret name.
+//! Redacts credentials in free text: the user information in URLs, and values that follow the name
+//! of a secret.
 //!
-//! The text may be percent-encoded, or quoted with backslashes. The time is linear in its length. Redact a text before
-//! truncating it, since a truncated URL may lack the `@` that marks its password.
+//! The text may be percent-encoded or backslash-escaped. Redaction takes linear time. Redact before
+//! truncating, since a truncated URL may lose the `@` that marks its password.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::model::secret_name::is_secret_name;
 
-/// The placeholder for a secret, in Consul's spelling.
+/// The placeholder for a redacted secret, as in Consul.
 pub const HIDDEN: &str = "<hidden>";
 
-/// Returns the text with [`HIDDEN`] in the place of each credential.
+/// Replaces each credential in `text` with [`HIDDEN`].
 #[must_use]
 pub fn redact(text: &str) -> Cow<'_, str> {
     let mut secrets = find_secrets(text.as_bytes(), DECODINGS_MAX);
@@ -29,7 +30,8 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     Cow::Owned(redacted + text.get(copied_to..).unwrap_or_default())
 }
 
-/// The ranges may overlap. Each begins and ends next to an ASCII character, or ends with the text.
+/// Returns the byte ranges of secrets, which may overlap. Each boundary is next to an ASCII
+/// character or at the end of the text.
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
@@ -54,13 +56,14 @@ fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     secrets
 }
 
-/// Finds `user:password` in `://user:password@host`. A user name alone may be a token.
+/// Finds `user:password` in `://user:password@host`. A user name alone also matches, since it may
+/// be a token.
 fn find_userinfo(text: &[u8]) -> Option<Range<usize>> {
     let url = text.strip_prefix(b"://")?;
     let authority = take_while(url, |byte| byte != b'/' && !is_word_terminator(byte));
     let last_at_sign = |text: &[u8]| text.iter().rposition(|byte| *byte == b'@');
     let end = last_at_sign(authority).or_else(|| {
-        // If no port follows the colon, it begins a password that contains a slash.
+        // If the colon is not followed by a port, it starts a password that contains a slash.
         let port = authority.split(|byte| *byte == b':').skip(1).last()?;
         let is_host = authority.starts_with(b"[") || port.iter().all(u8::is_ascii_digit);
         let near = url.get(..PASSWORD_BYTES_MAX).unwrap_or(url);
@@ -73,7 +76,8 @@ fn find_userinfo(text: &[u8]) -> Option<Range<usize>> {
     Some("://".len().."://".len() + end)
 }
 
-/// Finds the value in the text `after` a name: `name=value`, `"name": "value"`, `Name: value`, `--name value`.
+/// Finds the value that follows a secret's name, as in `name=value`, `"name": "value"`,
+/// `Name: value` or `--name value`.
 fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<usize>> {
     if is_any_of(name, &["bearer", "basic"]) {
         return find_auth_credentials(after);
@@ -87,7 +91,7 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
     let value = after.get(start..)?;
     let is_delimited = leading_quote(value).is_some() || value.starts_with(b"[");
     let has_colon = separator.contains(&b':');
-    // `key: not found` and `auth:8080` are no assignments.
+    // `key: not found` and `auth:8080` are not assignments.
     let is_header = separator.starts_with(b": ") && closing_quote == 0 && is_header_name(name);
     let is_flag = name.starts_with(b"-") && separator == b" " && before == Some(b' ');
     if !(separator.contains(&b'=') || (has_colon && is_delimited) || is_header || is_flag) {
@@ -108,11 +112,12 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
         b' ' => is_whole_line,
         _ => !is_word_terminator(byte),
     });
-    // Backslashes at the end escape the quote that follows.
+    // Exclude trailing backslashes, which escape the quote that follows.
     Some(start..start + value.iter().rposition(|byte| *byte != b'\\')? + 1)
 }
 
-/// Finds the credentials after an authentication scheme (RFC 9110 §11.4), but not a word as in "bearer token".
+/// Finds the credentials after an authentication scheme (RFC 9110 §11.4). Ignores plain words, as
+/// in "bearer token".
 fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
     let value =
         take_while(after.strip_prefix(b" ")?, |byte| byte != b'\\' && !is_word_terminator(byte));
@@ -120,19 +125,21 @@ fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
     value.iter().skip(1).any(is_encoded).then_some(1..1 + value.len())
 }
 
-/// Whether a secret name is unlikely to end a phrase of an error message.
+/// Returns whether `name:` is more likely an HTTP header than part of an error message.
 fn is_header_name(name: &[u8]) -> bool {
     name.iter().any(|byte| b"-_".contains(byte))
         || is_any_of(name, &["authorization", "cookie", "password", "passwd", "secret", "apikey"])
 }
 
-/// The number of backslashes before the quotation mark that begins the text, and that mark.
+/// If `text` starts with a possibly escaped quote, returns the number of backslashes and the quote
+/// character.
 fn leading_quote(text: &[u8]) -> Option<(usize, u8)> {
     let backslashes = prefix_len(text, |byte| byte == b'\\');
     text.get(backslashes).filter(|mark| b"\"'".contains(mark)).map(|mark| (backslashes, *mark))
 }
 
-/// The length of a string whose opening mark had so many backslashes. Each level of quoting doubles the inner ones.
+/// Returns the length of a quoted string whose opening quote was preceded by `backslashes`
+/// backslashes. Each level of quoting doubles the inner backslashes.
 fn quoted_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
     let mut run = 0;
     for (at, byte) in text.iter().enumerate() {
@@ -144,7 +151,7 @@ fn quoted_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
     text.len()
 }
 
-/// Returns the decoded bytes, and the offset in `text` of each.
+/// Returns the decoded bytes and the offset of each in `text`.
 fn percent_decode(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let digit = |at: usize| char::from(*text.get(at)?).to_digit(16);
     let escape = |at: usize| u8::try_from(digit(at + 1)? * 16 + digit(at + 2)?).ok();
@@ -182,10 +189,11 @@ fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
     text.split_at(prefix_len(text, predicate)).0
 }
 
-/// A parameter may contain a URL whose own parameters are encoded.
+/// Maximum levels of percent-decoding. A parameter may contain a URL whose own parameters are
+/// encoded.
 const DECODINGS_MAX: usize = 2;
 
-/// How far the `@` is sought after a slash.
+/// How far to search for the `@` if a URL's password contains a slash.
 const PASSWORD_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use super::{HIDDEN, redact};
 use crate::model::check::output_headline;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 
-/// The secrets of each line are between `«` and `»`.
+/// One test case per line, with its secrets marked by `«` and `»`.
 const CASES: &str = r#"
 GET http://«app:pw»@db/ping?api_key=«k1»&deep=1;sig=«é» failed
 https://«ghp_token»@host and socks5://«u:p@ss»@proxy:1080/a@b

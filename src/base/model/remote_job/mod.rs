@@ -1,84 +1,85 @@
-//! A job that `exec` has agents run: the event that announces it, what it runs, and the keys under which its caller
-//! reads what became of it.
+//! Defines the jobs that `lictor exec` runs on agents: the announcing event, the job itself, and
+//! the KV keys that carry its results.
 //!
 //! ```text
-//!   PREFIX/SESSION/job              what to run: a RemoteJob as JSON; the caller writes it
-//!   PREFIX/SESSION/NODE/ack         the agent of this node runs the job
-//!   PREFIX/SESSION/NODE/out/0000a   a piece of its output; an empty one says that the job still runs
-//!   PREFIX/SESSION/NODE/exit        its exit code
+//!   PREFIX/SESSION/job              the RemoteJob as JSON, written by the caller
+//!   PREFIX/SESSION/NODE/ack         the node's agent has accepted the job
+//!   PREFIX/SESSION/NODE/out/0000a   a chunk of output; an empty one is a heartbeat
+//!   PREFIX/SESSION/NODE/exit        the exit code
 //! ```
-//! Events, keys and JSON are those of Consul 1.8.7, so that its command line and its agents understand ours. The caller's
-//! session locks every key: when the session ends, all of them go, and nobody can write another one.
+//!
+//! Events, keys and JSON match Consul 1.8.7, so that its CLI and agents interoperate with lictor's.
+//! The caller's session locks every key. When the session ends, the keys are deleted and no more
+//! can be written.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::name::clean_path;
 use crate::model::session::SessionId;
 
-/// The payload of the event [`REMOTE_JOB_EVENT`], as JSON.
+/// The JSON payload of the [`REMOTE_JOB_EVENT`] event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RemoteJobEvent {
-    /// What the keys begin with.
+    /// The KV prefix of the job's keys.
     pub prefix: String,
     pub session: SessionId,
 }
 
-/// What an agent is to run: a script, or else a program with its arguments, or else a line for the shell.
+/// The job for an agent to run. `script` takes precedence over `args`, and `args` over `command`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RemoteJob {
-    /// A line for the shell.
+    /// A shell command line.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub command: String,
     /// A program and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<String>,
-    /// The bytes of a script, in base64.
+    /// The contents of a script, in base64.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub script: String,
-    /// How long the caller waits for news, in nanoseconds. An agent writes a key at least as often.
+    /// How long the caller waits for an update. The agent writes a key at least this often.
     #[serde(rename = "Wait")]
     pub wait_ns: i64,
 }
 
-/// The keys of one job.
+/// Builds and parses the KV keys of one job.
 #[derive(Clone, Debug)]
 pub struct RemoteJobKeys {
-    /// What all of them begin with, without the slash.
+    /// The common prefix of the keys, without a trailing slash.
     root: String,
 }
 
-/// What a key says of a job on one node.
+/// The progress of a job on one node, as reported by a KV key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RemoteJobUpdate {
-    /// The agent runs it.
+    /// The agent has accepted the job.
     Acknowledged,
-    /// A piece of its output: the first one is 0.
+    /// A chunk of output, numbered from 0.
     Output(u32),
     Exited,
 }
 
 impl RemoteJobKeys {
-    /// The keys of the job that a call announces.
     #[must_use]
     pub fn new(event: &RemoteJobEvent) -> Self {
         Self { root: clean_path(&format!("{}/{}", event.prefix, event.session)) }
     }
 
-    /// What all keys of the job begin with.
+    /// Returns the common prefix of the job's keys, with a trailing slash.
     #[must_use]
     pub fn prefix(&self) -> String {
         format!("{}/", self.root)
     }
 
-    /// Where the job stands.
+    /// Returns the key that holds the job definition.
     #[must_use]
     pub fn job_key(&self) -> String {
         format!("{}/job", self.root)
     }
 
-    /// Where the agent of a node writes.
+    /// Returns the key under which the agent on `node` reports `update`.
     #[must_use]
     pub fn node_key(&self, node: &str, update: RemoteJobUpdate) -> String {
         let root = &self.root;
@@ -89,7 +90,8 @@ impl RemoteJobKeys {
         }
     }
 
-    /// The node that a key is about, and what it says; `None` for the job itself and for keys of others.
+    /// Parses a key into its node name and update. Returns `None` for the job definition and for
+    /// unrelated keys.
     #[must_use]
     pub fn parse<'k>(&self, key: &'k str) -> Option<(&'k str, RemoteJobUpdate)> {
         let (node, last) = key.strip_prefix(&self.root)?.strip_prefix('/')?.rsplit_once('/')?;
@@ -104,7 +106,7 @@ impl RemoteJobKeys {
     }
 }
 
-/// The user event that announces a job.
+/// Name of the user event that announces a job.
 pub const REMOTE_JOB_EVENT: &str = "_rexec";
 
 #[cfg(test)]

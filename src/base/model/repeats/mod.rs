@@ -1,9 +1,9 @@
-//! Events about many subjects × time → which of them are told at once, and when the others are summed up.
+//! Rate-limits repeated log events per subject, and summarizes the suppressed ones.
 //!
-//! A check that changes every second, or a client that registers something else in a loop, must neither fill the disk
-//! nor hide what else happens. The first [`REPEATS_LOGGED_MAX`] events of a subject are told; those that follow are
-//! counted and told together, once the subject is calm ([`REPEATS_QUIET_PERIOD`]) and at the latest after
-//! [`REPEATS_SUMMARY_INTERVAL`].
+//! A check that changes every second, or a client that re-registers in a loop, must not fill the
+//! disk or drown out other messages. The first [`REPEATS_LOGGED_MAX`] events of a subject are
+//! logged. Later ones are counted and summarized once the subject has been quiet for
+//! [`REPEATS_QUIET_PERIOD`], or after [`REPEATS_SUMMARY_INTERVAL`] at the latest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,36 +13,35 @@ use crate::model::limits::{
 };
 use crate::model::time::Now;
 
-/// What is remembered of events. `K` names a subject.
+/// Decides which repeated events to log. `K` identifies an event's subject.
 #[derive(Debug)]
 pub struct RepeatSuppressor<K> {
-    /// Subjects that are not calm; `None` stands for all that found no room.
+    /// The subjects with recent events. All subjects beyond `REPEATS_SUBJECTS_MAX` share the key
+    /// `None`.
     bursts: BTreeMap<Option<K>, Burst>,
-    /// When to look at each of them next.
+    /// The next deadline of each burst.
     due: BTreeSet<(Now, Option<K>)>,
 }
 
-/// Events of a subject that follow each other without a calm.
+/// A run of events for one subject, without a quiet period between them.
 #[derive(Debug)]
 struct Burst {
-    /// How many were told.
     logged: u32,
-    /// How many were not.
+    /// Number of events suppressed since the last summary.
     suppressed: u32,
-    /// When the first of those came.
+    /// Time of the first suppressed event.
     suppressed_since: Now,
-    /// When the last event came.
+    /// Time of the most recent event.
     last: Now,
 }
 
-/// Events that were not told.
+/// A summary of suppressed events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepeatSummary<K> {
-    /// The subject; nothing for several that found no room of their own.
+    /// `None` for the combined summary of all subjects beyond `REPEATS_SUBJECTS_MAX`.
     pub subject: Option<K>,
-    /// How many there were.
     pub count: u32,
-    /// The time since the first of them.
+    /// Time since the first suppressed event.
     pub span: Duration,
 }
 
@@ -53,7 +52,7 @@ impl<K> Default for RepeatSuppressor<K> {
 }
 
 impl<K: Ord + Clone> RepeatSuppressor<K> {
-    /// Counts an event; whether it is to be told now.
+    /// Records an event, and returns whether the caller should log it now.
     #[must_use = "an event that is to be told is counted as told"]
     pub fn record(&mut self, subject: &K, now: Now) -> bool {
         let key = Some(subject.clone());
@@ -76,13 +75,13 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
         false
     }
 
-    /// When to call [`RepeatSuppressor::poll`] next, if ever.
+    /// Returns when [`RepeatSuppressor::poll`] should be called next, if at all.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Now> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// What is to be summed up now.
+    /// Returns the summaries that are due.
     #[must_use = "what is summed up is not counted any more"]
     pub fn poll(&mut self, now: Now) -> Vec<RepeatSummary<K>> {
         let mut summaries = Vec::new();

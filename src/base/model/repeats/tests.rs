@@ -7,7 +7,8 @@ use super::RepeatSuppressor;
 use crate::model::limits::{REPEATS_LOGGED_MAX, REPEATS_SUBJECTS_MAX};
 use crate::model::time::Now;
 
-/// What is told of events that come at these seconds, up to an hour: `=` at once, `+` summed up.
+/// Simulates one hour with events at the given seconds. In the output, `=` marks a logged event and
+/// `+` a summary.
 fn check(events: impl IntoIterator<Item = u64>, expected: &Expect) {
     let (mut repeats, mut text) = (RepeatSuppressor::default(), String::new());
     let mut events = events.into_iter().peekable();

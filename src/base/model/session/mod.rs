@@ -1,4 +1,5 @@
-//! A session: what a client holds its locks by, for as long as a node, its checks and a TTL agree that it lives.
+//! Defines sessions, through which clients hold locks. A session is valid while its node, its
+//! checks and its TTL show that the client is alive.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,70 +10,67 @@ use crate::model::name::{CheckId, NodeName};
 use crate::model::number::Revision;
 use crate::model::time::parse_duration;
 
-/// A session as its client asked for it.
+/// A session as requested by its client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// What it is called by.
     pub id: SessionId,
     #[serde(default)]
     pub name: String,
-    /// It ends with this node.
+    /// The session ends when this node is deregistered.
     pub node: NodeName,
-    /// Checks of its node; it ends when one of them is critical or gone.
+    /// Node-level checks. The session ends when one of them becomes critical or is removed.
     #[serde(default)]
     pub node_checks: Vec<CheckId>,
-    /// The same for checks of services on its node.
+    /// Service checks on the session's node. They end the session just as `node_checks` do.
     #[serde(default)]
     pub service_checks: Vec<SessionServiceCheck>,
-    /// The same, as clients of before node and service checks were told apart state them.
+    /// Checks set by older clients, which do not distinguish node checks from service checks.
     #[serde(default)]
     pub checks: Vec<CheckId>,
-    /// How long nobody gets a lock that it lost by ending, in nanoseconds; no more than
-    /// [`crate::model::limits::LOCK_DELAY_MAX`] of it counts.
+    /// How long the session's locks cannot be acquired after it ends. The effective delay is capped
+    /// at [`crate::model::limits::LOCK_DELAY_MAX`].
     #[serde(default)]
     pub lock_delay_ns: u64,
-    /// What becomes of its keys when it ends.
     #[serde(default)]
     pub behavior: SessionBehavior,
-    /// How long it lives without being renewed, in Go's spelling, as it was stated; empty or zero for ever.
+    /// The TTL as the Go duration string that the client sent. Empty or zero means that the session
+    /// has no TTL.
     #[serde(default)]
     pub ttl: String,
-    /// When it was created.
     #[serde(default)]
     pub create_revision: Revision,
-    /// The same: a session never changes.
+    /// Equal to `create_revision`, since sessions are immutable.
     #[serde(default)]
     pub modify_revision: Revision,
 }
 
-/// A check of a service, as sessions name it.
+/// A session's reference to a service check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionServiceCheck {
-    /// The check, unique on its node.
     pub id: CheckId,
-    /// Consul Enterprise's namespace, kept and ignored.
+    /// The Consul Enterprise namespace; stored but ignored.
     #[serde(default)]
     pub namespace: String,
 }
 
-/// What becomes of a session's keys when it ends.
+/// Determines what happens to a session's locked keys when it ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionBehavior {
-    /// Their locks are released.
+    /// Releases the locks and keeps the keys.
     #[default]
     Release,
     Delete,
 }
 
 impl Session {
-    /// All checks that it depends on; the same one may come twice.
+    /// Returns the IDs of all checks that the session depends on, possibly with duplicates.
     pub fn check_ids(&self) -> impl Iterator<Item = &CheckId> {
         let service_checks = self.service_checks.iter().map(|check| &check.id);
         self.checks.iter().chain(&self.node_checks).chain(service_checks)
     }
 
-    /// How long it lives without being renewed; nothing for ever.
+    /// Returns the TTL, or `None` if the session does not expire.
     #[must_use]
     pub fn ttl(&self) -> Option<Duration> {
         parse_duration(&self.ttl).ok().filter(|ttl| !ttl.is_zero())
@@ -88,7 +86,7 @@ impl SessionBehavior {
         }
     }
 
-    /// Parses Consul's word; an empty one is the default.
+    /// Parses Consul's name for a behavior. An empty string selects the default.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
@@ -99,23 +97,22 @@ impl SessionBehavior {
     }
 }
 
-/// The UUID of a session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct SessionId(u128);
 
-/// Why a text is no UUID. Display is Consul's text, which clients search for.
+/// The error for an invalid session ID. The messages match Consul's, because clients search for
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionIdError {
-    /// Not 36 characters.
+    /// The string is not 36 characters long.
     Length,
-    /// More hyphens than a UUID has.
     TooManyHyphens(usize),
-    /// An odd number of digits.
+    /// The string has an odd number of digits.
     OddLength,
-    /// A character that is no hexadecimal digit.
     InvalidDigit(char),
-    /// Fewer hyphens than a UUID has, and more digits: Consul takes it for an id, which no session has.
+    /// The string has too few hyphens and too many digits. Consul accepts it as an ID that matches
+    /// no session.
     TooFewHyphens,
 }
 
@@ -139,19 +136,20 @@ impl fmt::Display for SessionIdError {
 impl std::error::Error for SessionIdError {}
 
 impl SessionId {
-    /// Sorts before every other one.
+    /// The smallest ID in sort order.
     pub const MIN: Self = Self(0);
 
-    /// Makes one of bits that were drawn.
+    /// Creates an ID from random bits.
     #[must_use]
     pub fn from_bits(bits: u128) -> Self {
         Self(bits)
     }
 
-    /// Parses a UUID (RFC 9562 §4), in either case and, as Consul does, with its hyphens anywhere.
+    /// Parses a UUID (RFC 9562 §4), ignoring case. As in Consul, the hyphens may be in any
+    /// position.
     ///
     /// # Errors
-    /// [`SessionIdError`], where it is none.
+    /// Returns an error if `text` is not a UUID.
     pub fn parse(text: &str) -> Result<Self, SessionIdError> {
         if text.len() != UUID_CHARS {
             return Err(SessionIdError::Length);
@@ -203,7 +201,6 @@ impl fmt::Debug for SessionId {
     }
 }
 
-/// Characters of a UUID.
 const UUID_CHARS: usize = 36;
 
 const UUID_HYPHENS: usize = 4;

@@ -1,8 +1,10 @@
-//! What users wrote → text that a terminal shows and does not obey: `\n`, `\u001b`.
+//! Escapes control characters in user-supplied text, so that a terminal displays them instead of
+//! interpreting them.
 
 use std::fmt::Write;
 
-/// Bytes for a terminal, all but the characters in `kept` escaped in JSON's way. Bytes that are no UTF-8 become `\xff`.
+/// Escapes control characters as in JSON, except for those in `exempt`. Invalid UTF-8 bytes are
+/// written in the form `\xff`.
 #[must_use]
 pub fn escape_for_terminal(bytes: &[u8], exempt: &[char]) -> String {
     let mut escaped = String::with_capacity(bytes.len());
@@ -26,8 +28,9 @@ pub fn escape_for_terminal(bytes: &[u8], exempt: &[char]) -> String {
     escaped
 }
 
-/// Whether a terminal does something at this character besides showing it: control characters, line and paragraph
-/// separators, and those that turn the direction of writing, by which a text can look like another one.
+/// Returns whether a terminal may act on `character` instead of just displaying it. This covers
+/// control characters, line and paragraph separators, and bidirectional controls, which can
+/// disguise text.
 #[must_use]
 pub fn is_terminal_control(character: char) -> bool {
     character.is_control()

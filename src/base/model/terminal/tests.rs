@@ -1,4 +1,4 @@
-//! Nothing that a terminal obeys is left.
+//! Tests that no terminal control character is left unescaped.
 
 use expect_test::{Expect, expect};
 

@@ -1,21 +1,22 @@
-//! Bytes of a file or body → text: UTF-8 or UTF-16, without the byte order mark that editors put before it.
+//! Decodes files and request bodies as UTF-8 or UTF-16, and strips the byte order mark.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::model::config_error::SourceLocation;
 
-/// Why bytes are no text. The text before the flaw tells its line and column.
+/// The error for input that is not valid text. The preceding text determines the error's line and
+/// column.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct TextDecodeError {
-    /// What stands before the flaw; what is no character there is a replacement character.
+    /// The text before the error, with invalid bytes decoded as replacement characters.
     pub before: String,
     pub kind: TextErrorKind,
 }
 
 impl TextDecodeError {
-    /// Where the flaw is.
+    /// Returns the line and column of the error in `source`.
     #[must_use]
     pub fn location(&self, source: &str) -> SourceLocation {
         let line = self.before.split('\n').count();
@@ -28,39 +29,38 @@ impl TextDecodeError {
     }
 }
 
-/// What keeps bytes from being text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextErrorKind {
-    /// No text holds a character zero.
+    /// The input contains a NUL byte, which text never does.
     #[error("a binary file: it holds a zero byte")]
     NulByte,
-    /// Bytes that are no character, as in files of Latin-1 or Windows-1252.
+    /// The input has invalid UTF-8 sequences, as Latin-1 or Windows-1252 files do.
     #[error("not UTF-8")]
     NotUtf8,
-    /// Half a character, or an odd number of bytes.
+    /// The input has an unpaired surrogate or an odd number of bytes.
     #[error("UTF-16 that is damaged or cut off")]
     InvalidUtf16,
-    /// Four bytes for each character.
     #[error("UTF-32, which is not read")]
     Utf32,
 }
 
 impl TextErrorKind {
-    /// What to do about it.
+    /// Returns advice on how to fix the input.
     #[must_use]
     pub fn hint(self) -> &'static str {
         match self {
-            // PowerShell's `>>` does this to files of UTF-8.
+            // PowerShell's `>>` appends UTF-16 to a UTF-8 file.
             Self::NulByte => "if it is a text, part of it is UTF-16: save all of it as UTF-8",
             Self::NotUtf8 | Self::InvalidUtf16 | Self::Utf32 => "save it as UTF-8",
         }
     }
 }
 
-/// Reads bytes as text. UTF-16 is known by its byte order mark, or by the zero bytes beside its first two letters.
+/// Decodes bytes as text. UTF-16 is detected by its byte order mark, or by the zero bytes in its
+/// first two characters.
 ///
 /// # Errors
-/// [`TextDecodeError`] for binary files and other encodings.
+/// Returns an error for binary data and unsupported encodings.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
     let text = match TextEncoding::detect(bytes) {
         TextEncoding::Utf8 => decode_utf8(bytes)?,
@@ -78,7 +78,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
     }
 }
 
-/// Reads bytes as text; in what is none, each byte that is no UTF-8 is a replacement character, as in Go.
+/// Decodes bytes as text. If that fails, replaces each invalid UTF-8 byte with U+FFFD, as Go does.
 #[must_use]
 pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     decode(bytes).unwrap_or_else(|_| {
@@ -91,20 +91,18 @@ pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     })
 }
 
-/// How characters are written as bytes.
 #[derive(Clone, Copy)]
 enum TextEncoding {
-    /// One to four bytes each.
     Utf8,
-    /// Units of two bytes, in the order that the function reads.
+    /// Holds the function that reads a code unit in the detected byte order.
     Utf16(fn([u8; 2]) -> u16),
-    /// Four bytes each.
     Utf32,
 }
 
 impl TextEncoding {
     fn detect(bytes: &[u8]) -> Self {
-        // Behind the marks: a text begins with two characters of ASCII, and has no character zero (RFC 4627 §3).
+        // Without a byte order mark, assume that the text starts with two ASCII characters and has
+        // no NUL (RFC 4627 §3).
         match bytes {
             [0xff, 0xfe, 0, 0, ..]
             | [0, 0, 0xfe, 0xff, ..]
@@ -122,7 +120,8 @@ fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
         Ok(text) => return Ok(Cow::Borrowed(text)),
         Err(error) => error,
     };
-    // Other encodings than UTF-8 have no zero bytes either: what holds one is binary, wherever it stands.
+    // Legacy encodings have no zero bytes either, so a zero byte anywhere means that the input is
+    // binary.
     let (at, kind) = match bytes.iter().position(|byte| *byte == 0) {
         Some(at) => (at, TextErrorKind::NulByte),
         None => (error.valid_up_to(), TextErrorKind::NotUtf8),
@@ -130,7 +129,7 @@ fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
     let mut before =
         strip_bom(String::from_utf8_lossy(bytes.get(..at).unwrap_or_default())).into_owned();
     if !bytes.contains(&b'\n') {
-        // Only `\r` ends its lines.
+        // The lines end in `\r` alone.
         before = before.replace('\r', "\n");
     }
     Err(TextDecodeError { before, kind })
@@ -151,7 +150,7 @@ fn invalid_utf16_error(before: String) -> TextDecodeError {
     TextDecodeError { before, kind: TextErrorKind::InvalidUtf16 }
 }
 
-/// The text after its byte order marks: some programs put one before a text that has one.
+/// Strips all leading byte order marks. Some programs prepend one even if the text already has one.
 fn strip_bom(text: Cow<'_, str>) -> Cow<'_, str> {
     match text {
         Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(BOM)),
@@ -162,7 +161,8 @@ fn strip_bom(text: Cow<'_, str>) -> Cow<'_, str> {
     }
 }
 
-/// The text with `\n` where only `\r` ends its lines, as in files of old Macs: to readers, all would be one line.
+/// Converts `\r` to `\n` if the text has only classic Mac line endings. Parsers would otherwise see
+/// a single line.
 fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.contains('\r') && !text.contains('\n') {
         return Cow::Owned(text.replace('\r', "\n"));
@@ -173,7 +173,7 @@ fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
 /// The byte order mark.
 const BOM: char = '\u{feff}';
 
-/// The same in UTF-8.
+/// The byte order mark, encoded in UTF-8.
 pub const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 #[cfg(test)]

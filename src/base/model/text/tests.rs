@@ -1,6 +1,6 @@
 use super::*;
 
-/// What bytes are read as; a flaw with the text before it.
+/// Asserts the decoded text or, on failure, the preceding text and the error message.
 fn check(bytes: impl AsRef<[u8]>, expected: &str) {
     let bytes = bytes.as_ref();
     let actual = match decode(bytes) {
@@ -46,7 +46,7 @@ fn decode_error_includes_preceding_text() {
     check([&b"\xef\xbb\xbf"[..], latin1].concat(), r#""a\nm", then not UTF-8"#);
     check(b"\x7fELF\0\xff", r#""\u{7f}ELF", then a binary file: it holds a zero byte"#);
     check(b"\xff\0", "\"\u{fffd}\", then a binary file: it holds a zero byte");
-    // PowerShell's `>>` after a file of UTF-8.
+    // Simulates appending to a UTF-8 file with PowerShell's `>>`.
     let appended = [b"ab\n".to_vec(), utf16("c", u16::to_le_bytes)].concat();
     check(appended, r#""ab\nc", then a binary file: it holds a zero byte"#);
     let cut = utf16("\u{feff}ab", u16::to_le_bytes);

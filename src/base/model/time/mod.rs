@@ -1,4 +1,4 @@
-//! Time as an argument: the moment that a shell took from the clock, and durations in Go's spelling.
+//! Defines timestamps that are passed as arguments, and parses and formats Go-style durations.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 
-/// A moment, in milliseconds since 1970-01-01T00:00:00Z. Only the shells read clocks; everything else
-/// is handed one of these.
+/// A timestamp in milliseconds since the Unix epoch. Only the I/O layers read the clock; all other
+/// code receives the time as an argument.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -15,20 +15,21 @@ use time::UtcDateTime;
 pub struct Now(pub u64);
 
 impl Now {
-    /// The moment `duration` later.
+    /// Returns this time plus `duration`, saturating on overflow.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(ms))
     }
 
-    /// How long ago `earlier` was; zero if it is still to come.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Its date and its time of day, in UTC and whole seconds: `2026-11-23` and `16:12:50`. The year 9999 is the last.
+    /// Formats the UTC date and time of day, such as `2026-11-23` and `16:12:50`. Saturates at the
+    /// year 9999.
     #[must_use]
     pub fn date_and_time(self) -> (String, String) {
         let seconds = i64::try_from(self.0 / 1_000).unwrap_or(i64::MAX);
@@ -39,7 +40,7 @@ impl Now {
     }
 }
 
-/// RFC 3339, to the second: `2026-11-23T16:12:50Z`.
+/// Formats as RFC 3339 with second precision, such as `2026-11-23T16:12:50Z`.
 impl fmt::Display for Now {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (date, time) = self.date_and_time();
@@ -47,18 +48,15 @@ impl fmt::Display for Now {
     }
 }
 
-/// Why a text is no duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
     Empty,
-    /// Something that is no number stands where a number must.
     InvalidNumber(String),
-    /// A number without a unit.
     MissingUnit(String),
-    /// A unit other than `ns us ms s m h`.
+    /// The unit is not one of `ns`, `us`, `ms`, `s`, `m` or `h`.
     UnknownUnit(String),
     Negative,
-    /// More than 2^64 nanoseconds.
+    /// The duration exceeds 2^64 nanoseconds.
     TooLong,
 }
 
@@ -83,10 +81,10 @@ impl fmt::Display for DurationError {
 
 impl std::error::Error for DurationError {}
 
-/// Parses a duration in Go's spelling: `300ms`, `1.5h`, `2h45m`, `0`.
+/// Parses a Go duration string, such as `300ms`, `1.5h`, `2h45m` or `0`.
 ///
 /// # Errors
-/// [`DurationError`], which names the part that is wrong.
+/// Returns an error that identifies the invalid part.
 pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let mut rest = text.trim();
     if rest.is_empty() {
@@ -114,7 +112,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     Ok(Duration::from_nanos(u64::try_from(nanos).map_err(|_| DurationError::TooLong)?))
 }
 
-/// One `number unit` pair in nanoseconds.
+/// Converts one number and its unit to nanoseconds.
 fn component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
     let invalid_number = || DurationError::InvalidNumber(text.to_owned());
     let unit_nanos: u128 = match unit {
@@ -139,7 +137,8 @@ fn component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, Duratio
         }
         digits.parse::<u64>().map(u128::from).map_err(|_| invalid_number())
     };
-    // Digits beyond the twelfth are below a nanosecond of an hour.
+    // Ignore fractional digits after the twelfth, which is about nanosecond precision even for
+    // hours.
     let fraction = fraction.get(..fraction.len().min(12)).unwrap_or_default();
     let divisor = 10u128.pow(u32::try_from(fraction.len()).unwrap_or(0));
     let whole_nanos = parse(whole)?.checked_mul(unit_nanos).ok_or(DurationError::TooLong)?;
@@ -147,7 +146,7 @@ fn component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, Duratio
     Ok(whole_nanos + fraction_nanos)
 }
 
-/// A duration shown as Go shows it: `1m30s`, `1.5s`, `0s`.
+/// Displays a duration in Go's format, such as `1m30s`, `1.5s` or `0s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GoDuration(pub Duration);
 

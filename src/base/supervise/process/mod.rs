@@ -1,7 +1,9 @@
-//! Tasks → a process with randomness and a clock of its own, which can be suspended.
+//! Groups tasks into a simulated process that has its own clock and random number generator and can
+//! be suspended.
 //!
-//! The simulator runs many agents in one program, and pauses or kills each with all of its tasks. Outside of it there is
-//! no [`SimProcess`], and [`in_current_process`] and [`spawn_blocking`] hand their work to Tokio as it is.
+//! The simulator runs many agents in one program, and suspends or kills each together with all of
+//! its tasks. Outside the simulator there is no [`SimProcess`], and [`in_current_process`] and
+//! [`spawn_blocking`] pass their work to Tokio unchanged.
 
 mod schedule;
 
@@ -20,11 +22,11 @@ use crate::model::lock::lock;
 use crate::model::time::Now;
 use crate::supervise::process::schedule::{WakeScheduler, WakeSlot};
 
-/// A simulated process; clones are the same one.
+/// A simulated process. Clones refer to the same process.
 #[derive(Clone)]
 pub struct SimProcess {
     state: Arc<Mutex<SimProcessState>>,
-    /// Names the process in the log.
+    /// Identifies the process in log messages.
     span: Span,
 }
 
@@ -32,15 +34,15 @@ struct SimProcessState {
     rng: Rng,
     is_suspended: bool,
     is_killed: bool,
-    /// What wanted to work while the process was suspended.
+    /// Wakers of the futures that were polled while the process was suspended.
     waiting: Vec<Waker>,
-    /// When the clock was set, and to what.
+    /// The instant at which the wall clock was last set, and the time it was set to.
     clock: (Instant, Now),
     schedule: WakeScheduler,
 }
 
 impl SimProcess {
-    /// A process on the machine of this name, whose clock shows [`SIM_START_TIME`] at the beginning of the simulation.
+    /// Creates a process on `host` whose wall clock reads [`SIM_START_TIME`] at `sim_start`.
     pub fn new(host: &str, seed: u64, sim_start: Instant) -> Self {
         let state = SimProcessState {
             rng: Rng::with_seed(seed),
@@ -53,23 +55,23 @@ impl SimProcess {
         Self { state: Arc::new(Mutex::new(state)), span: tracing::error_span!("at", host) }
     }
 
-    /// The process that is working, if there is one.
+    /// Returns the process whose future is currently being polled, if any.
     pub fn current() -> Option<Self> {
         CURRENT.with_borrow(Clone::clone)
     }
 
-    /// Has the process do something.
+    /// Wraps `work` so that it runs as part of this process.
     pub fn run<'a, T>(&self, work: impl Future<Output = T> + Send + 'a) -> ProcessFuture<'a, T> {
         let slot = lock(&self.state).schedule.new_slot();
         ProcessFuture { process: self.clone(), slot, work: Box::pin(work) }
     }
 
-    /// Has the process do nothing until it is resumed. Time goes on for it.
+    /// Stops polling the process's futures until it is resumed. Its clock keeps running.
     pub fn suspend(&self) {
         lock(&self.state).is_suspended = true;
     }
 
-    /// Has the process do nothing ever again.
+    /// Stops polling the process's futures permanently.
     pub fn kill(&self) {
         lock(&self.state).is_killed = true;
     }
@@ -83,13 +85,13 @@ impl SimProcess {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// A number that the seed determines.
+    /// Returns the next number from the process's seeded generator.
     #[must_use]
     pub fn random_u64(&self) -> u64 {
         lock(&self.state).rng.u64(..)
     }
 
-    /// The time of the clock on the wall of the process that is working.
+    /// Returns the wall-clock time of the current process.
     #[must_use]
     pub fn now() -> Now {
         let Some(process) = Self::current() else { return SIM_START_TIME };
@@ -97,7 +99,7 @@ impl SimProcess {
         time.after(set_at.elapsed())
     }
 
-    /// Turns the clock on the wall.
+    /// Sets the wall clock. `time` maps the current reading to the new one.
     pub fn set_clock(&self, time: impl FnOnce(Now) -> Now) {
         let mut state = lock(&self.state);
         let (set_at, old) = state.clock;
@@ -105,7 +107,7 @@ impl SimProcess {
     }
 }
 
-/// Has a task belong to the process that starts it, if that is a simulated one.
+/// Attaches `task` to the current simulated process, if there is one.
 pub fn in_current_process<F>(task: F) -> Either<ProcessFuture<'static, F::Output>, F>
 where
     F: Future + Send + 'static,
@@ -116,7 +118,8 @@ where
     }
 }
 
-/// Runs what may block on a thread for that. In a simulated process it is a task, because threads end in any order.
+/// Runs `work` on Tokio's blocking pool. In a simulated process it runs as a task instead, because
+/// threads finish in a nondeterministic order.
 #[expect(clippy::disallowed_methods, reason = "whoever asks for the work waits for it")]
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -127,7 +130,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     }
 }
 
-/// What a process does. It rests while the process is suspended.
+/// A future that runs in a simulated process, and makes no progress while the process is suspended.
 pub struct ProcessFuture<'a, T> {
     process: SimProcess,
     slot: WakeSlot,
@@ -156,7 +159,8 @@ impl<T> Future for ProcessFuture<'_, T> {
     }
 }
 
-/// The process that goes on when this is dropped: one process does within its own work what another one calls it for.
+/// Restores the previous current process on drop. Polls can nest when one process calls into
+/// another.
 struct CurrentProcessGuard(Option<SimProcess>);
 
 impl Drop for CurrentProcessGuard {
@@ -169,5 +173,5 @@ thread_local! {
     static CURRENT: RefCell<Option<SimProcess>> = const { RefCell::new(None) };
 }
 
-/// What all clocks show at first.
+/// The initial wall-clock time of every simulated process.
 pub const SIM_START_TIME: Now = Now(1_000_000_000_000);
