@@ -1,6 +1,7 @@
-//! The replicated state: what it holds, how Commands change it, who may see it, and how readers get it.
+//! Implements the replicated state: its contents, the commands that change it, access control, and
+//! publication to readers.
 //!
-//! `src/lib.rs` has the map of all floors and rooms.
+//! See `src/lib.rs` for a map of all crates and modules.
 
 pub mod acl;
 

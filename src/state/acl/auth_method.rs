@@ -1,5 +1,5 @@
-//! Auth methods and binding rules, as the servers store them: how people and programs that another system knows come by
-//! a token.
+//! Defines the stored auth methods and binding rules, through which users and programs exchange an
+//! external identity for an ACL token.
 
 use std::fmt;
 
@@ -7,25 +7,24 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-/// Another system that says who somebody is.
+/// An external identity provider.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthMethod {
-    /// Unique in any case of letters.
+    /// Unique, ignoring case.
     pub name: String,
-    /// `jwt` or `kubernetes`; it stays as it is.
+    /// Either `jwt` or `kubernetes`. Cannot be changed after creation.
     pub kind: String,
-    /// The name for people.
     #[serde(default)]
     pub display_name: String,
     #[serde(default)]
     pub description: String,
-    /// How many milliseconds its tokens live; for ever, if zero.
+    /// Lifetime of issued tokens in milliseconds; 0 means that they never expire.
     #[serde(default)]
     pub token_life: u64,
-    /// `local`, `global`, or empty where nothing was stated.
+    /// The token locality: `local`, `global`, or empty if unset.
     #[serde(default)]
     pub locality: String,
-    /// How the other system is asked: JSON, as it was stated.
+    /// The provider's configuration, as the JSON that the client sent.
     #[serde(default)]
     pub config: String,
     #[serde(default)]
@@ -34,20 +33,20 @@ pub struct AuthMethod {
     pub modify_revision: Revision,
 }
 
-/// What a token gets if an auth method says something of its owner.
+/// A rule that grants a role or identity to logins that match its selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindingRule {
     pub id: UuidText,
     #[serde(default)]
     pub description: String,
-    /// The name of the auth method.
+    /// Name of the auth method that this rule belongs to.
     pub method: String,
-    /// What must be true of the owner: a filter; everybody, if it is empty.
+    /// A filter expression over the login's identity attributes. An empty selector matches every
+    /// login.
     #[serde(default)]
     pub selector: String,
-    /// What kind of thing the token gets.
     pub kind: BindingKind,
-    /// The name of that thing, with `${…}` where something of the owner is put in.
+    /// Name of the role or identity to grant. May interpolate identity attributes with `${…}`.
     pub name: String,
     #[serde(default)]
     pub create_revision: Revision,
@@ -55,30 +54,30 @@ pub struct BindingRule {
     pub modify_revision: Revision,
 }
 
-/// What a binding rule gives.
+/// The kind of permission that a binding rule grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BindingKind {
-    /// The identity of a service.
+    /// Grants a service identity.
     Service,
-    /// The identity of a node of this datacenter.
+    /// Grants a node identity in the local datacenter.
     Node,
-    /// A role, if there is one of that name.
+    /// Grants a role, if one with that name exists.
     Role,
-    /// What a newer version has: it gives nothing here.
+    /// A kind from a newer version. Grants nothing.
     #[serde(other)]
     Unknown,
 }
 
 impl AuthMethod {
-    /// The name by which it is found.
+    /// Returns the lowercase name used for lookups.
     #[must_use]
     pub fn folded_name(&self) -> String {
         self.name.to_lowercase()
     }
 }
 
-/// Settings may hold a secret.
+/// Omits the configuration, which may contain secrets.
 impl fmt::Debug for AuthMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("AuthMethod");
@@ -87,13 +86,13 @@ impl fmt::Debug for AuthMethod {
 }
 
 impl BindingKind {
-    /// The kind of a word of the API.
+    /// Parses a binding kind as named in the API.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         [Self::Service, Self::Node, Self::Role].into_iter().find(|kind| kind.as_str() == name)
     }
 
-    /// The word of the API.
+    /// Returns the name used in the API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

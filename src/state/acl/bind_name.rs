@@ -1,19 +1,19 @@
-//! `web-${value.team}`: a name into which something of an identity is put.
+//! Parses and renders bind names such as `web-${value.team}`, which interpolate identity
+//! attributes.
 
-/// A name with places for something else.
+/// A bind name that may contain `${…}` variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindNameTemplate(Vec<BindNamePart>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum BindNamePart {
-    /// Stands as it is.
     Text(String),
-    /// What is put in its place: `value.team`.
+    /// The name of a variable, such as `value.team`.
     Variable(String),
 }
 
 impl BindNameTemplate {
-    /// Reads a name. Nothing where a `${` has no end.
+    /// Parses a bind name. Returns `None` if a `${` is not closed.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = Vec::new();
@@ -28,7 +28,7 @@ impl BindNameTemplate {
         Some(Self(parts))
     }
 
-    /// What is put in.
+    /// Iterates over the names of the template's variables.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|part| match part {
             BindNamePart::Variable(name) => Some(name.as_str()),
@@ -36,7 +36,8 @@ impl BindNameTemplate {
         })
     }
 
-    /// The name for one identity; what is put in is folded, as in Consul.
+    /// Renders the name for one identity. As in Consul, interpolated values are converted to
+    /// lowercase.
     #[must_use]
     pub fn render<'a>(&self, lookup: impl Fn(&str) -> &'a str) -> String {
         let text = |part: &BindNamePart| match part {

@@ -1,8 +1,9 @@
-//! The rights of an agent's DNS token, in a form that the agent can send to a server which answers for it.
+//! Defines the permissions of an agent's DNS token, in a form that the agent can send to a server
+//! that answers on its behalf.
 //!
-//! An agent sends its effective rules and not only its token, because its own settings (`dns_reads_all`, `default_policy`,
-//! `down_policy`) are part of the decision. A server may trust these rules: it replicates any service to any agent of its
-//! datacenter.
+//! The agent sends its effective rules rather than just its token, because its own settings
+//! (`dns_reads_all`, `default_policy`, `down_policy`) affect the decision. The server can trust
+//! these rules, since it replicates any service to any agent in its datacenter anyway.
 
 use lictor_base::model::principal::{Principal, TokenSecret};
 use serde::{Deserialize, Serialize};
@@ -14,12 +15,13 @@ use crate::acl::{
     RuleSubject, TokenResolver,
 };
 
-/// What the DNS of one agent may return.
+/// The permissions that determine what an agent's DNS server may return.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsPermissions {
     /// The token's rules in the agent's own datacenter.
     pub rules: CatalogRules,
-    /// The token, for other datacenters, where other policies may apply. `None` if it is the anonymous one.
+    /// The token to use in other datacenters, where different policies may apply. `None` for the
+    /// anonymous token.
     #[serde(default)]
     pub secret: Option<TokenSecret>,
 }
@@ -33,7 +35,7 @@ pub struct CatalogRules {
 }
 
 impl DnsPermissions {
-    /// The current rights of this agent's DNS. An unknown token grants nothing.
+    /// Returns the current permissions of this agent's DNS token. An unknown token grants nothing.
     #[must_use]
     pub fn from_tokens(tokens: &dyn TokenResolver) -> Self {
         let secret = tokens.secret_for(&Principal::Dns);
@@ -43,13 +45,15 @@ impl DnsPermissions {
         }
     }
 
-    /// What an agent of another datacenter may see in the one that `tokens` belongs to. Its token decides if it is valid
-    /// here. Otherwise both its rules and this server's DNS token must allow a name.
+    /// Returns the authorizer for a query from an agent in another datacenter.
+    ///
+    /// If the agent's token is valid in this datacenter, it decides. Otherwise both the agent's
+    /// rules and this server's DNS token must allow a name.
     pub async fn cross_dc_authorizer(&self, tokens: &dyn TokenResolver) -> Authorizer {
         if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
             let principal = Principal::Token(secret.clone());
             if let Some(lookup) = tokens.fetch_token(&principal) {
-                // `authorizer` reports the result.
+                // Ignore the result, since `authorizer` below reports any error.
                 let _ = lookup.await;
             }
             if let Ok(acl) = tokens.authorizer(&principal) {
@@ -65,7 +69,7 @@ fn dns_authorizer(tokens: &dyn TokenResolver) -> Authorizer {
 }
 
 impl Authorizer {
-    /// Whether a rule or the default grants `service:write` for any name.
+    /// Returns whether a rule or the default policy grants `service:write` for any name.
     #[must_use]
     pub fn has_any_service_write(&self) -> bool {
         let AuthorizerKind::Rules(set) = &self.0 else { return true };
@@ -73,7 +77,7 @@ impl Authorizer {
         set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == AccessLevel::Write)
     }
 
-    /// Its rules for nodes and services.
+    /// Extracts the rules for nodes and services.
     #[must_use]
     pub fn catalog_rules(&self) -> CatalogRules {
         let AuthorizerKind::Rules(set) = &self.0 else {
@@ -86,16 +90,17 @@ impl Authorizer {
 }
 
 impl CatalogRules {
-    /// An authorizer for reading nodes and services. Its other decisions have no meaning.
+    /// Returns an authorizer that is valid only for node and service read checks.
     #[must_use]
     pub fn authorizer(&self) -> Authorizer {
         Authorizer::from_rules(self.rule_set())
     }
 
-    /// Rules that allow reading a name only if both `self` and `other` do.
+    /// Returns rules that allow reading a name only if both `self` and `other` do.
     fn intersect(&self, other: &Self) -> Self {
         let sets = [self.rule_set(), other.rule_set()];
-        // The most specific rule for a name, in either set, is also the most specific one here.
+        // Keep the subjects of both sets, so that a name's most specific rule in either set is also
+        // its most specific rule in the result.
         let rules = self.rules.iter().chain(&other.rules).map(|rule| {
             let is_allowed = sets.iter().all(|set| is_readable(set, &rule.subject));
             let access = if is_allowed { AccessLevel::Read } else { AccessLevel::Deny };
@@ -111,7 +116,8 @@ impl CatalogRules {
     }
 }
 
-/// Whether a name is readable; for a prefix, the names below it that have no more specific rule.
+/// Returns whether `subject` is readable. For a prefix, this applies to the names under it that
+/// have no more specific rule.
 fn is_readable(set: &RuleSet, subject: &RuleSubject) -> bool {
     let rule = match subject {
         RuleSubject::Exact(kind, name) => set.rules(*kind).access_for(&normalize_name(*kind, name)),

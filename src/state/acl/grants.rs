@@ -1,4 +1,4 @@
-//! What a token's policies grant together → RuleSet.
+//! Combines a token's policies into a `RuleSet`.
 
 use std::sync::Arc;
 
@@ -12,39 +12,39 @@ use crate::acl::{
     AccessLevel, AclRule, Authorizer, DefaultPolicy, MissingRules, RuleSet, RuleSubject,
 };
 
-/// What a token grants, with its policies, roles and identities looked up.
+/// A token's permissions, with its policies, roles and identities resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenGrants {
     pub accessor: UuidText,
-    /// The token's policies, those of its roles and those that identities stand for.
+    /// The token's own policies, its roles' policies, and the synthetic policies of its identities.
     #[serde(default)]
     pub policies: Vec<Arc<AclPolicy>>,
-    /// Rules of the token itself.
+    /// Rules attached directly to the token.
     #[serde(default)]
     pub rules: Vec<AclRule>,
-    /// Whether everything is allowed.
+    /// Whether this is a management token, which allows everything.
     #[serde(default)]
     pub is_management: bool,
-    /// From when on they are void.
     #[serde(default)]
     pub expires: Option<Now>,
 }
 
-/// How an operator has rules read.
+/// The agent settings that affect how rules are evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSettings {
-    /// The datacenter whose rules apply.
+    /// The datacenter whose policies apply.
     pub datacenter: Datacenter,
-    /// What holds where no rule applies.
+    /// The decision if no rule matches.
     pub default: DefaultPolicy,
-    /// Whether listing keys is a right of its own (`enable_key_list_policy`).
+    /// Whether listing keys requires the separate `list` permission.
     pub enable_key_list_policy: bool,
-    /// Where decisions by a default of `allow` are noted (`log_missing_rules`).
+    /// If set, records accesses that only a default policy of `allow` permits
+    /// (`log_missing_rules`).
     pub missing_rules: Option<MissingRules>,
 }
 
 impl RuleSettings {
-    /// Rules that grant nothing.
+    /// Returns a rule set with these settings and no rules.
     #[must_use]
     pub fn empty_rule_set(&self) -> RuleSet {
         let rules = RuleSet::new(self.default);
@@ -53,16 +53,15 @@ impl RuleSettings {
 }
 
 impl TokenGrants {
-    /// Whether they are void at a moment.
     #[must_use]
     pub fn is_expired(&self, now: Now) -> bool {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
-    /// What somebody may do who has them.
+    /// Builds the authorizer for these grants.
     #[must_use]
     pub fn authorizer(&self, settings: &RuleSettings) -> Authorizer {
-        // Any other policy may forbid something.
+        // With any other policy attached, evaluate the rules, since that policy may deny something.
         let is_unrestricted = match self.policies.as_slice() {
             [] => self.is_management,
             [policy] => policy.is_global_management() && self.rules.is_empty(),
@@ -75,7 +74,8 @@ impl TokenGrants {
         }
     }
 
-    /// The rule that decides about something, and the policy that it is from; nothing where the default does.
+    /// Returns the rule that decides access to `subject`, and the policy that it comes from.
+    /// Returns `None` if the default policy decides.
     #[must_use]
     pub fn deciding_rule(
         &self,
@@ -88,7 +88,7 @@ impl TokenGrants {
         let rules = shared.chain(self.rules.iter().map(|rule| (rule, None)));
         let matching = rules.filter_map(|(rule, from)| {
             let specificity = rule.subject.match_specificity(subject)?;
-            // Of two for the same, `deny` counts, and else the one that grants more.
+            // Among equally specific rules, `deny` wins, and otherwise the higher access level.
             Some(((specificity, rule.access == AccessLevel::Deny, rule.access), (rule, from)))
         });
         matching.max_by_key(|(rank, _)| *rank).map(|(_, deciding)| deciding)

@@ -1,10 +1,11 @@
-//! Quotes a string for generated rules, so that the HCL parser reads the same string back.
+//! Quotes strings in generated rules, so that the HCL parser reads them back unchanged.
 
 use std::fmt::Write as _;
 
 use lictor_base::model::terminal::is_terminal_control;
 
-/// Returns the string in quotes. `$` is escaped because `${` begins an expression, in which escapes do not apply.
+/// Quotes `text` as an HCL string. `$` is escaped because `${` starts an expression, in which
+/// escapes do not apply.
 #[must_use]
 pub fn quote_hcl_string(text: &str) -> String {
     let mut quoted = String::from("\"");

@@ -1,4 +1,5 @@
-//! What tokens do only because the default allows it: the rules that they would miss under `default_policy = "deny"`.
+//! Records accesses that only the default policy allows, to show which rules tokens would need
+//! under `default_policy = "deny"`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{AccessLevel, AclRule, NamedResource, RuleSubject};
 
-/// The rules that were missed, at most [`MISSING_RULES_MAX`]; clones are the same ones.
+/// A record of up to [`MISSING_RULES_MAX`] missing rules. Clones share the same record.
 #[derive(Clone, Debug, Default)]
 pub struct MissingRules(Arc<Mutex<MissingRuleCounts>>);
 
@@ -24,12 +25,13 @@ struct MissingRuleCounts {
 pub struct MissingRule {
     pub accessor: UuidText,
     pub rule: AclRule,
-    /// How many decisions rested on the default instead.
+    /// Number of accesses that the default policy allowed in the absence of this rule.
     pub count: u64,
 }
 
 impl MissingRules {
-    /// Adds a rule. Of two about the same, the one that grants more stays.
+    /// Records a missing rule. For a repeated subject, keeps the higher access level and adds the
+    /// counts.
     pub fn add(&self, MissingRule { accessor, rule, count }: MissingRule) {
         let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
         let token_rules = by_token.get(&accessor);
@@ -62,7 +64,7 @@ impl MissingRules {
         (*access, *sum) = (rule.access.max(*access), sum.saturating_add(count));
     }
 
-    /// All rules, by token.
+    /// Returns all missing rules, grouped by token.
     #[must_use]
     pub fn list(&self) -> Vec<MissingRule> {
         let counts = lock(&self.0);

@@ -1,14 +1,15 @@
-//! RuleSet → Authorizer: what somebody may see and do, asked in the field's words.
+//! Evaluates ACL rules to decide what a token may read and write.
 //!
-//! Invariants
-//! - A rule for exactly a name goes before the rule for the longest prefix of it, and that before the default.
-//! - Names of nodes and services are compared folded, as everywhere: a rule about `web` is about `WEB` too.
-//! - An Authorizer that allows everything costs its users one branch, and no memory.
+//! Invariants:
+//! - An exact-name rule takes precedence over the longest matching prefix rule, which takes
+//!   precedence over the default policy.
+//! - Node and service names compare case-insensitively, so a rule for `web` also applies to `WEB`.
+//! - An `Authorizer` that allows everything costs one branch per check and allocates nothing.
 //!
-//! The catalog has what [`stored`] describes, and makes [`TokenGrants`] of it. Whoever serves clients has an implementation of
-//! [`TokenResolver`], which says what each of them may do.
+//! The catalog holds the types in [`stored`] and resolves them to [`TokenGrants`]. Code that serves
+//! clients uses a [`TokenResolver`] to get each client's permissions.
 //!
-//! Deliberately absent: the text form of rules (`intake`), and clocks.
+//! This module does not parse rules (the config crate does) and does not read the clock.
 
 pub mod auth_method;
 
@@ -52,28 +53,28 @@ pub use self::tokens::{
     TokenResolver,
 };
 
-/// Answers what a token may see and do.
+/// Decides what a token may read and write.
 ///
-/// `read` lets see, `list` ask for all keys below a prefix, `write` change; `write` includes `list`, and
-/// that `read`.
+/// `read` allows viewing, `list` allows listing the keys under a prefix, and `write` allows
+/// modifying. `write` implies `list`, which implies `read`.
 #[derive(Clone, Debug)]
 pub struct Authorizer(AuthorizerKind);
 
 #[derive(Clone, Debug)]
 enum AuthorizerKind {
-    /// Nothing: everything is allowed.
     AllowAll,
     Rules(Arc<RuleSet>),
 }
 
 impl Authorizer {
-    /// Allows everything: what holds as long as ACLs are off, and for a management token.
+    /// Returns an authorizer that allows everything, for management tokens and when ACLs are
+    /// disabled.
     #[must_use]
     pub const fn allow_all() -> Self {
         Self(AuthorizerKind::AllowAll)
     }
 
-    /// Allows nothing: what holds for a token that is not known.
+    /// Returns an authorizer that denies everything, for unknown tokens.
     #[must_use]
     pub fn deny_all() -> Self {
         static DENY_ALL: LazyLock<Arc<RuleSet>> =
@@ -81,14 +82,13 @@ impl Authorizer {
         Self(AuthorizerKind::Rules(Arc::clone(&DENY_ALL)))
     }
 
-    /// Allows what rules say.
     #[must_use]
     pub fn from_rules(rules: RuleSet) -> Self {
         Self(AuthorizerKind::Rules(Arc::new(rules)))
     }
 
-    /// Whether two answer alike because they are the same one. What was kept under one of them is right under
-    /// the other; two that happen to hold equal rules are not the same.
+    /// Compares two authorizers by identity, not by their rules. If they are the same, results
+    /// cached for one are valid for the other.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -99,7 +99,8 @@ impl Authorizer {
         }
     }
 
-    /// The same authorizer as before, if that answers alike: what was kept under it stays right.
+    /// Returns `previous` if it has equal rules, so that results cached for it stay valid.
+    /// Otherwise returns `self`.
     #[must_use]
     pub fn reuse_if_equal(self, previous: &Self) -> Self {
         let is_equal = match (&self.0, &previous.0) {
@@ -109,20 +110,19 @@ impl Authorizer {
         if is_equal { previous.clone() } else { self }
     }
 
-    /// Whether nothing is ever refused or left out.
+    /// Returns whether this authorizer never denies or filters anything.
     #[must_use]
     pub const fn allows_all(&self) -> bool {
         matches!(self.0, AuthorizerKind::AllowAll)
     }
 
-    /// See a key and its value.
     #[must_use]
     pub fn can_read_key(&self, key: impl AsRef<[u8]>) -> bool {
         self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Read)
     }
 
-    /// Ask for all keys below a prefix. Unless the operator made that a right of its own, it is allowed, and
-    /// [`Authorizer::can_read_key`] decides which of them are shown.
+    /// Checks permission to list the keys under a prefix. Without `enable_key_list_policy` this is
+    /// always allowed, and [`Authorizer::can_read_key`] filters the result.
     #[must_use]
     pub fn can_list_keys(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
@@ -131,13 +131,14 @@ impl Authorizer {
         }
     }
 
-    /// Change, lock or delete a key.
+    /// Checks permission to modify, lock or delete a key.
     #[must_use]
     pub fn can_write_key(&self, key: impl AsRef<[u8]>) -> bool {
         self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Write)
     }
 
-    /// Delete all keys below a prefix: no rule below it may say less than `write`.
+    /// Checks permission to delete all keys under a prefix. Every rule under the prefix must grant
+    /// `write`.
     #[must_use]
     pub fn can_write_key_prefix(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
@@ -148,133 +149,138 @@ impl Authorizer {
         }
     }
 
-    /// See a service, its instances and their checks.
+    /// Checks permission to read a service, its instances and their checks.
     #[must_use]
     pub fn can_read_service(&self, name: &ServiceName) -> bool {
         self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Read)
     }
 
-    /// Register and deregister instances of a service and their checks.
+    /// Checks permission to register and deregister a service's instances and their checks.
     #[must_use]
     pub fn can_write_service(&self, name: &ServiceName) -> bool {
         self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Write)
     }
 
-    /// See a node, its own checks and its coordinates.
+    /// Checks permission to read a node, its node-level checks and its coordinates.
     #[must_use]
     pub fn can_read_node(&self, name: &NodeName) -> bool {
         self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Read)
     }
 
-    /// See an instance: its node and its service.
+    /// Checks permission to read an instance, which requires access to both its node and its
+    /// service.
     #[must_use]
     pub fn can_read_instance(&self, node: &NodeName, service: &ServiceName) -> bool {
         self.can_read_node(node) && self.can_read_service(service)
     }
 
-    /// Register and deregister a node and its own checks.
+    /// Checks permission to register and deregister a node and its node-level checks.
     #[must_use]
     pub fn can_write_node(&self, name: &NodeName) -> bool {
         self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Write)
     }
 
-    /// See the settings, metrics and logs of a node's agent.
+    /// Checks permission to read an agent's configuration, metrics and logs.
     #[must_use]
     pub fn can_read_agent(&self, node: &NodeName) -> bool {
         self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Read)
     }
 
-    /// Tell a node's agent to join, leave, reload or use other tokens.
+    /// Checks permission to make an agent join, leave, reload or change its tokens.
     #[must_use]
     pub fn can_write_agent(&self, node: &NodeName) -> bool {
         self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Write)
     }
 
-    /// See the sessions of a node.
+    /// Checks permission to read a node's sessions.
     #[must_use]
     pub fn can_read_session(&self, node: &NodeName) -> bool {
         self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Read)
     }
 
-    /// Create, renew and destroy sessions of a node.
+    /// Checks permission to create, renew and destroy a node's sessions.
     #[must_use]
     pub fn can_write_session(&self, node: &NodeName) -> bool {
         self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Write)
     }
 
-    /// See user events of a name.
+    /// Checks permission to read user events with this name.
     #[must_use]
     pub fn can_read_event(&self, name: &str) -> bool {
         self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Read)
     }
 
-    /// Fire user events of a name.
+    /// Checks permission to fire user events with this name.
     #[must_use]
     pub fn can_write_event(&self, name: &str) -> bool {
         self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Write)
     }
 
-    /// See a prepared query. One without a name is seen by those who may [`Authorizer::can_write_acl`].
+    /// Checks permission to read a prepared query. Unnamed queries require
+    /// [`Authorizer::can_write_acl`] instead.
     #[must_use]
     pub fn can_read_query(&self, name: &str) -> bool {
         self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Read)
     }
 
-    /// Create, change and delete a prepared query.
+    /// Checks permission to create, update and delete a prepared query.
     #[must_use]
     pub fn can_write_query(&self, name: &str) -> bool {
         self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Write)
     }
 
-    /// See the cluster's settings: Raft peers, autopilot, usage, the hosts of agents.
+    /// Checks permission to read operator data: Raft peers, autopilot, usage and agent host
+    /// information.
     #[must_use]
     pub fn can_read_operator(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Read)
     }
 
-    /// Change the cluster's settings, and declare members gone.
+    /// Checks permission to change cluster settings and to force members to leave.
     #[must_use]
     pub fn can_write_operator(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Write)
     }
 
-    /// See the keys that the gossip is encrypted with.
+    /// Checks permission to read the gossip encryption keys.
     #[must_use]
     pub fn can_read_keyring(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Read)
     }
 
-    /// Change the keys that the gossip is encrypted with.
+    /// Checks permission to change the gossip encryption keys.
     #[must_use]
     pub fn can_write_keyring(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Write)
     }
 
-    /// See tokens, policies and roles.
+    /// Checks permission to read tokens, policies and roles.
     #[must_use]
     pub fn can_read_acl(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Read)
     }
 
-    /// Change tokens, policies and roles: management.
+    /// Checks permission to change tokens, policies and roles, which amounts to management access.
     #[must_use]
     pub fn can_write_acl(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
     }
 
-    /// Save and restore backups, which hold every secret there is: management.
+    /// Checks permission to save and restore snapshots. This requires `acl:write`, because
+    /// snapshots contain all secrets.
     #[must_use]
     pub fn can_snapshot(&self) -> bool {
         self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
     }
 
-    /// Whether a name may be seen or changed, in the words of rules.
+    /// Checks access to a named resource, without recording a missing rule.
     #[must_use]
     pub fn allows(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
         self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), required)
     }
 
-    /// Whether what the cluster has one of may be seen or changed.
+    /// Checks access to a cluster-wide resource such as `operator` or `keyring`, without recording
+    /// a missing rule.
     #[must_use]
     pub fn allows_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
         self.would_allow(&RuleSubject::ClusterWide(kind), required)

@@ -1,7 +1,7 @@
-//! Distinguishes the policies and roles that a secondary datacenter replicates from its own.
+//! Distinguishes a secondary datacenter's replicated policies and roles from its local ones.
 //!
-//! A replica carries a marker at the end of its description, which the API hides. A description passes unchanged through
-//! the servers of every version and through snapshots, which a new field would not.
+//! A replica has a marker at the end of its description, which the API hides. Unlike a new field, a
+//! description survives servers of every version and snapshots unchanged.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::acl::stored::{AclPolicy, AclRole};
 /// All policies and roles of the primary datacenter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrimaryAcls {
-    /// The primary's last change of any token, policy or role.
+    /// Revision of the primary's last change to any token, policy or role.
     pub revision: Revision,
-    /// Policies come before roles, which link to them.
+    /// Policies come before the roles that refer to them.
     pub rows: Vec<ReplicatedAcl>,
 }
 
@@ -27,19 +27,19 @@ pub enum ReplicatedAcl {
     Role(Arc<AclRole>),
 }
 
-/// The description of a replica whose original was last modified at `revision`.
+/// Returns the marked description for a replica whose original was last modified at `revision`.
 #[must_use]
 pub fn replica_description(description: &str, revision: Revision) -> String {
     format!("{}{MARKER}{}]", public_description(description), revision.0)
 }
 
-/// The primary's revision of a policy or role with this description; `None` if it is not a replica.
+/// Extracts the primary's revision from a description, or returns `None` if it is not a replica's.
 #[must_use]
 pub fn replicated_revision(description: &str) -> Option<Revision> {
     split_marker(description).map(|(_, revision)| revision)
 }
 
-/// A description without the marker.
+/// Returns the description without the replication marker.
 #[must_use]
 pub fn public_description(description: &str) -> &str {
     split_marker(description).map_or(description, |(public, _)| public)

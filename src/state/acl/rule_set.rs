@@ -1,4 +1,4 @@
-//! Rules by what they are about, and the default → a decision.
+//! Indexes ACL rules by resource and evaluates them, falling back to the default policy.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,48 +10,48 @@ use crate::acl::hcl_string::quote_hcl_string;
 use crate::acl::missing::{MissingRule, MissingRules};
 use crate::acl::rules::{ResourceRules, merge_access};
 
-/// How much a rule grants; each step includes those before it.
+/// The access that a rule grants. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessLevel {
     Deny,
     Read,
-    /// To ask for all keys below a prefix.
+    /// Allows listing the keys under a prefix.
     List,
     Write,
 }
 
-/// What holds where no rule applies.
+/// The decision if no rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DefaultPolicy {
-    /// Everything is allowed but management.
+    /// Allows everything except ACL management.
     Allow,
     Deny,
 }
 
-/// What rules are about that have names.
+/// A kind of resource that rules match by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NamedResource {
     Agent,
-    /// User events of a name.
+    /// User events, matched by event name.
     Event,
     Key,
     Node,
     Query,
     Service,
-    /// The sessions of a node.
+    /// Sessions, matched by node name.
     Session,
 }
 
-/// What rules are about that the cluster has one of.
+/// A cluster-wide resource, which has no name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterResource {
-    /// Tokens, policies and roles; who writes them manages everything.
+    /// Tokens, policies and roles. Write access amounts to full management.
     Acl,
-    /// The keys that the gossip is encrypted with.
+    /// The gossip encryption keys.
     Keyring,
     Operator,
 }
@@ -100,20 +100,20 @@ impl FromStr for ClusterResource {
     }
 }
 
-/// What a rule is about.
+/// The resource, or set of resources, that a rule applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleSubject {
     Exact(NamedResource, String),
-    /// All names that begin so.
+    /// All names with this prefix.
     Prefix(NamedResource, String),
-    /// What the cluster has one of.
     #[serde(rename = "whole")]
     ClusterWide(ClusterResource),
 }
 
 impl RuleSubject {
-    /// How near a rule with this subject is to another one; nothing where it is about something else.
+    /// Returns how specifically this subject matches `requested` (higher is more specific), or
+    /// `None` if it does not match.
     pub(in crate::acl) fn match_specificity(&self, requested: &Self) -> Option<usize> {
         match (self, requested) {
             (Self::ClusterWide(own), Self::ClusterWide(requested)) => {
@@ -154,43 +154,35 @@ impl fmt::Display for AclRule {
     }
 }
 
-/// A rule of a policy.
+/// A single rule of an ACL policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclRule {
-    /// What it is about.
     pub subject: RuleSubject,
-    /// How much it grants.
     pub access: AccessLevel,
 }
 
-/// Rules, and what holds without one.
+/// A set of ACL rules and a default policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSet {
-    /// What holds where no rule applies.
     pub(in crate::acl) default: DefaultPolicy,
     agents: ResourceRules,
-    /// Rules about user events.
     events: ResourceRules,
     keys: ResourceRules,
     nodes: ResourceRules,
-    /// Rules about prepared queries.
     queries: ResourceRules,
     services: ResourceRules,
     sessions: ResourceRules,
-    /// Whether listing keys is a right of its own.
+    /// Whether listing keys requires the separate `list` permission.
     enable_key_list_policy: bool,
-    /// The rule about ACLs.
     acl: Option<AccessLevel>,
-    /// The rule about the keyring.
     keyring: Option<AccessLevel>,
-    /// The rule about the cluster.
     operator: Option<AccessLevel>,
-    /// Where decisions by the default are noted, and for which token.
+    /// The log for accesses that the default policy allows, and the token's accessor ID.
     missing_rules: Option<(MissingRules, UuidText)>,
 }
 
 impl RuleSet {
-    /// A policy without rules.
+    /// Creates an empty rule set.
     #[must_use]
     pub fn new(default: DefaultPolicy) -> Self {
         Self {
@@ -210,7 +202,6 @@ impl RuleSet {
         }
     }
 
-    /// Adds a rule of a policy.
     #[must_use]
     pub fn with_rule(self, rule: &AclRule) -> Self {
         match &rule.subject {
@@ -220,14 +211,15 @@ impl RuleSet {
         }
     }
 
-    /// Adds the rule for exactly a name. Of two for the same, `Deny` wins, and else the one that grants more.
+    /// Adds an exact-name rule. If the name already has one, `Deny` wins, and otherwise the higher
+    /// access level.
     #[must_use]
     pub fn with_exact_rule(mut self, kind: NamedResource, name: &str, access: AccessLevel) -> Self {
         self.rules_mut(kind).add_exact(normalize_name(kind, name), access);
         self
     }
 
-    /// Adds the rule for all names that begin so.
+    /// Adds a rule for all names that start with `prefix`.
     #[must_use]
     pub fn with_prefix_rule(
         mut self,
@@ -239,7 +231,7 @@ impl RuleSet {
         self
     }
 
-    /// Adds the rule for what the cluster has one of. Of two, the same wins as of two for a name.
+    /// Adds a rule for a cluster-wide resource. Duplicates are merged as in `with_exact_rule`.
     #[must_use]
     pub fn with_cluster_rule(mut self, kind: ClusterResource, access: AccessLevel) -> Self {
         let rule = match kind {
@@ -251,25 +243,27 @@ impl RuleSet {
         self
     }
 
-    /// Makes the listing of keys a right of its own: `enable_key_list_policy`.
+    /// Makes listing keys require the `list` permission (`enable_key_list_policy`).
     #[must_use]
     pub fn with_key_list_policy(mut self) -> Self {
         self.enable_key_list_policy = true;
         self
     }
 
-    /// Has each decision that rests on a default of `allow` noted as a rule that this token misses.
+    /// Records each access that only a default policy of `allow` permits as a missing rule of this
+    /// token.
     #[must_use]
     pub fn with_missing_rule_log(self, missing: &MissingRules, accessor: UuidText) -> Self {
         Self { missing_rules: Some((missing.clone(), accessor)), ..self }
     }
 
-    /// Whether the keys below a prefix may be listed; who reads them one by one decides about each.
+    /// Checks permission to list the keys under a prefix. The caller must still check read access
+    /// to each key.
     pub(in crate::acl) fn allows_list(&self, prefix: &[u8]) -> bool {
         !self.enable_key_list_policy || self.allows(NamedResource::Key, prefix, AccessLevel::List)
     }
 
-    /// Whether a name may be seen or changed. Names of nodes and services come folded.
+    /// Checks access to a named resource. Node and service names must already be case-folded.
     pub(in crate::acl) fn allows(
         &self,
         kind: NamedResource,
@@ -280,7 +274,7 @@ impl RuleSet {
         self.decide(self.rules(kind).access_for(name), required, subject)
     }
 
-    /// Whether all names below a prefix may be, those that rules are about included.
+    /// Checks access to all names under a prefix, including those with more specific rules.
     pub(in crate::acl) fn allows_prefix(
         &self,
         kind: NamedResource,
@@ -294,7 +288,7 @@ impl RuleSet {
             && self.decide(rules.longest_prefix_access(prefix), required, subject)
     }
 
-    /// Whether what the cluster has one of may be.
+    /// Checks access to a cluster-wide resource such as `operator` or `keyring`.
     pub(in crate::acl) fn allows_cluster_wide(
         &self,
         kind: ClusterResource,
@@ -303,7 +297,8 @@ impl RuleSet {
         self.decide(self.cluster_rule(kind), required, || Some(RuleSubject::ClusterWide(kind)))
     }
 
-    /// The same decisions for a client that only asks what it may do, and so misses no rule.
+    /// Checks access without recording a missing rule, for clients that only query their
+    /// permissions.
     pub(in crate::acl) fn would_allow(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
         let rule = match subject {
             RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
@@ -316,7 +311,8 @@ impl RuleSet {
 
     fn cluster_rule(&self, kind: ClusterResource) -> Option<AccessLevel> {
         match kind {
-            // Management is never a default: it would make every token a master key.
+            // ACL access never falls back to the default policy, which would make every token a
+            // management token.
             ClusterResource::Acl => self.acl.or(Some(AccessLevel::Deny)),
             ClusterResource::Keyring => self.keyring,
             ClusterResource::Operator => self.operator,
@@ -369,7 +365,8 @@ impl RuleSet {
     }
 }
 
-/// The form that a rule's name is compared by.
+/// Returns the form in which a rule's name is compared: lowercase for node and service names,
+/// otherwise unchanged.
 pub(in crate::acl) fn normalize_name(kind: NamedResource, name: &str) -> Vec<u8> {
     match kind {
         NamedResource::Agent

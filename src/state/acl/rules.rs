@@ -1,36 +1,32 @@
-//! Name → the rule that applies to it: that for exactly the name, or that for the longest prefix.
+//! Finds the rule for a name: an exact match, or else the longest matching prefix.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::acl::rule_set::{AccessLevel, AclRule, NamedResource, RuleSubject};
 
-/// The rules about one kind of thing.
+/// The rules for one kind of resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::acl) struct ResourceRules {
-    /// Rules for exactly a name.
     exact: BTreeMap<Vec<u8>, AccessLevel>,
-    /// Rules for all names that begin so.
     prefix: BTreeMap<Vec<u8>, AccessLevel>,
 }
 
 impl ResourceRules {
-    /// Adds the rule for exactly a name.
     pub(in crate::acl) fn add_exact(&mut self, name: Vec<u8>, access: AccessLevel) {
         merge_rule(&mut self.exact, name, access);
     }
 
-    /// Adds the rule for all names that begin so.
     pub(in crate::acl) fn add_prefix(&mut self, prefix: Vec<u8>, access: AccessLevel) {
         merge_rule(&mut self.prefix, prefix, access);
     }
 
-    /// The rule that applies to a name.
+    /// Returns the access level of the rule that applies to `name`, if any.
     pub(in crate::acl) fn access_for(&self, name: &[u8]) -> Option<AccessLevel> {
         self.exact.get(name).copied().or_else(|| self.longest_prefix_access(name))
     }
 
-    /// The rule for the longest prefix of a name.
+    /// Returns the access level of the longest prefix rule that matches `name`.
     pub(in crate::acl) fn longest_prefix_access(&self, name: &[u8]) -> Option<AccessLevel> {
         let mut rest = name;
         loop {
@@ -39,13 +35,14 @@ impl ResourceRules {
             if name.starts_with(prefix) {
                 return Some(*access);
             }
-            // A longer prefix of the name than what it shares with this rule would have come after the rule.
+            // Continue with the common prefix. Any longer matching rule would have sorted after
+            // this one and been found first.
             let shared = prefix.iter().zip(rest).take_while(|(one, other)| one == other).count();
             rest = rest.get(..shared)?;
         }
     }
 
-    /// All rules, as policies state them.
+    /// Converts the rules back to the form used in policies.
     pub(in crate::acl) fn to_acl_rules(
         &self,
         kind: NamedResource,
@@ -58,7 +55,7 @@ impl ResourceRules {
         exact.chain(prefixes).map(|(subject, access)| AclRule { subject, access })
     }
 
-    /// What all rules for names and prefixes say that begin so.
+    /// Iterates over the access levels of all exact and prefix rules that start with `prefix`.
     pub(in crate::acl) fn access_levels_under(
         &self,
         prefix: &[u8],
@@ -67,7 +64,7 @@ impl ResourceRules {
     }
 }
 
-/// Which of two rules for the same counts: `Deny`, and else the one that grants more.
+/// Merges two rules for the same subject: `Deny` wins, and otherwise the higher access level.
 pub(in crate::acl) fn merge_access(one: AccessLevel, other: AccessLevel) -> AccessLevel {
     if one == AccessLevel::Deny || other == AccessLevel::Deny {
         AccessLevel::Deny

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles, as the servers store them.
+//! Defines ACL tokens, policies and roles as the servers store them.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -15,10 +15,10 @@ use crate::acl::{
     AccessLevel, AclRule, ClusterResource, NamedResource, PolicyTemplate, RuleSubject,
 };
 
-/// A secret, and what it allows.
+/// An ACL token: a secret and the permissions that it grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclToken {
-    /// Names the token in lists and logs. It opens nothing.
+    /// The public ID used in listings and logs. It grants no access.
     pub accessor: UuidText,
     pub secret: TokenSecret,
     #[serde(default)]
@@ -29,18 +29,17 @@ pub struct AclToken {
     pub roles: Vec<UuidText>,
     #[serde(default)]
     pub identities: AclIdentities,
-    /// Whether it is valid only in its own datacenter.
+    /// Whether the token is valid only in its own datacenter.
     #[serde(default)]
     pub is_local: bool,
     #[serde(default)]
     pub created: Now,
-    /// From when on it opens nothing.
     #[serde(default)]
     pub expires: Option<Now>,
-    /// The name of the auth method by which its owner logged in.
+    /// Name of the auth method that issued the token, if it came from a login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// What a token of Consul before 1.4 allows, beside all else.
+    /// Additional permissions of a legacy token from Consul before 1.4.
     #[serde(default)]
     pub legacy: Option<LegacyRules>,
     #[serde(default)]
@@ -49,31 +48,31 @@ pub struct AclToken {
     pub modify_revision: Revision,
 }
 
-/// The rules of a token that has no policies.
+/// The inline rules of a legacy token, which has no policies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegacyRules {
-    /// Whether everything is allowed (`management` instead of `client`).
+    /// Whether the token's type is `management`, which allows everything, rather than `client`.
     pub is_management: bool,
-    /// As they were stated.
+    /// The source text of the rules.
     pub text: String,
-    /// What they mean: each name is a prefix.
+    /// The parsed rules. In the legacy syntax, every name is a prefix.
     pub rules: Vec<AclRule>,
 }
 
-/// Rules that tokens and roles share.
+/// A named set of rules that tokens and roles refer to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclPolicy {
     pub id: UuidText,
-    /// Unique in any case of letters.
+    /// Unique, ignoring case.
     pub name: String,
     #[serde(default)]
     pub description: String,
-    /// The rules as they were stated.
+    /// The source text of the rules.
     #[serde(default)]
     pub text: String,
     #[serde(default)]
     pub rules: Vec<AclRule>,
-    /// Where they apply; everywhere if there are none.
+    /// The datacenters in which the policy applies; empty means all.
     #[serde(default)]
     pub datacenters: Vec<String>,
     #[serde(default)]
@@ -82,11 +81,11 @@ pub struct AclPolicy {
     pub modify_revision: Revision,
 }
 
-/// Policies and identities that tokens share.
+/// A named set of policies and identities that tokens refer to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRole {
     pub id: UuidText,
-    /// Unique in any case of letters.
+    /// Unique, ignoring case.
     pub name: String,
     #[serde(default)]
     pub description: String,
@@ -100,7 +99,8 @@ pub struct AclRole {
     pub modify_revision: Revision,
 }
 
-/// Services and nodes that a token is for: each stands for the rules that such a thing needs.
+/// The service identities, node identities and templated policies of a token or role. Each expands
+/// to a predefined set of rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclIdentities {
     #[serde(default)]
@@ -111,42 +111,42 @@ pub struct AclIdentities {
     pub templated: Vec<TemplatedPolicy>,
 }
 
-/// A service that registers itself and looks for others.
+/// Grants the permissions that a service needs to register itself and discover others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceIdentity {
     pub service: String,
-    /// Where it applies; everywhere if there are none.
+    /// The datacenters in which the identity applies; empty means all.
     #[serde(default)]
     pub datacenters: Vec<String>,
 }
 
-/// An agent that registers its node and looks for services.
+/// Grants the permissions that an agent needs to register its node and discover services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
     pub node: String,
     pub datacenter: String,
 }
 
-/// A policy that a template makes.
+/// A policy generated from a built-in template.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplatedPolicy {
-    /// The template's name. One that only a newer version has grants nothing here.
+    /// The template's name. An unknown template from a newer version grants nothing.
     pub template: String,
-    /// What its rules name; empty where the template needs no name.
+    /// The name to insert into the template's rules; empty if the template takes none.
     #[serde(default)]
     pub name: String,
-    /// Where it applies; everywhere if there are none.
+    /// The datacenters in which the policy applies; empty means all.
     #[serde(default)]
     pub datacenters: Vec<String>,
 }
 
-/// The SHA-256 of a secret: tokens are looked up by it, so that no comparison tells how much of a guess is right.
+/// The SHA-256 hash of a token secret. Tokens are looked up by hash, so that comparison timing does
+/// not reveal how much of a guess is correct.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretHash([u8; 32]);
 
 impl SecretHash {
-    /// The hash of a secret.
     #[must_use]
     pub fn from_secret(secret: &str) -> Self {
         Self(Sha256::digest(secret.as_bytes()).into())
@@ -160,7 +160,8 @@ impl fmt::Debug for SecretHash {
 }
 
 impl AclToken {
-    /// The token of those who show none, as long as nobody changes it: it allows nothing.
+    /// Returns the default anonymous token, which applies to clients without a token and grants
+    /// nothing.
     #[must_use]
     pub fn anonymous() -> Arc<Self> {
         static ANONYMOUS: LazyLock<Arc<AclToken>> = LazyLock::new(|| {
@@ -172,7 +173,7 @@ impl AclToken {
         Arc::clone(&ANONYMOUS)
     }
 
-    /// A token that allows nothing.
+    /// Creates a token without any permissions.
     #[must_use]
     pub fn new(accessor: UuidText, secret: TokenSecret) -> Self {
         Self {
@@ -192,19 +193,18 @@ impl AclToken {
         }
     }
 
-    /// The same token, allowed to do everything.
+    /// Replaces the token's policies with `global-management`, which allows everything.
     #[must_use]
     pub fn with_global_management(self) -> Self {
         Self { policies: vec![builtin_id(GLOBAL_MANAGEMENT_ID)], ..self }
     }
 
-    /// Whether the leader made it, because its configuration states it.
+    /// Returns whether the leader created this token from `acl.tokens.initial_management`.
     #[must_use]
     pub fn is_initial_management(&self) -> bool {
         self.description == INITIAL_MANAGEMENT_DESCRIPTION
     }
 
-    /// Whether it is that of those who show none.
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.accessor.as_str() == ANONYMOUS_ACCESSOR
@@ -212,7 +212,7 @@ impl AclToken {
 }
 
 impl AclPolicy {
-    /// The policy that allows everything. It is always there, and stays as it is.
+    /// Returns the built-in policy that allows everything. It always exists and cannot be changed.
     #[must_use]
     pub fn global_management() -> Arc<Self> {
         static POLICY: LazyLock<Arc<AclPolicy>> = LazyLock::new(|| {
@@ -237,19 +237,17 @@ impl AclPolicy {
         Arc::clone(&POLICY)
     }
 
-    /// Whether it is the one that allows everything.
     #[must_use]
     pub fn is_global_management(&self) -> bool {
         self.id.as_str() == GLOBAL_MANAGEMENT_ID
     }
 
-    /// Whether it is none that somebody stored, but stands for an identity.
+    /// Returns whether the policy was generated from an identity rather than stored.
     #[must_use]
     pub fn is_synthetic(&self) -> bool {
         self.id.as_str() == SYNTHETIC_POLICY_ID
     }
 
-    /// Whether it applies in a datacenter.
     #[must_use]
     pub fn applies_in(&self, datacenter: &Datacenter) -> bool {
         let is_match = |name: &String| name.to_lowercase() == datacenter.folded();
@@ -258,7 +256,7 @@ impl AclPolicy {
 }
 
 impl AclIdentities {
-    /// The policies that they stand for, as in Consul.
+    /// Expands the identities into synthetic policies, as Consul does.
     pub fn policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
         let services = self.services.iter().map(|identity| {
             let rules = PolicyTemplate::Service.rules(&identity.service);
@@ -297,7 +295,6 @@ fn builtin_id(id: &str) -> UuidText {
     }
 }
 
-/// Everything that rules name.
 const NAMED_RESOURCES: [NamedResource; 7] = [
     NamedResource::Agent,
     NamedResource::Event,
@@ -308,22 +305,22 @@ const NAMED_RESOURCES: [NamedResource; 7] = [
     NamedResource::Session,
 ];
 
-/// The id of the policy that allows everything; Consul's.
+/// ID of the `global-management` policy, as in Consul.
 pub const GLOBAL_MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
 
-/// The accessor of the anonymous token; Consul's.
+/// Accessor ID of the anonymous token, as in Consul.
 pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
-/// What a client shows that shows no token; Consul's.
+/// Secret of the anonymous token, as in Consul.
 pub const ANONYMOUS_SECRET: &str = "anonymous";
 
-/// The description of the token that `acl.tokens.initial_management` states.
+/// Description of the token configured in `acl.tokens.initial_management`.
 pub const INITIAL_MANAGEMENT_DESCRIPTION: &str = "Initial Management Token";
 
-/// The id of policies that nobody stored.
+/// ID shared by all policies that are generated from identities.
 const SYNTHETIC_POLICY_ID: &str = "00000000-0000-0000-0000-000000000000";
 
-/// The rules of the policy that allows everything, as its readers see them.
+/// The rule text that the API returns for the `global-management` policy.
 const GLOBAL_MANAGEMENT_RULES: &str = r#"
 acl = "write"
 agent_prefix "" {

@@ -1,26 +1,26 @@
-//! Consul's templates of policies: what a thing is, and mostly its name → the rules that it needs.
+//! Implements Consul's policy templates, which generate the rules for a common role, usually from a
+//! name.
 
 use crate::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 
-/// What a policy is made for. The names are Consul's since 1.17.
+/// A built-in policy template. The names match Consul 1.17 and later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyTemplate {
-    /// A gateway from outside into a service mesh.
+    /// For a gateway that routes external traffic into a service mesh.
     ApiGateway,
-    /// DNS, which shows everything.
+    /// For DNS, which reads all nodes, services and prepared queries.
     Dns,
-    /// An agent that registers its node and looks for services.
+    /// For an agent that registers its node and discovers services.
     Node,
-    /// Nomad where it runs programs.
+    /// For a Nomad client, which runs workloads.
     NomadClient,
-    /// Nomad where it decides what runs.
+    /// For a Nomad server, which schedules workloads.
     NomadServer,
-    /// A service that registers itself and looks for others.
+    /// For a service that registers itself and discovers others.
     Service,
 }
 
 impl PolicyTemplate {
-    /// All that there are.
     pub const ALL: [Self; 6] = [
         Self::ApiGateway,
         Self::Dns,
@@ -30,7 +30,6 @@ impl PolicyTemplate {
         Self::Service,
     ];
 
-    /// The template with a name or id.
     #[must_use]
     pub fn from_name_or_id(name_or_id: &str) -> Option<Self> {
         Self::ALL
@@ -38,7 +37,7 @@ impl PolicyTemplate {
             .find(|template| [template.name(), template.id()].contains(&name_or_id))
     }
 
-    /// What clients call it.
+    /// Returns the name used in the API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -51,7 +50,7 @@ impl PolicyTemplate {
         }
     }
 
-    /// Its id, which is Consul's too.
+    /// Returns the template's ID, which matches Consul's.
     #[must_use]
     pub const fn id(self) -> &'static str {
         match self {
@@ -64,13 +63,13 @@ impl PolicyTemplate {
         }
     }
 
-    /// Whether the template needs a name.
+    /// Returns whether the template takes a name as its argument.
     #[must_use]
     pub const fn needs_name(self) -> bool {
         !matches!(self, Self::Dns | Self::NomadServer)
     }
 
-    /// The template's rules for this name.
+    /// Generates the template's rules for `name`.
     #[must_use]
     pub fn rules(self, name: &str) -> Vec<AclRule> {
         let exact = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);

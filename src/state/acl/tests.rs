@@ -7,7 +7,8 @@ use crate::acl::{
     TokenResolver,
 };
 
-/// Rules as lines: `default allow`, `key app/ read`, `key_prefix app/ write`, `operator read`.
+/// Parses one rule per line, such as `default allow`, `key app/ read`, `key_prefix app/ write` or
+/// `operator read`.
 fn parse_rule_set(rules: &str) -> RuleSet {
     let mut policy = RuleSet::new(DefaultPolicy::Deny).with_key_list_policy();
     for line in rules.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -54,7 +55,7 @@ fn parse_kind(word: &str) -> NamedResource {
     }
 }
 
-/// One question in the words of a handler: `key_read app/x`.
+/// Checks one permission, written like `key_read app/x`.
 fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
     let (word, name) = permission.split_once(' ').unwrap_or((permission, ""));
     let node = || NodeName::new(name).unwrap();
@@ -87,7 +88,7 @@ fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
     }
 }
 
-/// All questions of one kind about a name.
+/// Every permission, using `a` as the resource name.
 const ALL_PERMISSIONS: &[&str] = &[
     "key_read a",
     "key_list a",
@@ -114,7 +115,7 @@ const ALL_PERMISSIONS: &[&str] = &[
     "snapshot",
 ];
 
-/// Which of the questions are allowed.
+/// Asserts which of `permissions` the rules allow.
 fn check(rules: &str, permissions: &[&str], expect: &Expect) {
     let authorizer = Authorizer::from_rules(parse_rule_set(rules));
     let allowed: Vec<&str> = permissions

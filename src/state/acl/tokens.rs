@@ -1,4 +1,4 @@
-//! Principal → Authorizer: the interface of the part that knows the tokens.
+//! Defines the interface for resolving a `Principal` to an `Authorizer`.
 
 use std::pin::Pin;
 
@@ -7,49 +7,51 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 
 use crate::acl::Authorizer;
 
-/// Has a server say what a token grants.
+/// A pending server lookup of a token's permissions.
 pub type TokenLookupFuture = Pin<Box<dyn Future<Output = Result<(), TokenError>> + Send>>;
 
-/// Ends when tokens of another datacenter may grant something else.
+/// Completes when the permissions of tokens from another datacenter may have changed.
 pub type RemoteTokenChangeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Knows what each [`Principal`] may do.
+/// Resolves each [`Principal`] to its permissions.
 pub trait TokenResolver: Send + Sync + 'static {
-    /// What a principal may see and do.
+    /// Returns the authorizer for `principal`.
     ///
     /// # Errors
-    /// [`TokenError`], where no token has the secret that was shown.
+    /// Returns an error if the principal's secret cannot be resolved to a token.
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError>;
 
-    /// Whether anybody is asked for a token.
     fn is_acl_enabled(&self) -> bool {
         true
     }
 
-    /// Whether a server may have to be asked about a secret: [`TokenResolver::fetch_token`].
+    /// Returns whether resolving a secret may require a server lookup with
+    /// [`TokenResolver::fetch_token`].
     fn needs_server_lookup(&self) -> bool {
         false
     }
 
-    /// What has to be awaited before [`TokenResolver::authorizer`] knows a principal; nothing where it does.
+    /// Returns a lookup to await before calling [`TokenResolver::authorizer`], or `None` if the
+    /// principal can already be resolved.
     fn fetch_token(&self, _principal: &Principal) -> Option<TokenLookupFuture> {
         None
     }
 
-    /// Waits for a change of tokens that the catalog does not announce; nothing where it announces all.
+    /// Returns a future that waits for token changes that the catalog does not signal, or `None` if
+    /// it signals all of them.
     fn remote_tokens_changed(&self) -> Option<RemoteTokenChangeFuture> {
         None
     }
 
-    /// The secret whose token decides for a principal; nothing for who needs none.
+    /// Returns the secret of the token that applies to `principal`, or `None` if it needs no token.
     fn secret_for(&self, _principal: &Principal) -> Option<TokenSecret> {
         None
     }
 
-    /// Has this agent use another token for something, or none.
+    /// Sets or clears one of the agent's own tokens.
     ///
     /// # Errors
-    /// A text for people, where it cannot be kept.
+    /// Returns a user-facing message if the token cannot be stored.
     fn set_agent_token(
         &self,
         _token: AgentTokenKind,
@@ -58,30 +60,31 @@ pub trait TokenResolver: Send + Sync + 'static {
         Err("the tokens of this agent cannot be changed".to_owned())
     }
 
-    /// The revision of the first management token that the operator of this machine declares lost.
+    /// Returns the revision of the bootstrap token that the local operator has declared lost, which
+    /// permits bootstrapping ACLs again.
     fn bootstrap_reset_revision(&self) -> Option<Revision> {
         None
     }
 }
 
-/// What an agent uses a token of its own for.
+/// The purpose of one of the agent's own tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentTokenKind {
-    /// Clients that show none.
+    /// Used for clients that present no token.
     Default,
-    /// What it writes about its own node.
+    /// Used for the agent's writes about its own node.
     Agent,
-    /// Access to itself while no server can be asked.
+    /// Grants access to the agent itself while no server is reachable.
     Recovery,
-    /// Copies of tokens from other datacenters, which lictor does not make.
+    /// Consul's token for replicating tokens between datacenters, which lictor does not do.
     Replication,
     Dns,
-    /// Services of files that state none.
+    /// Used for services in configuration files that have no token.
     FileServices,
 }
 
 impl AgentTokenKind {
-    /// The token that a path of Consul's API names, in the words of all versions.
+    /// Parses a token name from an API path, accepting the names from all Consul versions.
     #[must_use]
     pub fn from_api_name(name: &str) -> Option<Self> {
         match name {
@@ -96,18 +99,18 @@ impl AgentTokenKind {
     }
 }
 
-/// Why a secret opens nothing; the texts are those that clients search for.
+/// The error for a secret that cannot be resolved. Clients search for these exact messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Nobody has it.
+    /// No token has this secret.
     #[error("ACL not found")]
     Unknown,
-    /// It cannot be looked up, and nothing is allowed meanwhile.
+    /// The token cannot be looked up right now, and access is denied in the meantime.
     #[error("Permission denied")]
     Denied,
 }
 
-/// ACLs are off: whatever secret is shown, everything is allowed.
+/// The resolver used when ACLs are disabled. It allows everything, regardless of the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AclsDisabled;
 

@@ -1,8 +1,9 @@
-//! Tokens, policies, roles and auth methods in the catalog: how they are found, and what a token grants.
+//! Stores ACL tokens, policies, roles and auth methods, and resolves a token's grants.
 //!
 //! Invariants
-//! - A token or role names only policies and roles that are there.
-//! - The policy that allows everything and the token of those who show none are always there, stored or not.
+//! - Tokens and roles only link to policies and roles that exist.
+//! - The global management policy and the anonymous token always exist, even if they are not
+//!   stored.
 
 use std::sync::Arc;
 
@@ -15,28 +16,27 @@ use crate::acl::auth_method::{AuthMethod, BindingRule};
 use crate::acl::stored::{AclIdentities, AclPolicy, AclRole, AclToken, SecretHash};
 use crate::catalog::state::Catalog;
 
-/// Everything about access control.
 #[derive(Clone, Debug, Default)]
 pub(in crate::catalog) struct AclTables {
-    /// By accessor.
+    /// Tokens by accessor ID.
     pub(in crate::catalog) tokens: OrdMap<UuidText, Arc<AclToken>>,
-    /// Which token has a secret.
+    /// Maps the hash of a token's secret to its accessor ID.
     pub(in crate::catalog) secrets: OrdMap<SecretHash, UuidText>,
     pub(in crate::catalog) policies: OrdMap<UuidText, Arc<AclPolicy>>,
-    /// Which policy has a folded name.
+    /// Maps case-folded policy names to IDs.
     pub(in crate::catalog) policy_names: OrdMap<String, UuidText>,
     pub(in crate::catalog) roles: OrdMap<UuidText, Arc<AclRole>>,
-    /// Which role has a folded name.
+    /// Maps case-folded role names to IDs.
     pub(in crate::catalog) role_names: OrdMap<String, UuidText>,
-    /// By folded name.
+    /// Auth methods by case-folded name.
     pub(in crate::catalog) methods: OrdMap<String, Arc<AuthMethod>>,
     pub(in crate::catalog) bindings: OrdMap<UuidText, Arc<BindingRule>>,
-    /// At an agent that is no server: what the servers say that tokens grant.
+    /// Token grants fetched from the servers. Only used on client agents.
     pub(in crate::catalog) cached_grants: OrdMap<SecretHash, Arc<TokenGrants>>,
 }
 
 impl AclTables {
-    /// About how many bytes all rows have, without making them.
+    /// Estimates the serialized size of all ACL rows without encoding them.
     pub(in crate::catalog) fn estimated_bytes(&self) -> usize {
         let rows = self.tokens.len() + self.policies.len() + self.roles.len();
         let rows = rows + self.methods.len() + self.bindings.len();
@@ -49,7 +49,7 @@ impl AclTables {
 }
 
 impl Catalog {
-    /// All tokens, in the order in which they were created.
+    /// Returns all tokens in creation order.
     #[must_use]
     pub fn acl_tokens(&self) -> Vec<Arc<AclToken>> {
         let anonymous = AclToken::anonymous();
@@ -67,7 +67,6 @@ impl Catalog {
         stored.or_else(|| Some(AclToken::anonymous()).filter(|token| token.accessor == *accessor))
     }
 
-    /// The token that has a secret.
     #[must_use]
     pub fn acl_token_by_secret(&self, secret: SecretHash) -> Option<Arc<AclToken>> {
         let stored = self.acl.secrets.get(&secret).and_then(|id| self.acl.tokens.get(id)).cloned();
@@ -79,14 +78,14 @@ impl Catalog {
         stored.or_else(anonymous)
     }
 
-    /// Whether a token is global and came from a snapshot. In a secondary datacenter, such a token is a copy that Consul
-    /// had replicated from the primary.
+    /// Returns whether a token is global and was restored from a snapshot. In a secondary
+    /// datacenter, such a token is a copy that Consul replicated from the primary.
     #[must_use]
     pub fn is_restored_global_token(&self, token: &AclToken) -> bool {
         !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
     }
 
-    /// All policies, by id.
+    /// Returns the built-in policy, followed by the stored policies ordered by ID.
     #[must_use]
     pub fn acl_policies(&self) -> Vec<Arc<AclPolicy>> {
         let built_in = std::iter::once(AclPolicy::global_management());
@@ -99,7 +98,7 @@ impl Catalog {
         stored.or_else(|| Some(AclPolicy::global_management()).filter(|policy| policy.id == *id))
     }
 
-    /// The policy with a name, in any case of letters.
+    /// Looks up a policy by name, case-insensitively.
     #[must_use]
     pub fn acl_policy_by_name(&self, name: &str) -> Option<Arc<AclPolicy>> {
         let folded = name.to_lowercase();
@@ -108,7 +107,7 @@ impl Catalog {
         stored.cloned().or_else(built_in)
     }
 
-    /// All roles, by id.
+    /// Returns all roles, ordered by ID.
     pub fn acl_roles(&self) -> impl Iterator<Item = &Arc<AclRole>> {
         self.acl.roles.values()
     }
@@ -118,24 +117,24 @@ impl Catalog {
         self.acl.roles.get(id)
     }
 
-    /// The role with a name, in any case of letters.
+    /// Looks up a role by name, case-insensitively.
     #[must_use]
     pub fn acl_role_by_name(&self, name: &str) -> Option<&Arc<AclRole>> {
         self.acl.role_names.get(&name.to_lowercase()).and_then(|id| self.acl.roles.get(id))
     }
 
-    /// All auth methods, by name.
+    /// Returns all auth methods, ordered by name.
     pub fn auth_methods(&self) -> impl Iterator<Item = &Arc<AuthMethod>> {
         self.acl.methods.values()
     }
 
-    /// The auth method with a name, in any case of letters.
+    /// Looks up an auth method by name, case-insensitively.
     #[must_use]
     pub fn auth_method(&self, name: &str) -> Option<&Arc<AuthMethod>> {
         self.acl.methods.get(&name.to_lowercase())
     }
 
-    /// All binding rules, by id.
+    /// Returns all binding rules, ordered by ID.
     pub fn binding_rules(&self) -> impl Iterator<Item = &Arc<BindingRule>> {
         self.acl.bindings.values()
     }
@@ -145,7 +144,7 @@ impl Catalog {
         self.acl.bindings.get(id)
     }
 
-    /// What the token with a secret grants; nothing where nobody has it.
+    /// Returns the grants of the token with this secret, or `None` if there is no such token.
     #[must_use]
     pub fn grants_for_secret(&self, secret: SecretHash) -> Option<Arc<TokenGrants>> {
         let stored = || {
@@ -154,7 +153,8 @@ impl Catalog {
         self.acl.cached_grants.get(&secret).cloned().or_else(stored)
     }
 
-    /// When that last changed. A policy or role that goes changes the tokens that had it.
+    /// Returns the revision at which a token's grants last changed. Deletions are covered too,
+    /// because deleting a policy or role modifies the tokens that link to it.
     pub(in crate::catalog) fn grants_revision(&self, secret: SecretHash) -> Revision {
         let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
@@ -167,7 +167,7 @@ impl Catalog {
         policies.map(|policy| policy.modify_revision).max().unwrap_or_default().max(last)
     }
 
-    /// What a token grants.
+    /// Collects a token's grants from its policies, roles, identities and legacy rules.
     #[must_use]
     pub fn grants_for_token(&self, token: &AclToken) -> TokenGrants {
         let roles: Vec<&Arc<AclRole>> =
@@ -293,8 +293,8 @@ impl Catalog {
     }
 }
 
-/// About what a token, policy, role, auth method or binding rule has besides its rules.
+/// Estimated size of a token, policy, role, auth method or binding rule, excluding its ACL rules.
 const ROW_BYTES: usize = 300;
 
-/// About what a rule has.
+/// Estimated size of one ACL rule.
 const RULE_BYTES: usize = 40;

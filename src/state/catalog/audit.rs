@@ -1,4 +1,4 @@
-//! Catalog → every invariant between its maps that does not hold.
+//! Checks the invariants between the catalog's maps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Lists what is wrong; empty after every command, or there is a bug.
+    /// Returns a message for each violated invariant. A non-empty result after a command indicates
+    /// a bug.
     #[must_use]
     pub fn audit(&self) -> Vec<String> {
         let mut violations = Vec::new();

@@ -1,19 +1,18 @@
-//! Pieces of bytes → one stream to read.
+//! Adapts an iterator of byte chunks to `Read`.
 
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 
-/// Pieces that come one after the other, as one stream. It ends where they do; a fault among them is the stream's.
+/// A reader over a sequence of byte chunks. An `Err` item becomes a read error.
 pub struct ChunkReader<I> {
-    /// Those that are still to come.
+    /// The chunks after `current`.
     rest: I,
-    /// What is left of the one that is read.
+    /// The unread part of the current chunk.
     current: Bytes,
 }
 
 impl<I: Iterator<Item = io::Result<Bytes>>> ChunkReader<I> {
-    /// Begins with the first piece.
     pub fn new(chunks: impl IntoIterator<IntoIter = I>) -> Self {
         Self { rest: chunks.into_iter(), current: Bytes::new() }
     }

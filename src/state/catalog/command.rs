@@ -1,7 +1,8 @@
-//! What Commands carry, complete with everything that `apply` may not find out for itself.
+//! Defines the command payloads, which carry every input that `apply` needs to be deterministic.
 //!
-//! The encoding is MessagePack with field names, part of the log's format: nothing may be renamed. A new
-//! variant, or a new field with a default, needs a new [`CommandLevel`](crate::catalog::CommandLevel).
+//! Payloads are stored in the Raft log as MessagePack with field names, so no serialized name may
+//! change. A new variant, or a new field with a default, needs a new
+//! [`CommandLevel`](crate::catalog::CommandLevel).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,15 +25,15 @@ use crate::acl::stored::AclToken;
 pub use crate::catalog::apply::Command;
 use crate::catalog::operation::TxnOperation;
 
-/// What `/v1/catalog/register` and an agent's synchronisation state.
+/// A registration, from `/v1/catalog/register` or from an agent syncing its local state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Registration {
     pub node: NodeName,
-    /// What is known of the machine; without it the node must exist and is left as it is.
+    /// The node's attributes. If `None`, the node must already exist and is left unchanged.
     #[serde(default)]
     #[serde(rename = "machine")]
     pub node_info: Option<NodeAttributes>,
-    /// One service. Its revisions are ignored.
+    /// The service to register. Its revisions are ignored.
     #[serde(default)]
     pub service: Option<Service>,
     #[serde(default)]
@@ -48,13 +49,11 @@ impl Registration {
     }
 }
 
-/// What a registration says of the machine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeAttributes {
-    /// Its UUID; empty if it has none.
+    /// The node's UUID, or empty if it has none.
     #[serde(default)]
     pub id: String,
-    /// Where it is reached.
     pub address: Address,
     #[serde(default)]
     pub tagged_addresses: BTreeMap<String, String>,
@@ -62,31 +61,29 @@ pub struct NodeAttributes {
     pub meta: Meta,
 }
 
-/// What a registration says of a check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckRegistration {
-    /// Unique on its node.
+    /// The check's ID, unique within its node.
     pub id: CheckId,
     #[serde(default)]
     pub name: String,
     pub status: HealthStatus,
     #[serde(default)]
     pub notes: String,
-    /// What the last run printed.
+    /// The output of the check's last run.
     #[serde(default)]
     pub output: String,
-    /// The service that it is about; without one, the node.
+    /// The service that is checked, or `None` for a node check.
     #[serde(default)]
     pub service_id: Option<ServiceId>,
-    /// The kind of probe.
+    /// The probe type, such as `http` or `ttl`.
     #[serde(default)]
     pub kind: String,
-    /// How it is done, for programs that do it.
+    /// The check's definition, for external programs that run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
 }
 
-/// What is taken away.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deregistration {
     pub node: NodeName,
@@ -106,150 +103,145 @@ impl Deregistration {
     }
 }
 
-/// How much of a node is taken away.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeregistrationTarget {
-    /// The node with all that is on it.
+    /// The node with all its services and checks.
     Node,
     /// One service with its checks.
     Service(ServiceId),
     Check(CheckId),
 }
 
-/// Where a node is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CoordinateUpdate {
     pub node: NodeName,
-    /// The network segment in which it measured; empty for the one that all are in.
+    /// The network segment in which the coordinate was measured, or empty for the default segment.
     #[serde(default)]
     pub segment: String,
     pub coordinate: Coordinate,
 }
 
-/// A value and what must be true for it to be stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvSet {
     pub key: KvKey,
     pub value: Bytes,
-    /// A number that the client chose.
+    /// An opaque value chosen by the client.
     #[serde(default)]
     pub flags: u64,
-    /// Check-and-set: the revision that the key must have, 0 for "must not exist".
+    /// Check-and-set: the key's required revision. 0 means that the key must not exist.
     #[serde(default)]
     pub cas: Option<Revision>,
 }
 
-/// A value that is stored by who holds the lock of its key: from now on, or until now.
+/// Payload of a command that sets a key's value while acquiring or releasing its lock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvLock {
     pub key: KvKey,
     pub value: Bytes,
-    /// A number that the client chose.
+    /// An opaque value chosen by the client.
     #[serde(default)]
     pub flags: u64,
-    /// Whose lock it is.
+    /// The session that acquires or releases the lock.
     pub session: SessionId,
 }
 
-/// A key, and what must be true for it to be deleted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvDelete {
     pub key: KvKey,
-    /// Check-and-set: the revision that the key must have.
+    /// Check-and-set: the key's required revision.
     #[serde(default)]
     pub cas: Option<Revision>,
 }
 
-/// The beginning of all keys to delete; empty for all.
+/// Deletes all keys that start with `prefix`. An empty prefix matches every key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvDeleteTree {
     pub prefix: KvPrefix,
 }
 
-/// A session to end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SessionDestroy {
     pub id: SessionId,
-    /// Whether nobody renewed it in time, rather than that a client ends it.
+    /// `true` if the session's TTL expired, `false` if a client destroyed it.
     #[serde(default)]
     pub is_expired: bool,
 }
 
-/// What is done together, at most [`lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX`] steps.
+/// An atomic list of at most [`lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX`] operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The steps, in their order.
     pub operations: Vec<TxnOperation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReapTombstones {
-    /// Up to this one, itself included.
+    /// Tombstones up to and including this revision are removed.
     pub revision: Revision,
 }
 
-/// A part of a backup. One command cannot carry a whole one, so it is set aside in the catalog part by part
-/// until [`CommitRestore`] says that it is whole: nobody sees it before, and whoever replays the log, or is sent the
-/// state in between, gets the same parts.
+/// One part of a backup that is being restored.
+///
+/// A backup is too large for one command, so its parts are staged in the catalog until
+/// [`CommitRestore`]. Readers do not see staged data. A server that replays the log or receives the
+/// state mid-restore gets the same parts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageRestorePart {
-    /// Which restore; drawn by who restores.
+    /// The restore's ID, chosen at random by the proposer.
     pub restore: String,
-    /// Its place, from 0; part 0 takes the place of whatever was set aside before.
+    /// Zero-based sequence number. Part 0 discards any previously staged parts.
     pub number: u32,
-    /// A piece of the backup's bytes.
     pub bytes: Bytes,
 }
 
-/// A restore whose parts are all set aside.
+/// Completes a restore whose parts have all been staged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitRestore {
     pub restore: String,
-    /// How many parts there must be.
+    /// The expected number of staged parts.
     pub parts: u32,
-    /// How long restored nodes wait for their agents, if not for the usual time.
+    /// How long restored nodes are kept while waiting for their agents to join. `None` selects the
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
 }
 
-/// A restore that is given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AbortRestore {
     pub restore: String,
 }
 
-/// A prepared query to delete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PreparedQueryDelete {
     pub id: PreparedQueryId,
 }
 
-/// The first token that may do everything.
+/// Payload of the command that stores the initial management token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AclBootstrap {
     pub token: AclToken,
-    /// The revision of the last such token, which is lost; zero where there was none.
+    /// The revision of the previous bootstrap when replacing a lost token, or 0 for the first
+    /// bootstrap.
     #[serde(default)]
     pub after: Revision,
 }
 
-/// The token of who logged in, and what must be true for it to be stored.
+/// Payload of the command that stores the token created by a login.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AclLogin {
     pub token: AclToken,
-    /// The revision of the auth method that said who he is: it must still have it.
+    /// The auth method's revision at login. The command is rejected if the method has changed
+    /// since.
     pub method: Revision,
 }
 
-/// An auth method to delete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AuthMethodDelete {
-    /// Its name, in any case of letters.
+    /// The auth method's name, matched case-insensitively.
     pub name: String,
 }
 
-/// A token, policy, role or binding rule to delete.
+/// Identifies a token, policy, role or binding rule to delete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AclDelete {
     pub id: UuidText,

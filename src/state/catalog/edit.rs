@@ -1,6 +1,7 @@
-//! Helpers of [`apply`](crate::catalog::apply::apply) that keep the maps of nodes, services and checks in agreement.
+//! Keeps the node, service and check maps consistent while [`apply`](crate::catalog::apply::apply)
+//! modifies them.
 //!
-//! A `revision` of zero leaves the entries' revisions as they are; loading rows uses that.
+//! A `revision` of 0 leaves the entries' revisions unchanged, which is used when loading rows.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use lictor_base::model::service::Service;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 impl Catalog {
-    /// Puts a node in place and shows it in its instances.
+    /// Inserts or replaces a node and updates its service instances.
     pub(in crate::catalog) fn put_node(&mut self, node: &Arc<Node>, revision: Revision) {
         let name = node.name.clone();
         if let Some(before) = self.nodes.get(&name).map(|entry| Arc::clone(&entry.node)) {
@@ -41,14 +42,14 @@ impl Catalog {
         self.edit_instances(&name, revision, |instance| instance.node = Arc::clone(node));
     }
 
-    /// Takes a node away that has neither services nor checks any more.
+    /// Removes a node. Its services and checks must already have been removed.
     pub(in crate::catalog) fn remove_empty_node(&mut self, name: &NodeName) {
         if let Some(entry) = self.nodes.remove(name) {
             self.unindex_node(&entry.node);
         }
     }
 
-    /// Puts a service instance in place. Its node must exist.
+    /// Inserts or replaces a service instance. Its node must exist.
     pub(in crate::catalog) fn put_service(
         &mut self,
         node: &NodeName,
@@ -68,7 +69,8 @@ impl Catalog {
             node_checks: Arc::clone(&entry.node_checks),
             service_checks: before.unwrap_or_default(),
         });
-        // The node's own text, so that no row keeps another one alive.
+        // Reuse the node's own name string, so that the index does not keep a duplicate allocation
+        // alive.
         let (name, node) = (service.name.clone(), entry.node.name.clone());
         if let Some(ip) = service_ip(service) {
             self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
@@ -77,7 +79,7 @@ impl Catalog {
         if let Some(service_entry) = self.services.get_mut(&name) {
             let service_entry = Arc::make_mut(service_entry);
             service_entry.instances.insert(key, instance);
-            // As the last one spells it.
+            // The service name takes the letter case of the most recently registered instance.
             service_entry.name = name;
             service_entry.revision = service_entry.revision.max(revision);
         } else {
@@ -87,7 +89,7 @@ impl Catalog {
         }
     }
 
-    /// Takes a service instance away whose checks are gone.
+    /// Removes a service instance. Its checks must already have been removed.
     pub(in crate::catalog) fn remove_service(
         &mut self,
         node: &NodeName,
@@ -102,14 +104,14 @@ impl Catalog {
         }
     }
 
-    /// Puts a check in place. Its node, and its service if it has one, must exist.
+    /// Inserts or replaces a check. Its node, and its service if it has one, must exist.
     pub(in crate::catalog) fn put_check(&mut self, check: &Arc<Check>, revision: Revision) {
         let node = check.node.clone();
         let Some(entry) = self.nodes.get_mut(&node) else { return };
         let entry = Arc::make_mut(entry);
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
         entry.revision = entry.revision.max(revision);
-        // A check may move from one service to another: both have to show it.
+        // If the check moved to another service, remove it from the old service's list.
         let service_id_of =
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
@@ -119,7 +121,6 @@ impl Catalog {
         self.edit_checks(check, revision, |checks| upsert_check(checks, check));
     }
 
-    /// Takes a check away.
     pub(in crate::catalog) fn remove_check(
         &mut self,
         node: &NodeName,
@@ -133,7 +134,8 @@ impl Catalog {
         self.edit_checks(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
-    /// Changes the lists that show a check: its service's, or that of its node with all instances.
+    /// Applies `change` to the list that `check` belongs in: its service's checks, or the node
+    /// checks that all instances share.
     fn edit_checks(
         &mut self,
         check: &Check,
@@ -154,7 +156,7 @@ impl Catalog {
         self.edit_instances(node, revision, |instance| instance.node_checks = Arc::clone(&checks));
     }
 
-    /// Changes every instance of a node.
+    /// Applies `change` to every instance on a node.
     fn edit_instances(
         &mut self,
         node: &NodeName,
@@ -167,7 +169,8 @@ impl Catalog {
         }
     }
 
-    /// Changes one instance, in time that does not grow with what else its node has.
+    /// Applies `change` to one instance. The cost does not grow with the node's other services and
+    /// checks.
     fn edit_instance(
         &mut self,
         node: &NodeName,
@@ -186,7 +189,7 @@ impl Catalog {
         }
     }
 
-    /// Takes an instance out of everything that is derived from its node's entry.
+    /// Removes an instance from the service and address indexes.
     fn unindex_instance(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)).cloned()
         else {
@@ -205,7 +208,7 @@ impl Catalog {
         }
     }
 
-    /// Takes a node out of everything that is looked up by what it says.
+    /// Removes a node from the ID and address indexes.
     fn unindex_node(&mut self, node: &Node) {
         if self.node_ids.get(&node.id) == Some(&node.name) {
             self.node_ids.remove(&node.id);
@@ -216,7 +219,7 @@ impl Catalog {
     }
 }
 
-/// Puts a check into a list by id.
+/// Inserts or replaces a check in a list that is sorted by ID.
 fn upsert_check(checks: &mut Vec<Arc<Check>>, check: &Arc<Check>) {
     match checks.binary_search_by(|other| other.id.cmp(&check.id)) {
         Ok(index) => {
@@ -228,7 +231,6 @@ fn upsert_check(checks: &mut Vec<Arc<Check>>, check: &Arc<Check>) {
     }
 }
 
-/// Takes a check out of a list by id.
 fn remove_check_by_id(checks: &mut Vec<Arc<Check>>, id: &CheckId) {
     checks.retain(|check| check.id != *id);
 }

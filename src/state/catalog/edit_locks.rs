@@ -1,4 +1,4 @@
-//! One change to keys, sessions or locks → all maps that show it, each function leaving them in agreement.
+//! Modifies keys, sessions and lock delays while keeping their indexes consistent.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use lictor_base::model::time::Now;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Puts an entry under its key.
+    /// Inserts or replaces a key/value pair and updates the lock index.
     pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
         self.unindex_lock(before.as_deref());
@@ -20,13 +20,13 @@ impl Catalog {
         }
     }
 
-    /// Takes an entry away, and the lock on it.
+    /// Removes a key/value pair and its lock.
     pub(in crate::catalog) fn remove_kv_pair(&mut self, key: &KvKey) {
         let before = self.kv.remove(key);
         self.unindex_lock(before.as_deref());
     }
 
-    /// Takes the lock of an entry that is gone from who held it.
+    /// Removes a replaced or deleted pair from its session's set of locked keys.
     fn unindex_lock(&mut self, before: Option<&KvPair>) {
         let Some((key, session)) = before.and_then(|pair| Some((&pair.key, pair.session?))) else {
             return;
@@ -38,7 +38,7 @@ impl Catalog {
         }
     }
 
-    /// Puts a session in place that was not there.
+    /// Inserts a session, which must not exist yet.
     pub(in crate::catalog) fn put_session(&mut self, session: &Arc<Session>) {
         let (node, id) = (&session.node, session.id);
         self.node_sessions.insert((node.clone(), id));
@@ -48,7 +48,8 @@ impl Catalog {
         self.sessions.insert(id, Arc::clone(session));
     }
 
-    /// Takes a session away. What it held stays in [`Catalog::session_keys`]: the caller sees to that.
+    /// Removes a session. The caller must release its locks, which remain in
+    /// [`Catalog::session_keys`].
     pub(in crate::catalog) fn remove_session(&mut self, id: SessionId) -> Option<Arc<Session>> {
         let session = self.sessions.remove(&id)?;
         self.node_sessions.remove(&(session.node.clone(), id));
@@ -58,19 +59,17 @@ impl Catalog {
         Some(session)
     }
 
-    /// The keys whose locks a session holds.
     pub(in crate::catalog) fn keys_locked_by(&self, id: SessionId) -> OrdSet<KvKey> {
         self.session_keys.get(&id).cloned().unwrap_or_default()
     }
 
-    /// Lets nobody have the lock of a key for a while.
+    /// Prevents a key's lock from being acquired before `until`.
     pub(in crate::catalog) fn set_lock_delay(&mut self, key: &KvKey, until: Now) {
         self.clear_lock_delay(key);
         self.lock_delays.insert(key.clone(), until);
         self.lock_delays_by_expiry.insert((until, key.clone()));
     }
 
-    /// Lets anybody have the lock of a key again.
     pub(in crate::catalog) fn clear_lock_delay(&mut self, key: &KvKey) {
         if let Some(until) = self.lock_delays.remove(key) {
             self.lock_delays_by_expiry.remove(&(until, key.clone()));

@@ -1,4 +1,5 @@
-//! Catalog → an excerpt about one service or node, for an agent that has no catalog of its own.
+//! Builds excerpts: the parts of the catalog about one service, node or token that a client agent
+//! caches.
 
 use std::sync::Arc;
 
@@ -13,52 +14,55 @@ use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
-/// What an excerpt is about. Agents and servers of other versions exchange it: variants may be added, and an older server
-/// refuses them.
+/// Identifies an excerpt. It is exchanged between versions: variants may be added, and older
+/// servers reject them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExcerptKey {
-    /// All instances of a service, with their nodes and checks. Texts of the checks are left out.
+    /// All instances of a service, with their nodes and checks. Check output, notes and definitions
+    /// are omitted.
     Service(ServiceName),
-    /// A node with all that is on it.
+    /// A node with all its services and checks.
     Node(NodeName),
-    /// What the token with this secret grants.
+    /// The grants of the token with this secret.
     Token(SecretHash),
 }
 
-/// What a catalog says of a service, node or token.
+/// The part of the catalog that describes one service, node or token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
-    /// When something of it last changed.
+    /// The revision at which the excerpt's contents last changed.
     pub revision: Revision,
-    /// The nodes that it is on, by name; none where it does not exist.
+    /// The excerpt's nodes, ordered by name. Empty if the service or node does not exist.
     #[serde(default)]
     pub nodes: Vec<NodeExcerpt>,
-    /// Further ones, that are as they were in the excerpt which the agent has.
+    /// Nodes omitted from `nodes` because they have not changed since the agent's cached revision.
     #[serde(default)]
     pub unchanged: Vec<NodeName>,
-    /// What a token grants; nothing where nobody has the secret.
+    /// For a token excerpt, the token's grants. `None` if no token has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<TokenGrants>>,
-    /// Whether it is too large to be followed, and the nodes were left out.
+    /// Whether the excerpt is too large for a subscription. If so, its nodes are omitted.
     #[serde(default)]
     pub is_too_large: bool,
 }
 
-/// A node, as far as an excerpt is about it.
+/// A node with the services and checks that belong to an excerpt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeExcerpt {
     pub node: Arc<Node>,
     #[serde(default)]
     pub services: Vec<Arc<Service>>,
-    /// Checks of the machine and of these instances.
+    /// The node's own checks and the checks of the instances in `services`.
     #[serde(default)]
     pub checks: Vec<Arc<Check>>,
 }
 
 impl Catalog {
-    /// When that which an excerpt is about last changed. At least 1, since zero is for an agent that has no excerpt,
-    /// and the log begins with the names of the servers: no Command has revision 1.
+    /// Returns the revision at which an excerpt last changed.
+    ///
+    /// The result is at least 1, because 0 means that the agent has no cached copy. No command has
+    /// revision 1, since the log begins with the cluster membership.
     #[must_use]
     pub fn excerpt_revision(&self, key: &ExcerptKey) -> Revision {
         let revision = match key {
@@ -69,11 +73,13 @@ impl Catalog {
         revision.max(Revision(1))
     }
 
-    /// Makes an excerpt for an agent that has the one of revision `known`; zero for one that has none.
+    /// Builds an excerpt for an agent that has cached it at `cached_revision`, which is 0 if it has
+    /// no copy.
     #[must_use]
     pub fn excerpt(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
         let revision = self.excerpt_revision(key);
-        // A restore replaces everything, also by what is older, and a cluster that began anew counts from the start.
+        // Send everything after a restore, which can bring back older data, or if a rebuilt cluster
+        // has restarted its revisions.
         let is_comparable =
             self.tables().restored <= cached_revision && cached_revision <= revision;
         let cached_revision = if is_comparable { cached_revision } else { Revision(0) };
@@ -96,7 +102,7 @@ impl Catalog {
         excerpt
     }
 
-    /// Whether anything on a node was added, changed or removed after revision `known`.
+    /// Returns whether a node, its services or its checks changed after `cached_revision`.
     #[must_use]
     pub fn has_node_changed(&self, node: &NodeName, cached_revision: Revision) -> bool {
         cached_revision < self.node_revision(node.folded())
@@ -104,14 +110,14 @@ impl Catalog {
 }
 
 impl ServiceEntry {
-    /// The nodes that have an instance, in order.
+    /// Returns the distinct nodes that have an instance of this service, ordered by name.
     pub fn node_names(&self) -> impl Iterator<Item = &NodeName> {
         let mut last = None;
         let names = self.instances.keys().map(|(name, _)| name);
         names.filter(move |name| last.replace(*name) != Some(*name))
     }
 
-    /// The instances grouped by node, for the nodes that `is_wanted` accepts.
+    /// Returns the instances grouped by node, for the nodes that `is_wanted` accepts.
     pub fn node_excerpts(
         &self,
         is_wanted: impl Fn(&NodeName) -> bool,
@@ -142,7 +148,8 @@ fn full_node_excerpt(entry: &Arc<NodeEntry>) -> NodeExcerpt {
     }
 }
 
-/// A check without what only people and the node's own agent read: that is most of its bytes.
+/// Strips a check's output, notes and definition. They make up most of its size, and only users and
+/// the node's own agent read them.
 fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
     if check.output.is_empty() && check.notes.is_empty() && check.definition.is_none() {
         return Arc::clone(check);

@@ -1,5 +1,5 @@
-//! Texts that many rows repeat → one allocation of each: a service's name and tags in all its instances, a node's name
-//! in all that is on it.
+//! Interns strings that many rows repeat, such as service names, tags and node names, to save
+//! memory.
 
 use lictor_base::model::check::Check;
 use lictor_base::model::service::Service;
@@ -7,14 +7,15 @@ use lictor_base::model::service::Service;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Has a service share the texts that instances of the same name hold already. It says the same afterwards: a
-    /// text is shared only where it is spelled alike.
+    /// Makes `service` share its name and tag strings with existing instances of the same service.
+    /// Only identical strings are shared, so letter case is preserved.
     pub(in crate::catalog) fn intern_service_strings(&self, service: &mut Service) {
         let Some(service_entry) = self.services.get(&service.name) else { return };
         if service_entry.name.as_str() == service.name.as_str() {
             service.name = service_entry.name.clone();
         }
-        // One of them is looked at: instances of a service are mostly alike.
+        // Compare with only one instance, since the instances of a service usually have the same
+        // tags.
         let Some(other) = service_entry.instances.values().next() else { return };
         for tag in &mut service.tags {
             let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());
@@ -24,7 +25,7 @@ impl Catalog {
         }
     }
 
-    /// Has a check share the texts of its node and of its service.
+    /// Makes `check` share its strings with its node and its service.
     pub(in crate::catalog) fn intern_check_strings(&self, check: &mut Check) {
         let Some(entry) = self.nodes.get(&check.node) else { return };
         if entry.node.name.as_str() == check.node.as_str() {
@@ -59,7 +60,7 @@ mod tests {
     use crate::catalog::backup;
     use crate::catalog::command::{Command, Registration};
 
-    /// What registers an instance.
+    /// Builds a command that registers one service instance.
     fn register(node: &str, id: &str, name: &str, tag: &str) -> Command {
         let service = serde_json::json!({"id": id, "name": name, "tags": [tag]});
         let node_info = serde_json::json!({"address": Address::new("10.0.0.1").unwrap()});
@@ -81,7 +82,8 @@ mod tests {
         catalog
     }
 
-    /// Whether two texts are one allocation.
+    /// Returns whether the first two instances share one allocation for the string selected by
+    /// `text`.
     fn is_shared(catalog: &Catalog, text: impl Fn(&Service) -> &str) -> bool {
         let services: Vec<Arc<Service>> =
             catalog.nodes.values().flat_map(|entry| entry.services.values().cloned()).collect();
@@ -92,7 +94,7 @@ mod tests {
     fn instances_share_repeated_strings() {
         let catalog =
             build_catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "web", "v1")]);
-        // What a restart reads back shares it too.
+        // Strings must also be shared after the catalog is reloaded, as on a restart.
         let restored = backup::decode(&backup::encode(&catalog)).unwrap();
         for catalog in [&catalog, &restored] {
             assert!(is_shared(catalog, |service| service.name.as_str()));

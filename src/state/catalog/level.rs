@@ -1,30 +1,32 @@
-//! Which commands and fields a server supports, so that servers of different versions apply the same log identically.
+//! Tracks which commands and fields a server supports, so that servers of different versions apply
+//! the log identically.
 //!
-//! A release that adds a command or a field, or changes the effect of one, adds a [`CommandLevel`]. The leader proposes
-//! a command only when every server has its level.
+//! A release that adds a command or a field, or changes the effect of one, adds a [`CommandLevel`].
+//! The leader proposes a command only if every server supports its level.
 
 use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Command;
 
-/// A server supports the commands of its level and of all lower ones.
+/// The version of the command set. A server supports the commands of its own level and of all lower
+/// levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CommandLevel(pub u32);
 
 impl CommandLevel {
-    /// Every build of version 0.1.0 that can form a cluster.
+    /// Supported by every build of version 0.1.0 that can form a cluster.
     pub const BASE: Self = Self(1);
-    /// The last build of version 0.1.0: dynamic zones.
+    /// Adds dynamic zones. Supported since the last build of version 0.1.0.
     pub const ZONES: Self = Self(2);
-    /// Version 0.2.0: the letter case of names in dynamic records.
+    /// Preserves the letter case of names in dynamic records. Supported since version 0.2.0.
     pub const RECORD_CASE: Self = Self(3);
     /// The level of this build.
     pub const CURRENT: Self = Self::RECORD_CASE;
 }
 
 impl Command {
-    /// The lowest level at which a server applies this command correctly.
+    /// Returns the lowest level at which a server applies this command correctly.
     #[must_use]
     pub fn level(&self) -> CommandLevel {
         match self {
@@ -70,8 +72,8 @@ impl Command {
         }
     }
 
-    /// The command as a release of `level` would have proposed it for the same request, so that requests which worked
-    /// before an upgrade also work during it. `None` if that release had no such command.
+    /// Returns the command that a release at `level` would have proposed for the same request, or
+    /// `None` if it had no such command. This keeps existing requests working during an upgrade.
     #[must_use]
     pub fn downgrade(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();

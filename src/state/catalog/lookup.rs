@@ -1,4 +1,4 @@
-//! Catalog → what readers ask for, each with the revision that a blocking query compares.
+//! Provides read access to the catalog, along with the revisions that blocking queries compare.
 
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -14,18 +14,18 @@ use lictor_base::model::session::{Session, SessionId};
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, StagedRestore};
 
 impl Catalog {
-    /// A node with what runs on it, by folded name.
     #[must_use]
     pub fn node(&self, folded_name: &str) -> Option<&Arc<NodeEntry>> {
         self.nodes.get(folded_name)
     }
 
-    /// All nodes, by name.
+    /// Returns all nodes, ordered by name.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<NodeEntry>> {
         self.nodes.values()
     }
 
-    /// How many nodes, services, keys, deletions, sessions and prepared queries there are together.
+    /// Returns the total number of nodes, services, keys, tombstones, sessions and prepared
+    /// queries.
     #[must_use]
     pub fn object_count(&self) -> usize {
         let services = self.nodes.len() + self.services.len();
@@ -36,45 +36,46 @@ impl Catalog {
             + self.prepared_queries.len()
     }
 
-    /// How many nodes there are.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// The node that has a UUID.
     #[must_use]
     pub fn node_by_id(&self, id: &str) -> Option<&Arc<NodeEntry>> {
         self.node_ids.get(id).and_then(|name| self.nodes.get(name))
     }
 
-    /// When something on a node last changed; for an unknown one, when a node last vanished.
+    /// Returns the revision at which a node, its services or its checks last changed. For an
+    /// unknown node, returns the revision of the last node deletion.
     #[must_use]
     pub fn node_revision(&self, folded_name: &str) -> Revision {
         let found = self.node(folded_name).map(|entry| entry.revision);
         found.unwrap_or(self.tables.node_extinction).max(self.tables.restored)
     }
 
-    /// A service and its instances, by folded name.
     #[must_use]
     pub fn service(&self, folded_name: &str) -> Option<&Arc<ServiceEntry>> {
         self.services.get(folded_name)
     }
 
-    /// All services, by name.
+    /// Returns all services, ordered by name.
     pub fn services(&self) -> impl Iterator<Item = &Arc<ServiceEntry>> {
         self.services.values()
     }
 
-    /// When a service last changed; for an unknown one, when a service last vanished.
+    /// Returns the revision at which a service last changed. For an unknown service, returns the
+    /// last revision at which any service lost its last instance.
     #[must_use]
     pub fn service_revision(&self, folded_name: &str) -> Revision {
         let found = self.service(folded_name).map(|entry| entry.revision);
         found.unwrap_or(self.tables.service_extinction).max(self.tables.restored)
     }
 
-    /// The index of an answer about a service. Until any service has vanished, Consul gives an unknown one the index of
-    /// the whole catalog, and a client may come with an index that it got for something else.
+    /// Returns the blocking-query index for a service.
+    ///
+    /// Until some service has been deleted, an unknown service gets the index of the whole catalog.
+    /// Consul does the same, and clients may reuse an index from another query.
     #[must_use]
     pub fn service_index(&self, folded_name: &str) -> Revision {
         let tables = &self.tables;
@@ -84,7 +85,8 @@ impl Catalog {
         tables.nodes.max(tables.services).max(tables.checks).max(tables.restored)
     }
 
-    /// The index of an answer about the checks of a node: for an unknown one, when any check last changed, as in Consul.
+    /// Returns the blocking-query index for a node's checks. As in Consul, an unknown node gets the
+    /// revision of the last change to any check.
     #[must_use]
     pub fn node_checks_index(&self, folded_name: &str) -> Revision {
         let revision = self.node_revision(folded_name);
@@ -101,12 +103,12 @@ impl Catalog {
         self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))
     }
 
-    /// Nodes whose address this is, by name.
+    /// Returns the nodes with this address, ordered by name.
     pub fn nodes_by_ip(&self, ip: IpAddr) -> impl Iterator<Item = &Arc<NodeEntry>> {
         self.nodes_in_ip_range(ip, ip)
     }
 
-    /// Nodes whose address is in a network, by address and name.
+    /// Returns the nodes whose address is in `network`, ordered by address and name.
     pub fn nodes_in_network(&self, network: IpNet) -> impl Iterator<Item = &Arc<NodeEntry>> {
         self.nodes_in_ip_range(network.network(), network.broadcast())
     }
@@ -125,12 +127,14 @@ impl Catalog {
             .filter_map(|(_, name)| self.nodes.get(name))
     }
 
-    /// Services that have an instance whose own address this is, and its node; by name.
+    /// Returns the service and node name of each instance whose service address is `ip`, ordered by
+    /// name.
     pub fn services_by_ip(&self, ip: IpAddr) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
         self.services_in_ip_range(ip, ip)
     }
 
-    /// Services that have an instance whose own address is in a network, and its node; by address and name.
+    /// Returns the service and node name of each instance whose service address is in `network`,
+    /// ordered by address and name.
     pub fn services_in_network(
         &self,
         network: IpNet,
@@ -155,20 +159,20 @@ impl Catalog {
             .map(|(_, name, node, _)| (name, node))
     }
 
-    /// The entry under a key.
     #[must_use]
     pub fn kv_pair(&self, key: impl AsRef<[u8]>) -> Option<&Arc<KvPair>> {
         self.kv.get(key.as_ref())
     }
 
-    /// When a key was last set; for one that is not there, when any key last changed, as in Consul. At least 1.
+    /// Returns the revision at which a key was last set, which is at least 1. As in Consul, a
+    /// missing key gets the revision of the last change to any key.
     #[must_use]
     pub fn key_revision(&self, key: impl AsRef<[u8]>) -> Revision {
         let found = self.kv_pair(key).map(|entry| entry.modify_revision);
         found.unwrap_or(self.tables.kv).max(self.tables.restored).max(Revision(1))
     }
 
-    /// The entries whose keys begin with a text, in order; all for an empty one.
+    /// Returns the pairs whose keys start with `prefix`, ordered by key.
     pub fn pairs_with_prefix<'a>(
         &'a self,
         prefix: &'a (impl AsRef<[u8]> + ?Sized),
@@ -180,8 +184,11 @@ impl Catalog {
             .map(|(_, entry)| entry)
     }
 
-    /// When a key with this beginning was last set or deleted; where none is known, when any key last changed, as in
-    /// Consul: clients carry the index of one prefix to the next. At least 1.
+    /// Returns the revision at which a key with this prefix was last set or deleted, which is at
+    /// least 1.
+    ///
+    /// If no key or tombstone matches, returns the revision of the last change to any key. Consul
+    /// does the same, and clients reuse indexes across prefixes.
     #[must_use]
     pub fn prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
         let prefix = prefix.as_ref();
@@ -192,7 +199,7 @@ impl Catalog {
         revision.unwrap_or(self.tables.kv).max(Revision(1))
     }
 
-    /// The deletions of keys, and of trees of them, that begin with a text.
+    /// Returns the tombstones of deleted keys and key trees that start with `prefix`.
     pub(in crate::catalog) fn tombstones_with_prefix<'a>(
         &'a self,
         prefix: &'a [u8],
@@ -202,13 +209,12 @@ impl Catalog {
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Tombstones that are kept.
     #[must_use]
     pub fn tombstone_count(&self) -> usize {
         self.tombstones.len()
     }
 
-    /// When the key that has been gone for the longest was deleted.
+    /// Returns the revision of the oldest tombstone.
     #[must_use]
     pub fn oldest_tombstone(&self) -> Option<Revision> {
         self.tombstones.values().min().copied()
@@ -219,12 +225,12 @@ impl Catalog {
         self.sessions.get(&id)
     }
 
-    /// All sessions, by id.
+    /// Returns all sessions, ordered by ID.
     pub fn sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.sessions.values()
     }
 
-    /// The sessions that end with a node, by id.
+    /// Returns the sessions bound to a node, ordered by ID.
     pub fn sessions_on_node<'a>(
         &'a self,
         node: &'a NodeName,
@@ -235,41 +241,42 @@ impl Catalog {
             .filter_map(|(_, id)| self.sessions.get(id))
     }
 
-    /// When a session began; for an unknown one, when any session last began or ended.
+    /// Returns the revision at which a session was created. For an unknown session, returns the
+    /// revision of the last change to any session.
     #[must_use]
     pub fn session_revision(&self, id: SessionId) -> Revision {
         let found = self.session(id).map(|found| found.modify_revision);
         found.unwrap_or(self.tables.sessions).max(self.tables.restored)
     }
 
-    /// When a session on a node last began, or one anywhere last ended.
+    /// Returns the last revision at which a session was created on this node or destroyed on any
+    /// node.
     #[must_use]
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
         let created = self.sessions_on_node(node).map(|session| session.modify_revision).max();
         created.unwrap_or_default().max(self.tables.session_extinction)
     }
 
-    /// The same, or the defaults where nothing was decided yet.
+    /// Returns the stored autopilot configuration, or the defaults if none is stored.
     #[must_use]
     pub fn autopilot_settings(&self) -> AutopilotConfig {
         self.autopilot().map(|entry| entry.settings.clone()).unwrap_or_default()
     }
 
-    /// A backup that is about to be restored.
+    /// Returns the restore in progress, if any.
     #[must_use]
     pub fn staged_restore(&self) -> Option<&Arc<StagedRestore>> {
         self.staged.as_ref()
     }
 
-    /// All keys that are there.
     pub fn keys(&self) -> impl Iterator<Item = &KvKey> {
         self.kv.keys()
     }
 }
 
-/// Sorts before every name that a client can choose: names hold no control characters, and this is the
-/// first that is none.
+/// Sorts before every valid name: names contain no control characters, and space is the lowest
+/// other character.
 const NAME_LOWER_BOUND: &str = " ";
 
-/// The same for ids, which hold any characters.
+/// Sorts before every service ID. Unlike names, IDs may contain any character.
 const ID_LOWER_BOUND: &str = "\0";

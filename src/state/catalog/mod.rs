@@ -1,19 +1,22 @@
-//! `Command × Catalog → Reply + Changes`: the replicated state, and the only code that writes it.
+//! Defines the replicated state (the catalog) and the commands that modify it.
 //!
 //! Invariants
-//! - [`apply::apply`] is the only writer. It is deterministic: time, identity and randomness arrive inside
-//!   the Command, maps are ordered, and nothing is a float, so replicas stay byte-identical.
-//! - A clone of a [`Catalog`] costs a few reference counts and shares all its parts with the original; a
-//!   published clone ([`View`]) never changes.
-//! - Every instance carries its node and checks, so a reader joins nothing.
-//! - [`Catalog::audit`] knows every invariant between the maps and is empty after every command.
+//! - [`apply::apply`] is the only writer. It is deterministic, so replicas stay byte-identical:
+//!   timestamps, IDs and random values arrive inside the command, maps are ordered, and there are
+//!   no floats.
+//! - Cloning a [`Catalog`] only increments a few reference counts; the clone shares its data with
+//!   the original. A published clone ([`View`]) is immutable.
+//! - Every instance references its node and checks, so readers need no joins.
+//! - [`Catalog::audit`] checks every invariant between the maps and finds no violation after any
+//!   command.
 //!
-//! Words: a backup is the whole state as bytes, and an `Archive` the compressed, checksummed snapshot that people
-//! keep. The parts of a backup that is being restored are `Staged` in the catalog until one Command puts all in place.
+//! A *backup* is the serialized state. An `Archive` is the compressed, checksummed snapshot file
+//! that operators save. During a restore, the parts of a backup are *staged* in the catalog until
+//! one command swaps in the new state.
 //!
-//! An agent that is no server has a catalog of [`excerpt`]s only, and its [`View`] knows which.
+//! A client agent's catalog contains only [`excerpt`]s, and its [`View`] records which ones.
 //!
-//! Deliberately absent: tokio, hickory, clocks, randomness, hash maps.
+//! This module deliberately does not use tokio, hickory, clocks, randomness or hash maps.
 
 pub mod state;
 

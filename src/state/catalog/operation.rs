@@ -1,7 +1,7 @@
-//! Operation: one step of a transaction; what it finds, and why it cannot be done.
+//! Defines the operations of a transaction, their results and their errors.
 //!
-//! Operations are part of the log's format, as Commands are: a variant may be added, since an older peer reads
-//! it as [`TxnOperation::Unknown`], with which no transaction is done.
+//! Like commands, operations are part of the log format. Variants may be added: an older server
+//! decodes them as [`TxnOperation::Unknown`], which fails the transaction.
 
 use std::fmt;
 
@@ -21,84 +21,81 @@ use crate::catalog::command::{
 };
 use crate::catalog::reply::Rejection;
 
-/// One step of a transaction. Each sees what those before it did.
+/// One operation of a transaction. It sees the effects of the operations before it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum TxnOperation {
-    /// Finds the entry under a key.
+    /// Reads a key. Fails if the key does not exist.
     KvGet {
         key: KvKey,
     },
-    /// The same, but finds an empty entry where there is none.
+    /// Reads a key, returning an empty pair if it does not exist.
     KvGetOrEmpty {
         key: KvKey,
     },
-    /// Finds the entries whose keys begin with a text.
+    /// Reads all keys with a given prefix.
     KvGetTree {
         prefix: KvPrefix,
     },
-    /// Wants a key to have a revision.
+    /// Fails unless the key's modify revision equals `revision`.
     KvCheckIndex {
         key: KvKey,
         revision: Revision,
     },
-    /// Wants a key's lock to be held by a session, or by none.
+    /// Fails unless the key is locked by `session`, or is unlocked if `session` is `None`.
     KvCheckSession {
         key: KvKey,
         session: Option<SessionId>,
     },
-    /// Wants a key not to be there.
+    /// Fails if the key exists.
     KvCheckNotExists {
         key: KvKey,
     },
-    /// Puts a value under a key.
     KvSet(KvSet),
-    /// Puts a value under a key and takes its lock.
+    /// Sets a key's value and acquires its lock.
     KvAcquire(KvLock),
-    /// Puts a value under a key and gives its lock back.
+    /// Sets a key's value and releases its lock.
     KvRelease(KvLock),
-    /// Takes a key away.
     KvDelete(KvDelete),
-    /// Takes all keys away that begin with a text.
+    /// Deletes all keys with a given prefix.
     KvDeleteTree(KvDeleteTree),
-    /// Finds a node, a service or a check.
+    /// Reads a node, a service or a check.
     Get {
         subject: TxnSubject,
     },
-    /// Finds the node that has a UUID.
+    /// Reads a node by its UUID.
     GetNodeById {
-        /// The UUID.
         id: String,
     },
-    /// Puts a node, a service or a check in place.
+    /// Creates or updates a node, a service or a check.
     Register {
         subject: TxnSubject,
-        /// What is to be known of it.
         registration: Box<Registration>,
-        /// Check-and-set: the revision that it must have, 0 for "must not exist".
+        /// Check-and-set: the subject's required revision. 0 means that the subject must not exist.
         #[serde(default)]
         cas: Option<Revision>,
     },
-    /// Takes a node, a service or a check away.
+    /// Deletes a node, a service or a check.
     Deregister {
         subject: TxnSubject,
-        /// Check-and-set: the revision that it must have.
+        /// Check-and-set: the subject's required revision.
         #[serde(default)]
         cas: Option<Revision>,
     },
     SessionDestroy(SessionDestroy),
-    /// Can never be done. It is tried with the others, so that each tells what is wrong with it, and is never replicated.
+    /// An invalid operation that always fails. It is evaluated with the others so that all errors
+    /// are reported together, and is never replicated.
     Impossible {
-        /// Why, in Consul's words.
+        /// The error message, in Consul's wording.
         what: String,
     },
-    /// A newer peer's operation.
+    /// An operation from a newer version.
     #[serde(other)]
     Unknown,
 }
 
 impl TxnOperation {
-    /// Whether it changes nothing, so that a transaction of such ones needs no place in the log.
+    /// Returns whether the operation only reads. A transaction of only reads needs no log entry.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         match self {
@@ -124,19 +121,16 @@ impl TxnOperation {
     }
 }
 
-/// What an operation on nodes, services and checks is about.
+/// The node, service or check that a transaction operation targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TxnSubject {
     Node(NodeName),
-    /// A service of a node.
     Service(NodeName, ServiceId),
-    /// A check of a node.
     Check(NodeName, CheckId),
 }
 
 impl TxnSubject {
-    /// What takes it away.
     #[must_use]
     pub fn to_deregistration(&self) -> Deregistration {
         let (node, target) = match self.clone() {
@@ -148,7 +142,7 @@ impl TxnSubject {
     }
 }
 
-/// As errors call it.
+/// Formats the subject for error messages.
 impl fmt::Display for TxnSubject {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -159,19 +153,18 @@ impl fmt::Display for TxnSubject {
     }
 }
 
-/// What an operation found or made.
+/// An object read or written by a transaction operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnOutcome {
-    /// An entry of the key/value store; without its value where that was not asked for.
+    /// A key/value pair. The value is empty unless the operation was a get.
     Key(KvPair),
     Node(Node),
-    /// A service of the node.
+    /// A service and the name of its node.
     Service(NodeName, Service),
     Check(Check),
 }
 
 impl TxnOutcome {
-    /// When it last changed.
     #[must_use]
     pub fn modify_revision(&self) -> Revision {
         match self {
@@ -182,8 +175,8 @@ impl TxnOutcome {
         }
     }
 
-    /// What it adds to an answer, in bytes. Of what is registered about as much is counted as it takes at most: only
-    /// keys come by the thousand.
+    /// Estimates the outcome's size in a response. Nodes, services and checks use a generous
+    /// constant, since only keys are returned by the thousand.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         match self {
@@ -195,61 +188,56 @@ impl TxnOutcome {
     }
 }
 
-/// An operation that cannot be done, for which the whole transaction is not.
+/// A failed operation, which aborts the whole transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnFailure {
-    /// Its place among the operations, from 0.
+    /// The zero-based position of the operation in the transaction.
     #[serde(rename = "place")]
     pub index: usize,
     pub conflict: TxnConflict,
 }
 
-/// Why an operation cannot be done. The texts are Consul's, since clients search for them.
+/// The reason why a transaction operation failed. The messages match Consul's, because clients
+/// search for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnConflict {
-    /// A key is not there that was to be found.
+    /// The key to read does not exist.
     KeyMissing(KvKey),
-    /// A key is there that must not be.
+    /// A key that must be absent exists.
     KeyExists(KvKey),
-    /// A key is not there that must have a revision.
+    /// The key of an index check does not exist.
     IndexMissing(KvKey),
-    /// A key has another revision than it must have.
-    IndexDiffers {
-        key: KvKey,
-        /// The revision that it has.
-        found: Revision,
-        /// The one that it must have.
-        wanted: Revision,
-    },
-    /// A key is not there whose lock a session must hold.
+    /// An index check found a different revision.
+    IndexDiffers { key: KvKey, found: Revision, wanted: Revision },
+    /// The key of a session check does not exist.
     HolderMissing(KvKey),
-    /// A key's lock is held by another session than the one that must hold it.
+    /// A session check found a different lock holder.
     HolderDiffers { key: KvKey, found: Option<SessionId>, wanted: Option<SessionId> },
-    /// A check-and-set on a key found another revision than it named.
+    /// A check-and-set on a key found a different revision.
     KeySetStale(KvKey),
-    /// A check-and-delete on a key found another revision than it named.
+    /// A check-and-set delete of a key found a different revision.
     KeyDeleteStale(KvKey),
-    /// A lock is held by another session.
+    /// Another session holds the lock.
     LockHeld(KvKey),
-    /// A lock may not be taken yet, since its holder ended so recently.
+    /// The lock cannot be acquired until its lock delay expires.
     LockDelayed(KvKey),
-    /// A lock is given back by who does not hold it.
+    /// The session tried to release a lock that it does not hold.
     LockNotHeld(KvKey),
-    /// A node, service or check is not there that was to be found.
+    /// The node, service or check to read does not exist.
     Missing(TxnSubject),
     /// No node has this UUID.
     NodeIdMissing(String),
-    /// A check-and-set on a node, service or check found another revision than it named.
+    /// A check-and-set on a node, service or check found a different revision.
     SetStale(TxnSubject),
-    /// A check-and-delete on one found another revision than it named.
+    /// A check-and-set delete of a node, service or check found a different revision.
     DeleteStale(TxnSubject),
-    /// A rule forbids it.
+    /// The operation failed validation.
     Rejected(Rejection),
-    /// It and those before it find more than [`TRANSACTION_RESULT_BYTES_MAX`].
+    /// The results so far exceed [`TRANSACTION_RESULT_BYTES_MAX`].
     FoundTooMuch,
-    /// It never can be done.
+    /// The operation is invalid regardless of the catalog's state.
     Impossible(String),
-    /// A newer peer's operation, which this one does not know.
+    /// The operation is from a newer version.
     Unknown,
 }
 
@@ -308,8 +296,8 @@ impl fmt::Display for TxnConflict {
     }
 }
 
-/// What stands around a key and its value in an answer, in bytes.
+/// Estimated size of a key/value pair in a response, excluding its key and value.
 const KV_OUTCOME_OVERHEAD_BYTES: usize = 128;
 
-/// What a node, a service or a check takes in an answer, in bytes.
+/// Estimated size of a node, service or check in a response.
 const CATALOG_OUTCOME_BYTES: usize = 4096;

@@ -1,4 +1,5 @@
-//! Reply: what the caller of a Command is told. Changes: what readers and the mirror on disk are told.
+//! Defines the results of applying a command: a `Reply` for the caller, and `Changes` for watchers
+//! and the on-disk mirror.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,31 +18,32 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::operation::{TxnFailure, TxnOutcome};
 use crate::catalog::row::RowKey;
 
-/// What became of a Command.
+/// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// It is done; this is the log position at which it was.
+    /// The command succeeded at this revision.
     Done(Revision),
-    /// A check-and-set found another revision than it named; nothing changed.
+    /// A check-and-set found a different revision. Nothing was changed.
     CasMismatch,
-    /// A lock could not be taken or given back; nothing changed.
+    /// A lock could not be acquired or released. Nothing was changed.
     #[serde(rename = "NoLock")]
     LockFailed(LockFailure),
-    /// A rule forbids it; nothing changed.
+    /// The command failed validation. Nothing was changed.
     Rejected(Rejection),
-    /// All operations of a transaction are done; what they found, in their order.
+    /// The transaction succeeded with these results, in operation order.
     Transacted(Vec<TxnOutcome>),
-    /// These operations of a transaction cannot be done; nothing changed.
+    /// The transaction was rolled back because these operations failed.
     Aborted(Vec<TxnFailure>),
-    /// What became of a dynamic update of a zone.
+    /// The result of a dynamic DNS update.
     Updated(UpdateOutcome),
 }
 
 impl Reply {
-    /// Whether it is done; if not, a comparison, a lock or an operation stood against it.
+    /// Returns `true` if the command took effect, or `false` if a check-and-set, lock, transaction
+    /// or zone update failed.
     ///
     /// # Errors
-    /// The rule that forbids it.
+    /// Returns the `Rejection` if the command was rejected.
     pub fn into_result(self) -> Result<bool, Rejection> {
         match self {
             Self::Done(_) | Self::Transacted(_) => Ok(true),
@@ -54,71 +56,69 @@ impl Reply {
     }
 }
 
-/// Why a lock could not be taken or given back.
+/// The reason why a lock could not be acquired or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockFailure {
-    /// Another session holds it.
+    /// Another session holds the lock.
     Held,
-    /// The session that would give it back does not hold it.
+    /// The session tried to release a lock that it does not hold.
     NotHeld,
-    /// Its holder ended so recently that nobody may have it yet.
+    /// The lock delay of the previous holder has not expired.
     Delayed,
 }
 
-/// The rule that forbids a Command. The texts are Consul's, since clients search for them.
+/// The reason why a command was rejected. The messages match Consul's, because clients search for
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
-    /// A service or check for a node that is not there, without what would create it.
+    /// A service or check was registered on an unknown node, without the attributes needed to
+    /// create the node.
     NodeUnknown(NodeName),
-    /// A check about a service that its node does not have.
-    ServiceUnknown {
-        node: NodeName,
-        /// What it does not have.
-        service_id: ServiceId,
-    },
-    /// A node says where it is in too many network segments.
+    /// A check refers to a service that is not registered on its node.
+    ServiceUnknown { node: NodeName, service_id: ServiceId },
+    /// The node has coordinates in too many network segments.
     CoordinateSegments(NodeName),
-    /// The name belongs to a node with another UUID that is alive.
+    /// The node name belongs to a live node with a different UUID.
     NodeNameReserved {
         node: NodeName,
-        /// The UUID that it belongs to.
+        /// The UUID of the node that owns the name.
         owner_id: String,
-        /// Where the owner is.
         owner_address: String,
     },
-    /// A session on a node that is not there.
+    /// The session's node does not exist.
     SessionNodeUnknown,
-    /// A session that depends on a check that its node does not have.
+    /// The session depends on a check that is not registered on its node.
     SessionCheckUnknown(CheckId),
-    /// A session that depends on a check that is critical.
+    /// The session depends on a critical check.
     SessionCheckCritical(CheckId),
-    /// A lock or a prepared query for a session that is not there.
+    /// A lock or prepared query refers to an unknown session.
     SessionUnknown(SessionId),
-    /// Parts of a restore that are not there: another one began meanwhile, or this one was given up.
+    /// Staged parts of the restore are missing, because it was aborted or another restore has
+    /// started.
     RestoreLost,
-    /// The parts of a restore make no catalog.
+    /// The staged parts do not decode to a valid catalog.
     RestoreDamaged(String),
-    /// No prepared query has this id.
+    /// No prepared query has this ID.
     PreparedQueryUnknown(PreparedQueryId),
     /// Another prepared query has this name.
     PreparedNameTaken(String),
-    /// Another template answers all names.
+    /// A catch-all template (one with an empty name) already exists.
     PreparedTemplateTaken,
-    /// Another prepared query has this name as its id.
+    /// The name equals the ID of an existing prepared query.
     PreparedNameIsId(String),
     /// Another policy or role has this name.
     AclNameTaken {
-        /// `Policy` or `Role`.
+        /// Either `Policy` or `Role`.
         kind: String,
         name: String,
     },
-    /// Another token has this secret.
+    /// Another token has the same secret.
     AclSecretTaken,
-    /// A token or binding rule of an auth method that is not there.
+    /// A token or binding rule refers to an unknown auth method.
     AuthMethodUnknown(String),
-    /// An auth method that changed or went while somebody logged in by it.
+    /// The auth method was changed or deleted during a login.
     AuthMethodChanged(String),
-    /// The first token that may do everything was stored at this revision.
+    /// ACLs were already bootstrapped at this revision.
     AclBootstrapped(Revision),
 }
 
@@ -184,91 +184,93 @@ impl fmt::Display for Rejection {
     }
 }
 
-/// What a blocking query may wait for.
+/// A category of change that a blocking query can wait for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Topic {
-    /// Any node came, went or changed itself.
+    /// A node was registered, deregistered or had its attributes changed.
     Nodes,
-    /// Something on this node changed.
+    /// This node, its services or its checks changed.
     Node(NodeName),
-    /// It changed where some node is in the network.
+    /// The network coordinates of any node changed.
     Coordinates,
-    /// It changed where this node is in the network.
+    /// The network coordinates of this node changed.
     NodeCoordinates(NodeName),
-    /// Any service instance came, went or changed itself.
+    /// A service instance was registered, deregistered or had its definition changed.
     Services,
     /// An instance of this service, its node or its checks changed.
     Service(ServiceName),
     Checks,
     Key(KvKey),
-    /// A key that begins so changed. Waited for, never announced: `publish` derives it.
+    /// A key with this prefix changed. Commands never emit this topic; `publish` derives it from
+    /// the changed keys.
     KeyPrefix(KvPrefix),
-    /// Every key that begins so went. Announced, never waited for: `publish` finds who it concerns.
+    /// All keys with this prefix were deleted. Queries never wait on this topic; `publish` wakes
+    /// the affected waiters.
     KeyTree(KvPrefix),
-    /// Any session began or ended.
+    /// Any session was created or destroyed.
     Sessions,
-    /// A session on this node began or ended.
+    /// A session on this node was created or destroyed.
     NodeSessions(NodeName),
-    /// This session began or ended.
+    /// This session was created or destroyed.
     Session(SessionId),
-    /// Everything was replaced. Never announced: that wakes everybody anyway.
+    /// The entire state was replaced. Commands never emit this topic, since a restore wakes all
+    /// waiters.
     Restore,
-    /// Any prepared query came, went or changed.
+    /// Any prepared query was created, updated or deleted.
     PreparedQueries,
-    /// This prepared query changed or went.
+    /// This prepared query was updated or deleted.
     PreparedQuery(PreparedQueryId),
-    /// Any token, policy, role, auth method or binding rule changed, came or went.
+    /// Any token, policy, role, auth method or binding rule was created, updated or deleted.
     Acl,
-    /// The records of any zone that takes updates changed.
+    /// The records of any dynamic zone changed.
     Zones,
 }
 
-/// What a Command touched.
+/// The effects of applying a command.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// Rows of the mirror that have to be written anew, or removed where they are gone.
+    /// Rows that the on-disk mirror must rewrite, or delete if they no longer exist.
     pub rows: BTreeSet<RowKey>,
-    /// Beginnings of keys that were deleted at once. `rows` does not name them: there may be a million.
+    /// Prefixes of deleted key trees. The individual keys are not in `rows`, since there may be a
+    /// million of them.
     pub deleted_trees: BTreeSet<KvPrefix>,
     pub topics: BTreeSet<Topic>,
-    /// Whether everything was replaced: then every row has to be written anew, and everybody woken.
+    /// Whether the entire state was replaced. If so, all rows must be rewritten and all waiters
+    /// woken.
     pub is_full_reset: bool,
-    /// Sessions that ended while they held locks, for the log.
+    /// Sessions that were invalidated while holding locks, for logging.
     pub invalidated_sessions: Vec<InvalidatedSession>,
-    /// What came, went or changed its health, for the history.
+    /// Registrations, deregistrations and health changes, to be appended to the change history.
     pub history: Vec<HistoryEntry>,
 }
 
-/// A session that ended while it held locks.
+/// A session that was invalidated while it held locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidatedSession {
     pub session: Arc<Session>,
-    /// The keys that it held the locks of.
+    /// The keys that the session had locked.
     pub locks: OrdSet<KvKey>,
     pub cause: InvalidationCause,
 }
 
-/// Why a session ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidationCause {
-    /// A client ended it.
+    /// A client destroyed the session.
     Destroyed,
-    /// Nobody renewed it in time.
+    /// The session was not renewed within its TTL.
     Expired,
-    /// Its node is gone.
     NodeDeregistered,
-    /// A check that it depends on is critical or gone.
+    /// One of the session's checks became critical or was deleted.
     CheckFailed(CheckId),
 }
 
 impl Changes {
-    /// Whether nothing was touched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.deleted_trees.is_empty()
     }
 
-    /// Adds what a later Command touched.
+    /// Merges in the changes of a later command.
     pub fn merge(&mut self, later: Self) {
         self.rows.extend(later.rows);
         self.deleted_trees.extend(later.deleted_trees);

@@ -1,4 +1,4 @@
-//! What a catalog is made of: persistent maps, shared between all its clones.
+//! Defines the catalog's tables as persistent maps, which share structure between clones.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,181 +27,184 @@ use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::prepared::CompiledQuery;
 use crate::catalog::zones::DynamicZone;
 
-/// The whole replicated state.
+/// The entire replicated state.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
-    /// Machines, with what runs on them.
+    /// Nodes by name, with their services and checks.
     pub(in crate::catalog) nodes: OrdMap<NodeName, Arc<NodeEntry>>,
-    /// Which node has a UUID.
+    /// Maps node UUIDs to node names.
     pub(in crate::catalog) node_ids: OrdMap<String, NodeName>,
-    /// Instances by what they serve.
+    /// Service instances, grouped by service name.
     pub(in crate::catalog) services: OrdMap<ServiceName, Arc<ServiceEntry>>,
-    /// Nodes by address, for reverse names.
+    /// Index of nodes by address, for reverse DNS lookups.
     pub(in crate::catalog) node_addresses: OrdSet<(IpAddr, NodeName)>,
-    /// Instances with an address of their own, for reverse names.
+    /// Index of the instances that have their own address, for reverse DNS lookups.
     pub(in crate::catalog) service_addresses: OrdSet<(IpAddr, ServiceName, NodeName, ServiceId)>,
-    /// Where nodes are in the network.
+    /// Network coordinates by node.
     pub(in crate::catalog) coordinates: OrdMap<NodeName, Arc<NodeCoordinates>>,
     pub(in crate::catalog) kv: OrdMap<KvKey, Arc<KvPair>>,
-    /// When keys that are gone were deleted, so that indexes of what is left do not go backwards.
+    /// The revision at which each deleted key was removed. Keeps blocking-query indexes from
+    /// decreasing.
     pub(in crate::catalog) tombstones: OrdMap<KvKey, Revision>,
     pub(in crate::catalog) sessions: OrdMap<SessionId, Arc<Session>>,
-    /// Which sessions end with a node.
+    /// Index of sessions by node.
     pub(in crate::catalog) node_sessions: OrdSet<(NodeName, SessionId)>,
-    /// Which sessions depend on a check.
+    /// Index of sessions by the checks that they depend on.
     pub(in crate::catalog) check_sessions: OrdSet<(NodeName, CheckId, SessionId)>,
-    /// Which locks a session holds; no entry for one that holds none.
+    /// The keys locked by each session. Sessions without locks have no entry.
     pub(in crate::catalog) session_keys: OrdMap<SessionId, OrdSet<KvKey>>,
-    /// Until when nobody may have the lock of a key, whether that is there or not.
+    /// The time until which each key's lock cannot be acquired. The key itself need not exist.
     pub(in crate::catalog) lock_delays: OrdMap<KvKey, Now>,
-    /// The same in the order in which they end.
+    /// Index of `lock_delays`, ordered by expiry time.
     pub(in crate::catalog) lock_delays_by_expiry: OrdSet<(Now, KvKey)>,
-    /// What the leader does with servers by itself; nothing until the first leader says so.
+    /// The autopilot configuration. `None` until the first leader sets it.
     pub(in crate::catalog) autopilot: Option<Arc<AutopilotEntry>>,
-    /// A backup that is about to be restored.
+    /// The restore in progress, if any.
     pub(in crate::catalog) staged: Option<Arc<StagedRestore>>,
     pub(in crate::catalog) prepared_queries: OrdMap<PreparedQueryId, Arc<CompiledQuery>>,
-    /// Which prepared query has a folded name.
+    /// Maps case-folded prepared query names to IDs.
     pub(in crate::catalog) prepared_names: OrdMap<String, PreparedQueryId>,
-    /// Which template answers names that begin so, folded; the empty beginning is one.
+    /// Maps case-folded name prefixes to template IDs. The empty prefix matches every name.
     pub(in crate::catalog) prepared_templates: OrdMap<String, PreparedQueryId>,
-    /// Which prepared queries end with a session.
+    /// Index of prepared queries by the session that they are bound to.
     pub(in crate::catalog) prepared_sessions: OrdSet<(SessionId, PreparedQueryId)>,
-    /// Folded names of prepared queries that have dots, their labels from the right.
+    /// Case-folded prepared query names that contain dots, with their labels reversed.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
-    /// Tokens, policies and roles.
     pub(in crate::catalog) acl: AclTables,
-    /// Zones that take dynamic updates, by apex.
+    /// Zones that accept dynamic updates, by apex.
     pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
-    /// The results of the updates whose signatures still count.
+    /// Outcomes of the dynamic updates whose signatures are still valid, so that a replay is not
+    /// applied twice.
     pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
-    /// When tables as a whole last changed.
     pub(in crate::catalog) tables: TableRevisions,
 }
 
-/// When each table last changed.
+/// The revision at which each table last changed, and other catalog-wide metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRevisions {
-    /// The last command that was applied, whether it changed anything or not.
+    /// The revision of the last applied command, even if it changed nothing.
     pub applied: Revision,
-    /// When it was proposed, by the clock of who proposed it.
+    /// The time at which the last applied command was proposed, by the proposer's clock.
     #[serde(default)]
     pub clock: Now,
     pub nodes: Revision,
-    /// The last time that a node vanished.
+    /// The revision of the most recent node deletion.
     pub node_extinction: Revision,
     pub services: Revision,
-    /// The last time that the last instance of a service vanished.
+    /// The most recent revision at which a service lost its last instance.
     pub service_extinction: Revision,
     pub checks: Revision,
     pub kv: Revision,
     #[serde(default)]
     pub prepared_queries: Revision,
-    /// The newest tombstone that was reaped: older deletions are forgotten.
+    /// The revision of the newest reaped tombstone. Older deletions are no longer tracked.
     pub tombstones_reaped: Revision,
     #[serde(default)]
     pub sessions: Revision,
-    /// The last time that a session ended.
+    /// The most recent revision at which a session was destroyed.
     #[serde(default)]
     pub session_extinction: Revision,
     #[serde(default)]
     pub coordinates: Revision,
-    /// Any token, policy or role.
+    /// The revision of the last change to any ACL table.
     #[serde(default)]
     pub acl: Revision,
-    /// When the first token was stored that may do everything; zero before.
+    /// The revision at which ACLs were bootstrapped, or 0 if they have not been.
     #[serde(default)]
     pub acl_bootstrapped: Revision,
-    /// The last time that a backup took the place of everything; no answer is older than that.
+    /// The revision of the last restore. No query returns a lower index.
     #[serde(default)]
     pub restored: Revision,
-    /// When that was proposed.
+    /// The time at which the last restore was proposed.
     #[serde(default)]
     pub restored_at: Now,
-    /// How long its nodes wait for their agents from then on, if not for the usual time.
+    /// How long after `restored_at` restored nodes are kept while waiting for their agents. `None`
+    /// selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_grace: Option<Duration>,
-    /// The serial of the live domain.
+    /// The SOA serial of the service discovery domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_serial: Option<u32>,
-    /// The digest of the settings that it last grew for.
+    /// Digest of the DNS settings for which `dns_serial` was last advanced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_settings: Option<u64>,
 }
 
-/// A backup that is set aside until all its parts are there.
+/// The parts of a backup that have been received for a restore in progress.
 #[derive(Clone, Debug)]
 pub struct StagedRestore {
     pub id: String,
-    /// Its parts from 0 on, without a gap; never none.
+    /// The parts, numbered consecutively from 0. Never empty.
     pub parts: OrdMap<u32, Bytes>,
-    /// What was read of them, or why they are no backup. Each part is read as it comes: a million rows that were read
-    /// with the last word would hold up every other write.
+    /// The incremental decoder, or the error that stopped it. Parts are decoded on arrival, because
+    /// decoding a million rows in the final command would block all other writes.
     pub(in crate::catalog) decoder: Result<BackupDecoder, String>,
 }
 
-/// A node and what runs on it.
+/// A node with its services and checks.
 #[derive(Clone, Debug)]
 pub struct NodeEntry {
     pub node: Arc<Node>,
     pub services: OrdMap<ServiceId, Arc<Service>>,
-    /// Its checks, those of its services included.
+    /// All checks on the node, including service checks.
     pub checks: OrdMap<CheckId, Arc<Check>>,
-    /// Those of its checks that are about the whole machine, by id; its instances share the list.
+    /// The node-level checks, sorted by ID. All instances on the node share this list.
     pub node_checks: Arc<Vec<Arc<Check>>>,
-    /// When any of these last changed.
+    /// The revision at which the node, its services or its checks last changed.
     pub revision: Revision,
 }
 
 /// A service and its instances.
 #[derive(Clone, Debug)]
 pub struct ServiceEntry {
-    /// The name, as the last instance that was put in place spelled it.
+    /// The service name, in the letter case of the most recently registered instance.
     pub name: ServiceName,
-    /// Instances in order of node and id.
+    /// Instances ordered by node name and service ID.
     pub instances: OrdMap<(NodeName, ServiceId), Arc<Instance>>,
-    /// When an instance, its node or one of its checks last changed, came or went.
+    /// The revision at which an instance, its node or its checks were last added, changed or
+    /// removed.
     pub revision: Revision,
 }
 
-/// One instance, joined with everything that an answer needs.
+/// A service instance, joined with its node and checks so that readers need no further lookups.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// The machine that it runs on.
     pub node: Arc<Node>,
     pub service: Arc<Service>,
-    /// Checks of the whole machine, by id.
+    /// The node-level checks, sorted by ID.
     pub node_checks: Arc<Vec<Arc<Check>>>,
-    /// Checks of this instance, by id.
+    /// The instance's own checks, sorted by ID.
     pub service_checks: Vec<Arc<Check>>,
 }
 
 impl Instance {
-    /// All checks that decide about it: the node's, then its own.
+    /// Returns all checks that determine the instance's health: node checks first, then service
+    /// checks.
     pub fn checks(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.node_checks.iter().chain(&self.service_checks)
     }
 
-    /// The worst word of all its checks.
+    /// Returns the worst status among the instance's checks.
     #[must_use]
     pub fn status(&self) -> HealthStatus {
         HealthStatus::worst(self.checks().map(|check| check.status))
     }
 
-    /// The first of its checks that say what [`Instance::status`] says; nothing if it has none.
+    /// Returns the first check whose status equals [`Instance::status`], or `None` if there are no
+    /// checks.
     #[must_use]
     pub fn worst_check(&self) -> Option<&Arc<Check>> {
         let status = self.status();
         self.checks().find(|check| check.status == status)
     }
 
-    /// Where it is reached: its own address, else its node's.
+    /// Returns the service's address, falling back to the node's address.
     #[must_use]
     pub fn address(&self) -> &Address {
         self.service.address.as_ref().unwrap_or(&self.node.address)
     }
 
-    /// Its share of the traffic, by its health; nothing while critical.
+    /// Returns the load-balancing weight for the instance's current health, or 0 if it is critical.
     #[must_use]
     pub fn weight(&self) -> u16 {
         match self.status() {
@@ -211,7 +214,8 @@ impl Instance {
         }
     }
 
-    /// Whether it carries a tag, in any case of letters.
+    /// Returns whether the instance has a tag, ignoring case. The argument must already be
+    /// case-folded.
     #[must_use]
     pub fn has_tag(&self, folded_tag: &str) -> bool {
         self.service.tags.iter().any(|tag| tag.folded() == folded_tag)
@@ -219,7 +223,7 @@ impl Instance {
 }
 
 impl Catalog {
-    /// When each table last changed.
+    /// Returns the revision at which each table last changed.
     #[must_use]
     pub fn tables(&self) -> TableRevisions {
         self.tables

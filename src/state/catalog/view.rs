@@ -1,4 +1,5 @@
-//! View: a catalog that was published and never changes again, with what is known of its age and extent.
+//! Defines `View`, an immutable published catalog that records how much of the cluster's state it
+//! covers.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -19,18 +20,19 @@ pub struct View {
     coverage: ViewCoverage,
 }
 
-/// How much a View shows of what a cluster agreed on.
+/// How much of the cluster's state a view contains.
 #[derive(Clone, Debug, Default)]
 enum ViewCoverage {
-    /// It is the emptiness before anything is known.
+    /// No state has been loaded yet.
     #[default]
     Unready,
     Complete,
-    /// Some services and nodes, and whatever else comes with them.
+    /// Only the services, nodes and tokens that a client agent has cached.
     Excerpts(ExcerptSet),
 }
 
-/// The services, nodes and tokens that an agent follows, each with a mark that says whether it was asked for.
+/// The services, nodes and tokens that a client agent subscribes to, each with a flag that records
+/// accesses.
 #[derive(Clone, Debug, Default)]
 pub struct ExcerptSet {
     services: OrdMap<ServiceName, AccessFlag>,
@@ -38,54 +40,58 @@ pub struct ExcerptSet {
     tokens: OrdMap<SecretHash, AccessFlag>,
 }
 
-/// Set by every look at an excerpt in any View; clones are the same mark.
+/// A flag that is set whenever an excerpt is accessed through any view. Clones share the same flag.
 #[derive(Clone, Debug, Default)]
 pub struct AccessFlag(Arc<AtomicBool>);
 
 impl View {
-    /// Publishes a catalog that a cluster agreed on.
+    /// Creates a view of the cluster's complete catalog.
     #[must_use]
     pub fn new(catalog: Catalog) -> Self {
         Self { catalog, coverage: ViewCoverage::Complete }
     }
 
-    /// What there is before anything is known: no answer may be made of it.
+    /// Creates an empty placeholder view, which must not be used to answer queries.
     #[must_use]
     pub fn unready() -> Self {
         Self::default()
     }
 
-    /// Publishes a catalog that was made of the excerpts with these names.
+    /// Creates a partial view that covers only `excerpts`.
     #[must_use]
     pub fn from_excerpts(catalog: Catalog, excerpts: ExcerptSet) -> Self {
         Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
     }
 
-    /// Whether answers may be made of it.
+    /// Returns whether the view may be used to answer queries.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         !matches!(self.coverage, ViewCoverage::Unready)
     }
 
-    /// Whether it shows all that the cluster agreed on. If not, what it lacks may exist.
+    /// Returns whether the view contains the cluster's entire state. If not, objects missing from
+    /// it may still exist.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         matches!(self.coverage, ViewCoverage::Complete)
     }
 
-    /// Whether it shows all instances of a service, by folded name, or that there are none.
+    /// Returns whether the view is authoritative for a service: it has all instances, or the
+    /// service does not exist.
     #[must_use]
     pub fn covers_service(&self, folded_name: &str) -> bool {
         self.covers(|excerpts| excerpts.services.get(folded_name))
     }
 
-    /// Whether it shows a node with all that is on it, by folded name, or that there is none.
+    /// Returns whether the view is authoritative for a node: it has all its services and checks, or
+    /// the node does not exist.
     #[must_use]
     pub fn covers_node(&self, folded_name: &str) -> bool {
         self.covers(|excerpts| excerpts.nodes.get(folded_name))
     }
 
-    /// Whether it shows what the token with a secret grants, or that nobody has that.
+    /// Returns whether the view is authoritative for a token: it has the token's grants, or no
+    /// token has this secret.
     #[must_use]
     pub fn covers_token(&self, secret: SecretHash) -> bool {
         self.covers(|excerpts| excerpts.tokens.get(&secret))
@@ -99,7 +105,7 @@ impl View {
         }
     }
 
-    /// The log position that it shows.
+    /// Returns the last revision applied to this view.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.catalog.tables().applied
@@ -107,7 +113,6 @@ impl View {
 }
 
 impl ExcerptSet {
-    /// Adds a name with its mark.
     pub fn insert(&mut self, key: &ExcerptKey, flag: &AccessFlag) {
         match key {
             ExcerptKey::Service(name) => {
@@ -138,21 +143,20 @@ impl ExcerptSet {
 }
 
 impl AccessFlag {
-    /// Notes that somebody asked.
     pub fn set(&self) {
-        // Threads that answer share the memory: it is written only where that changes something.
+        // Query threads share this flag, so avoid writing to it if it is already set.
         if !self.is_set() {
             self.0.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether somebody asked since the last [`AccessFlag::take`].
+    /// Returns whether the excerpt was accessed since the last [`AccessFlag::take`].
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Whether somebody asked; forgets it.
+    /// Clears the flag and returns its previous value.
     #[must_use]
     pub fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)

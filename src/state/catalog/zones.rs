@@ -1,4 +1,5 @@
-//! The zones that take dynamic updates. The catalog has their records; the servers' files say which of them are served.
+//! Stores the records of zones that accept dynamic updates. Each server's configuration decides
+//! which of them it serves.
 
 use std::sync::Arc;
 
@@ -7,21 +8,22 @@ use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt, ZoneRecord};
 
 use crate::catalog::state::Catalog;
 
-/// A zone that has been changed at least once.
+/// A zone that has received at least one dynamic update.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DynamicZone {
-    /// The records of each name, at least one, in the order of type and data.
+    /// The records of each name, sorted by type and data. No list is empty.
     pub names: OrdMap<String, Arc<[ZoneRecord]>>,
     pub(in crate::catalog) record_count: usize,
-    /// The length of the data of all records.
+    /// Total RDATA size of all records.
     pub(in crate::catalog) rdata_bytes: usize,
-    /// Whether the restore of a snapshot without this zone emptied it, and no update has changed it since. Its zone file
-    /// may then seed it again. Older servers lack this flag, so the outcome of a command must not depend on it.
+    /// Whether the zone was emptied by restoring a snapshot that lacked it, and has not been
+    /// updated since. If so, its zone file may seed it again. Older servers lack this flag, so the
+    /// outcome of a command must not depend on it.
     pub is_reset: bool,
 }
 
 impl DynamicZone {
-    /// A zone of nothing but these records at its apex.
+    /// Creates a zone that contains only the given apex records.
     #[must_use]
     pub fn new(apex: &str, records: Vec<ZoneRecord>) -> Self {
         let mut zone = Self::default();
@@ -29,7 +31,7 @@ impl DynamicZone {
         zone
     }
 
-    /// The records of a lower-case name.
+    /// Returns the records of `name`, which must be lowercase.
     #[must_use]
     pub fn records_at(&self, name: &str) -> &[ZoneRecord] {
         self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
@@ -55,13 +57,14 @@ impl Catalog {
         self.zones.get(apex)
     }
 
-    /// All dynamic zones by apex. Clones share structure, so a diff against an earlier clone skips unchanged zones.
+    /// Returns all dynamic zones by apex. Clones share structure, so a diff against an earlier
+    /// clone skips unchanged zones.
     #[must_use]
     pub fn dynamic_zones(&self) -> &OrdMap<String, DynamicZone> {
         &self.zones
     }
 
-    /// What became of an update that came before.
+    /// Returns the recorded outcome of an update that was already applied.
     #[must_use]
     pub fn update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
         self.update_receipts.get(&receipt).copied()

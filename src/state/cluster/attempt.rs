@@ -1,24 +1,25 @@
-//! What became of one try of a write → whether it may be repeated.
+//! Decides whether a failed write may be retried.
 //!
-//! A write is repeated only while it was certainly not taken: no server got it, or the one that did says that it did
-//! nothing. One that may have been made is for its caller to judge. Servers and agents that are none go by this rule.
+//! A write is retried only if it was certainly not applied: either no server received it, or the
+//! server reports that it did nothing. If the write may have been applied, the caller must decide.
+//! Servers and client agents both follow this rule.
 
 use crate::cluster::{ProposeError, RpcError};
 
-/// What became of one try.
+/// The outcome of one attempt at a write.
 #[derive(Debug, PartialEq, Eq)]
 pub enum AttemptOutcome<T> {
-    /// It is over: done, refused for good, or perhaps done.
+    /// The write succeeded, failed permanently, or may have been applied. It must not be retried.
     Final(Result<T, ProposeError>),
-    /// Certainly nothing was done, and another try may succeed. Says why this one did not.
+    /// The attempt had no effect, and a retry may succeed.
     Retryable(ProposeError),
 }
 
 impl<T> AttemptOutcome<T> {
-    /// Judges what a server says of something that it was to do.
+    /// Classifies the result that a server returned.
     pub fn from_server_result(result: Result<T, ProposeError>) -> Self {
         match result {
-            // Another server leads, or is about to.
+            // Another server is the leader, or soon will be.
             Err(error @ (ProposeError::NoLeader | ProposeError::Stopping)) => {
                 Self::Retryable(error)
             }
@@ -26,7 +27,8 @@ impl<T> AttemptOutcome<T> {
         }
     }
 
-    /// Judges a call that asked a server for something. `is_repeatable`: it does no harm to do it twice.
+    /// Classifies the result of an RPC to a server. An unanswered call is retried only if
+    /// `is_idempotent` is set.
     pub fn from_rpc_result(
         response: Result<Result<T, ProposeError>, RpcError>,
         is_idempotent: bool,
@@ -43,10 +45,11 @@ impl<T> AttemptOutcome<T> {
     }
 }
 
-/// Tries until something came of it. `pause` waits for a better moment, and gives up with what it returns.
+/// Repeats `attempt` until its outcome is final. `backoff` waits between attempts, or returns an
+/// error to give up.
 ///
 /// # Errors
-/// [`ProposeError`]: what the last try came to, or `pause`.
+/// Returns the error from the final attempt or from `backoff`.
 pub async fn retry_until_final<T, A, P>(
     mut attempt: impl FnMut() -> A,
     mut backoff: impl FnMut(ProposeError) -> P,

@@ -1,4 +1,4 @@
-//! Cluster × Members → the health of each server, and the id by which clients know it.
+//! Computes each server's health and public ID from the cluster status.
 
 use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::{Member, MemberStatus};
@@ -7,20 +7,22 @@ use lictor_base::model::name::NodeName;
 use crate::catalog::View;
 use crate::cluster::{ClusterStatus, RaftPeer};
 
-/// The health of all servers, as one of them sees it (autopilot).
+/// The autopilot health of all servers, as seen by one of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterHealth {
     /// Whether each of [`ClusterStatus::peers`] is healthy, in the same order.
     pub peers: Vec<bool>,
-    /// Whether all are healthy and at least one votes.
+    /// Whether all servers are healthy and at least one is a voter.
     pub is_healthy: bool,
-    /// How many voters may fail while the rest can still commit writes.
+    /// Number of voters that can fail without losing quorum.
     pub failure_tolerance: usize,
 }
 
 impl ClusterStatus {
-    /// The health of the servers, seen from the one on node `own`. A server is healthy if it works, is alive in the
-    /// gossip, has heard the leader within the time that `settings` allow, and is not too far behind this one's log.
+    /// Computes the health of all servers, as seen from the node `local`.
+    ///
+    /// A server is healthy if it is working, alive in gossip, in contact with the leader within the
+    /// configured threshold, and not too far behind the local log.
     #[must_use]
     pub fn health(
         &self,
@@ -28,7 +30,7 @@ impl ClusterStatus {
         members: &[Member],
         settings: &AutopilotConfig,
     ) -> ClusterHealth {
-        // On a slow network the leader says something less often than the settings ask for.
+        // On a slow network, the heartbeat interval can exceed the configured threshold.
         let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat_interval);
         let is_alive = |node: &NodeName| {
             let member = members.iter().find(|member| member.name == *node);
@@ -66,8 +68,8 @@ impl ClusterStatus {
 }
 
 impl RaftPeer {
-    /// The id by which clients know a server: its node's UUID, or its number in Raft if the catalog does not have the
-    /// node. `own` is this machine's node and UUID.
+    /// Returns the ID that clients see for this server: its node's UUID, or its Raft ID if the
+    /// catalog does not have the node. `local` is the local node's name and UUID.
     #[must_use]
     pub fn public_id(&self, view: &View, local: (&NodeName, &str)) -> String {
         let (local_node, local_id) = local;
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
     use crate::cluster::PeerReport;
 
-    /// A sound cluster of voters `n1`, `n2`, … that this server leads.
+    /// Returns a healthy cluster of voters `n1`, `n2`, … in which the local server is the leader.
     fn healthy_cluster(voters: u64) -> ClusterStatus {
         let peer = |id| RaftPeer {
             id,
@@ -107,7 +109,7 @@ mod tests {
         }
     }
 
-    /// What `n1` says of it, where its gossip knows it so.
+    /// Asserts the health that `n1` reports when its own gossip status is `status`.
     fn check(
         cluster: &ClusterStatus,
         status: MemberStatus,
@@ -181,7 +183,7 @@ mod tests {
     #[test]
     fn failure_tolerance_is_voters_beyond_quorum() {
         let mut cluster = healthy_cluster(3);
-        // All three are this node, so that all are well.
+        // Give all three peers the local node's name, so that all are healthy.
         cluster.peers.iter_mut().for_each(|peer| peer.node = NodeName::new("n1").unwrap());
         check(&cluster, MemberStatus::Alive, &[true, true, true], 1);
         cluster.peers[2].is_voter = false;

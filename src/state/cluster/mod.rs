@@ -1,11 +1,13 @@
-//! What an agent needs from the servers: agreed writes, fresh reads, and who leads.
+//! Defines an agent's interface to the servers: replicated writes, consistent reads and leader
+//! status.
 //!
-//! [`Proposer`] is the only way to write: it takes a Command, and returns the Reply when the servers have agreed on the
-//! Command and the local View shows it. The consensus of this process implements it (`raft/node`). Callers know
-//! neither Raft nor where the leader is, so an agent that is no server can reach the servers over the network by the
-//! same trait. [`RpcTransport`] carries calls between agents; servers agree and pass writes on by it.
+//! All writes use [`Proposer`], which takes a command and returns its reply once the command is
+//! committed and visible in the local view. On a server, `raft/node` implements it. Callers know
+//! nothing about Raft or the leader's location, so a client agent implements the same trait over
+//! the network. [`RpcTransport`] carries calls between agents, including Raft traffic and forwarded
+//! writes.
 //!
-//! Deliberately absent: sockets, and any asynchronous code but `tokio::sync`.
+//! This module has no sockets, and no async code other than `tokio::sync`.
 
 mod propose;
 

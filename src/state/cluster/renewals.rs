@@ -1,4 +1,5 @@
-//! Sessions that clients renewed → the leader's session timers. Kept in memory; a renewal writes no log entry.
+//! Passes session renewals to the leader's session timers. Renewals are kept in memory and write no
+//! log entry.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -7,14 +8,13 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::session::SessionId;
 use tokio::sync::Notify;
 
-/// A set of renewed sessions that the timers have not read yet; all clones share it. Callers add only sessions that
-/// exist, so it holds at most one entry per session.
+/// The renewed sessions that the timers have not processed yet. Clones share the same set. Callers
+/// add only existing sessions, which bounds its size.
 #[derive(Clone, Debug, Default)]
 pub struct SessionRenewals {
     shared: Arc<SessionRenewalsInner>,
 }
 
-/// What all clones share.
 #[derive(Debug, Default)]
 struct SessionRenewalsInner {
     renewed: Mutex<BTreeSet<SessionId>>,
@@ -23,7 +23,7 @@ struct SessionRenewalsInner {
 }
 
 impl SessionRenewals {
-    /// Adds a renewed session.
+    /// Records a renewal and wakes the waiter.
     pub fn record(&self, session: SessionId) {
         lock(&self.shared.renewed).insert(session);
         self.shared.notify.notify_one();
@@ -35,7 +35,7 @@ impl SessionRenewals {
         std::mem::take(&mut *lock(&self.shared.renewed))
     }
 
-    /// Waits until a session was added since the last wait.
+    /// Waits until a session has been renewed since the previous wait.
     pub async fn wait_for_renewal(&self) {
         self.shared.notify.notified().await;
     }
@@ -59,7 +59,7 @@ mod tests {
         for number in [2, 1, 2] {
             clone.record(session(number));
         }
-        // Who waits is woken, although it was noted before.
+        // The waiter wakes up even though the renewal was recorded before it started waiting.
         renewals.wait_for_renewal().await;
         assert_eq!(renewals.take(), BTreeSet::from([session(1), session(2)]));
         assert_eq!(clone.take(), BTreeSet::new());

@@ -1,4 +1,4 @@
-//! The servers that agree on the catalog, as this machine sees them.
+//! Defines the status of the Raft cluster as seen by the local agent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,65 +9,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::CommandLevel;
 
-/// How fresh a read has to be.
+/// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadConsistency {
-    /// Answer from the local View at once (`?stale`).
+    /// Answers from the local view immediately (`?stale`).
     Stale,
-    /// At least as fresh as the leader's View while its lease lasts: the default.
+    /// At least as fresh as the leader's view, relying on its lease. This is the default.
     Lease,
-    /// A majority has confirmed the leader since the read arrived (`?consistent`).
+    /// Requires a majority to confirm the leader after the read arrives (`?consistent`).
     Linearizable,
 }
 
-/// A server: a member of the Raft cluster.
+/// A server in the Raft cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftPeer {
-    /// Its number in Raft. No later server gets the same one.
+    /// The server's Raft ID, which is never reused.
     pub id: u64,
     pub node: NodeName,
-    /// Where its RPC is reached.
+    /// The server's RPC address.
     pub address: SocketAddr,
-    /// Whether it votes.
     pub is_voter: bool,
 }
 
-/// A change of the servers that an operator or autopilot asks for. A server is named by its number.
+/// A membership change requested by an operator or by autopilot. Servers are identified by Raft ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerChange {
-    /// Adds a server that does not vote, or notes another name or address of one that is there.
+    /// Adds a server as a non-voter, or updates the name or address of an existing one.
     Add(RaftPeer),
-    /// Has a server vote.
+    /// Makes a server a voter.
     Promote(u64),
-    /// Takes the vote from a server.
+    /// Makes a server a non-voter.
     Demote(u64),
     Remove(u64),
-    /// Hands leadership to this server, or to any other voter.
+    /// Transfers leadership to the given server, or to any other voter if `None`.
     Lead(Option<u64>),
 }
 
-/// What a server says of itself when another one asks.
+/// The status that a server reports about itself to other servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerReport {
     pub id: u64,
-    /// Time since it heard the leader.
+    /// Time since the server's last contact with the leader.
     pub last_contact: Duration,
-    /// The index of its last log entry.
+    /// Index of the server's last log entry.
     pub last_log: u64,
-    /// The term of that entry.
     pub last_log_term: u64,
-    /// Whether its disk and consensus work.
+    /// Whether the server's disk and Raft node are working.
     pub is_sound: bool,
     /// Time since `is_sound` last changed.
     #[serde(default)]
     pub unchanged_for: Duration,
-    /// How many times as long as on a fast network heartbeats and elections have to take for it; 0 where it does not say.
+    /// Factor by which this server needs heartbeat and election timing slowed, relative to a fast
+    /// network; 0 if not reported.
     #[serde(default)]
     pub pace: u32,
-    /// Whether it accepts no writes for want of room on its disk.
+    /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
     pub is_disk_full: bool,
-    /// The commands that it supports; `None` from version 0.1.0.
+    /// The commands that the server supports; `None` if it runs version 0.1.0.
     #[serde(default)]
     pub level: Option<CommandLevel>,
 }
@@ -80,56 +79,54 @@ pub struct ClusterIdentity {
     pub servers: BTreeMap<NodeName, u64>,
 }
 
-/// The servers and the progress of this machine's log. A machine that is no server knows the peers and the leader only.
+/// The cluster's servers and the progress of the local log. A client agent knows only the peers and
+/// the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterStatus {
     pub peers: Vec<RaftPeer>,
-    /// The number of the leader, if there is one.
+    /// Raft ID of the leader, if there is one.
     pub leader: Option<u64>,
-    /// Whether that is this machine.
+    /// Whether the local server is the leader.
     pub is_leader: bool,
     /// Time since the leader's last message; zero on the leader itself.
     pub last_contact: Duration,
-    /// The current Raft term.
     pub term: u64,
-    /// The index of the last log entry.
+    /// Index of the last log entry.
     pub last_log: u64,
     pub last_log_term: u64,
-    /// The index of the last committed log entry.
     pub commit_index: u64,
-    /// The index of the last log entry that is in the catalog.
+    /// Index of the last log entry applied to the catalog.
     pub applied_index: u64,
-    /// The index of the last log entry that is in the saved state.
+    /// Index of the last log entry included in the snapshot.
     pub snapshot_index: u64,
     pub snapshot_term: u64,
-    /// The index of the log entry that lists the servers.
+    /// Index of the log entry that contains the current membership.
     pub membership_index: u64,
-    /// Whether this machine's disk and consensus work.
+    /// Whether the local disk and Raft node are working.
     pub is_sound: bool,
     /// Time since `is_sound` last changed.
     pub unchanged_for: Duration,
-    /// The time between two heartbeats of a leader.
     pub heartbeat_interval: Duration,
-    /// Whether this machine accepts no writes for want of room on its disk.
+    /// Whether the local server rejects writes because its disk is full.
     pub is_disk_full: bool,
-    /// What each of the other servers said in the last seconds; a server that is missing did not answer.
+    /// Reports received from the other servers in the last few seconds. Servers that did not
+    /// respond are absent.
     pub reports: Vec<PeerReport>,
 }
 
-/// Whether this machine hears the leader: every answer to a read says so in its headers.
+/// The local agent's contact with the leader, which every read response reports in its headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderContact {
-    /// Whether there is a leader.
     pub has_leader: bool,
     /// Time since the leader's last message; zero on the leader itself.
     pub last_contact: Duration,
-    /// Whether the published View is already as fresh as [`ReadConsistency::Lease`] asks for, so that a read need not wait.
-    /// False in case of doubt.
+    /// Whether the published view already satisfies [`ReadConsistency::Lease`], so that a read need
+    /// not wait. `false` if in doubt.
     pub has_lease: bool,
 }
 
 impl ClusterStatus {
-    /// What this server, of number `id`, says of itself.
+    /// Builds the report for the local server, whose Raft ID is `id`.
     #[must_use]
     pub fn local_report(&self, id: u64) -> PeerReport {
         PeerReport {
@@ -145,7 +142,6 @@ impl ClusterStatus {
         }
     }
 
-    /// The leader's address, if there is a leader.
     #[must_use]
     pub fn leader_address(&self) -> Option<SocketAddr> {
         let leader = self.leader?;

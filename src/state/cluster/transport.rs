@@ -1,4 +1,5 @@
-//! Call → answer of another agent. The network implements it (`rpc`), and tests do in memory.
+//! Defines the RPC interface between agents. The `rpc` module implements it over the network, and
+//! tests implement it in memory.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -6,17 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// What another agent answers, once it is known.
+/// The pending response to an RPC.
 pub type RpcFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, RpcError>> + Send + 'a>>;
 
-/// The way to other agents.
+/// Sends RPCs to other agents.
 pub trait RpcTransport: Send + Sync + 'static {
-    /// Sends a call to the agent whose RPC is reached at `to`, and returns its answer. Dropping the future takes the
-    /// call back as far as that is still possible.
+    /// Sends a call to the agent at `to` and returns its response. Dropping the future cancels the
+    /// call if that is still possible.
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_>;
 }
 
-/// A network without any other agent.
+/// A transport that fails every call, for an agent without peers.
 #[derive(Clone, Copy, Debug)]
 pub struct NullTransport;
 
@@ -27,105 +28,96 @@ impl RpcTransport for NullTransport {
     }
 }
 
-/// Answers the calls of other agents.
+/// Handles RPCs from other agents.
 pub trait RpcHandler: Send + Sync + 'static {
-    /// Answers one call. Its caller may go away meanwhile, and the future is dropped then.
+    /// Handles one call. The future is dropped if the caller cancels or disconnects.
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_>;
 }
 
-/// A question or an order for another agent.
+/// A request to another agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RpcCall {
-    /// What is asked for.
     pub method: RpcMethod,
-    /// What belongs to it: MessagePack with field names, so that a newer agent may add fields.
+    /// The arguments as MessagePack with field names, so that newer agents can add fields.
     pub body: Bytes,
-    /// How long the caller waits for an answer.
+    /// How long the caller waits for the response.
     pub timeout: Duration,
-    /// How long the call may wait for a connection. After that it is [`RpcError::Unsent`], and may go to another agent.
+    /// How long to wait for a connection. After that the call fails with [`RpcError::Unsent`] and
+    /// can be sent to another agent.
     pub connect_timeout: Duration,
 }
 
-/// What can be asked of another agent. The numbers are what the network carries: a new method gets a new number, and none
-/// is used again.
+/// An RPC method. The discriminants are sent on the wire, so a new method needs a new number and
+/// numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum RpcMethod {
-    /// Raft: would you vote for me?
+    /// A Raft pre-vote request.
     PreVote = 1,
-    /// Raft: vote for me.
+    /// A Raft vote request.
     Vote = 2,
-    /// Raft: I am still the leader. An [`RpcMethod::Append`] without entries.
+    /// A Raft heartbeat: an [`RpcMethod::Append`] without entries.
     Heartbeat = 3,
-    /// Raft: add these entries to your log.
+    /// Appends entries to a follower's Raft log.
     Append = 4,
-    /// Raft: a part of the whole state, for a server that the log cannot bring up to date.
+    /// Sends a snapshot chunk to a server that cannot catch up from the Raft log.
     InstallSnapshot = 5,
-    /// Raft: take over as the leader.
+    /// Asks a server to take over Raft leadership.
     TransferLeadership = 6,
-    /// Found a cluster with me, of these servers.
+    /// Asks a server to bootstrap a cluster with the given servers.
     Bootstrap = 7,
-    /// Get a Command agreed on.
+    /// Submits a command for replication.
     Propose = 8,
-    /// Start the TTL of a session anew.
+    /// Restarts the TTL of a session.
     RenewSession = 9,
     ChangePeers = 10,
-    /// Say up to which entry the catalog must be for a fresh read.
+    /// Requests the log index that the catalog must reach before a consistent read.
     Barrier = 11,
-    /// Say how far your log is.
+    /// Requests the progress of a server's log.
     Progress = 12,
-    /// From an agent that is no server: do this for me, whoever leads.
+    /// A client agent's request for the leader, which any server accepts.
     ClientRequest = 13,
-    /// From an agent that is no server: say when a part of the catalog is other than what I know of it.
+    /// A client agent's request that waits until part of the catalog differs from its cached copy.
     Subscribe = 14,
-    /// From an agent that is no server: answer a DNS query for me.
+    /// A client agent's request to answer a DNS query.
     Resolve = 15,
-    /// As [`RpcMethod::Subscribe`], but about tokens of the primary datacenter.
+    /// Like [`RpcMethod::Subscribe`], but for tokens of the primary datacenter.
     SubscribePrimary = 16,
-    /// From another datacenter: say when one of your tokens is other than what I know of it.
+    /// A request from another datacenter that waits until a token differs from its cached copy.
     SubscribeCrossDc = 17,
-    /// From any agent: say what you remember outside of the catalog.
+    /// Requests diagnostic data that is kept outside the catalog. Any agent may send it.
     Diagnostics = 18,
 }
 
-/// A connection of its own for what must not wait behind something else.
+/// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RpcLane {
-    /// Votes and signs of life: a late one costs a leader.
+    /// Votes and heartbeats. Delaying them can depose the leader.
     Urgent,
-    /// Entries of the log.
+    /// Raft log replication.
     Log,
     State,
-    /// What clients asked for.
+    /// Requests on behalf of clients.
     Requests,
-    /// No calls but HTTP/2, for the requests that an agent that is no server passes on.
+    /// HTTP/2 instead of RPC calls, for the API requests that a client agent relays.
     Http,
 }
 
-/// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// The other agent did not get it, so it may be sent again.
+    /// The other agent did not receive the call, so it is safe to retry.
     #[error("cannot reach {to}: {reason}")]
-    Unsent {
-        to: SocketAddr,
-        /// Why it was not reached.
-        reason: String,
-    },
-    /// The other agent may have done what was asked for.
+    Unsent { to: SocketAddr, reason: String },
+    /// No response arrived, but the other agent may have executed the call.
     #[error("no answer from {to}: {reason}")]
-    Unanswered {
-        to: SocketAddr,
-        /// What became of the connection.
-        reason: String,
-    },
-    /// The other agent got it, did nothing, and says why.
+    Unanswered { to: SocketAddr, reason: String },
+    /// The other agent received the call and rejected it without executing it.
     #[error("{0}")]
     Refused(String),
 }
 
 impl RpcMethod {
-    /// All methods, in the order of their numbers.
+    /// All methods, in numeric order.
     pub const ALL: [Self; 18] = [
         Self::PreVote,
         Self::Vote,
@@ -147,13 +139,14 @@ impl RpcMethod {
         Self::Diagnostics,
     ];
 
-    /// The method with this number; a newer agent may send one that this version does not know.
+    /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
     #[must_use]
     pub fn from_u8(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|method| *method as u8 == number)
     }
 
-    /// Whether agents make such calls that are no servers of this datacenter. The servers ask for tokens then.
+    /// Returns whether agents other than this datacenter's servers may call this method. Servers
+    /// check ACL tokens for such calls.
     #[must_use]
     pub fn is_open_to_clients(self) -> bool {
         matches!(
@@ -167,7 +160,7 @@ impl RpcMethod {
         )
     }
 
-    /// The connection that carries it.
+    /// Returns the lane that carries this method.
     #[must_use]
     pub fn lane(self) -> RpcLane {
         match self {

@@ -1,9 +1,9 @@
-//! Applied batches → immutable Views, and wake-ups for those who wait for a change.
+//! Publishes an immutable view after each applied batch, and wakes the tasks that wait for changes.
 //!
-//! The room that applies commands holds the [`ViewPublisher`]; everything that reads the catalog has a clone of the
-//! [`ViewReader`]. Reading is one pointer load and takes no lock.
+//! The component that applies commands owns the [`ViewPublisher`]. Every reader of the catalog has
+//! a clone of the [`ViewReader`]. A read is a single lock-free pointer load.
 //!
-//! Deliberately absent: anything asynchronous but `tokio::sync`.
+//! This module has no async code other than `tokio::sync`.
 
 mod view;
 

@@ -1,4 +1,5 @@
-//! Applied commands → an immutable View for all readers: one pointer swap for each batch.
+//! Shares the current immutable view with all readers, using one pointer swap per batch of
+//! commands.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +11,8 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::model::lock::lock;
 
-/// Makes a connected [`ViewPublisher`] and [`ViewReader`]. Until the first View is published, readers see one that is not ready.
+/// Creates a connected [`ViewPublisher`] and [`ViewReader`]. Readers see an unready view until the
+/// first one is published.
 #[must_use]
 pub fn view_channel() -> (ViewPublisher, ViewReader) {
     let shared = Arc::new(ViewChannelInner {
@@ -22,28 +24,27 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
     (ViewPublisher { shared: Arc::clone(&shared) }, ViewReader { shared })
 }
 
-/// What both ends share.
 struct ViewChannelInner {
     current: ArcSwap<View>,
     waiters: TopicWaiters,
-    /// Sessions that ended while they held locks, until the log reports them.
+    /// Sessions that ended while holding locks and have not been logged yet.
     ended_sessions: Mutex<Vec<InvalidatedSession>>,
     history: ChangeHistory,
 }
 
-/// Publishes Views. There is one, and the part that applies commands owns it.
+/// The single publisher of views, owned by the component that applies commands.
 pub struct ViewPublisher {
     shared: Arc<ViewChannelInner>,
 }
 
 impl ViewPublisher {
-    /// Publishes a View, then wakes the waiters for these topics.
+    /// Publishes a view, then wakes the waiters for `topics`.
     pub fn publish<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake(topics);
     }
 
-    /// Publishes a View, then wakes the waiters for whatever changed.
+    /// Publishes a view, then wakes the waiters affected by `changes`.
     pub fn publish_changes(&self, view: View, changes: &Changes) {
         if !changes.invalidated_sessions.is_empty() {
             let mut ended = lock(&self.shared.ended_sessions);
@@ -54,34 +55,35 @@ impl ViewPublisher {
         if changes.is_full_reset { self.replace(view) } else { self.publish(view, &changes.topics) }
     }
 
-    /// Publishes a View that replaces everything, as after a restore, and wakes all waiters.
+    /// Publishes an entirely new view, as after a restore, and wakes all waiters.
     pub fn replace(&self, view: View) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake_all();
     }
 }
 
-/// Reads the published View; clones read the same one.
+/// A cloneable handle for reading the published view.
 #[derive(Clone)]
 pub struct ViewReader {
     shared: Arc<ViewChannelInner>,
 }
 
 impl ViewReader {
-    /// The newest View, without a lock. Hold it for one answer, not across an `await`: it keeps old state in memory.
+    /// Returns the current view without locking. Do not hold the guard across an `await`, since it
+    /// keeps old state in memory.
     #[must_use]
     pub fn load(&self) -> Guard<Arc<View>> {
         self.shared.current.load()
     }
 
-    /// The newest View, for uses that need it across an `await`.
+    /// Returns the current view as an `Arc` that can be held across an `await`.
     #[must_use]
     pub fn load_full(&self) -> Arc<View> {
         self.shared.current.load_full()
     }
 
-    /// Registers a waiter for these topics. Do so *before* you load the View: otherwise a change between the two is
-    /// missed.
+    /// Registers a waiter for these topics. Do so *before* you load the View: otherwise a change
+    /// between the two is missed.
     pub fn register_waiter(&self, topics: Vec<Topic>) -> TopicWaiter {
         self.shared.waiters.register(topics)
     }
@@ -92,13 +94,14 @@ impl ViewReader {
         std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 
-    /// The last changes of nodes, services and checks, where the whole catalog is published.
+    /// Returns the recent changes to nodes, services and checks. Populated only if the full catalog
+    /// is published here.
     #[must_use]
     pub fn history(&self) -> &ChangeHistory {
         &self.shared.history
     }
 
-    /// How many blocking queries wait.
+    /// Returns the number of waiting blocking queries.
     #[must_use]
     pub fn waiter_count(&self) -> usize {
         self.shared.waiters.count()

@@ -1,4 +1,4 @@
-//! What the leader does with servers by itself: set, or set if nobody else did.
+//! Applies changes to the autopilot configuration, optionally with check-and-set.
 
 use std::sync::Arc;
 
@@ -10,24 +10,25 @@ use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Settings, and what must be true for them to be stored.
+/// Payload of the command that sets the autopilot configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AutopilotSet {
     pub settings: AutopilotConfig,
-    /// Check-and-set: the revision that they must have, 0 for "there must be none".
+    /// Check-and-set: the required revision of the stored configuration. 0 requires that none is
+    /// stored.
     #[serde(default)]
     pub cas: Option<Revision>,
 }
 
 impl Catalog {
-    /// What the leader does with servers by itself.
+    /// Returns the stored autopilot configuration, if any.
     #[must_use]
     pub fn autopilot(&self) -> Option<&Arc<AutopilotEntry>> {
         self.autopilot.as_ref()
     }
 }
 
-/// Puts settings in place. Those that are there already keep their revision.
+/// Stores the autopilot configuration. An unchanged configuration keeps its revision.
 pub(super) fn set_config(
     catalog: &mut Catalog,
     revision: Revision,

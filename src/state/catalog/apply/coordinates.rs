@@ -1,4 +1,4 @@
-//! Coordinates: nodes say where they are in the network.
+//! Applies updates to the network coordinates of nodes.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Notes where a node is. One that is not there may have gone while the message was under way.
+/// Sets a node's coordinate. Ignores an unknown node, which may have been deregistered while the
+/// update was in flight.
 pub(super) fn update_coordinate(
     catalog: &mut Catalog,
     revision: Revision,
@@ -39,7 +40,6 @@ pub(super) fn update_coordinate(
     Reply::Done(revision)
 }
 
-/// Forgets where a node was.
 pub(super) fn remove_coordinates(
     catalog: &mut Catalog,
     revision: Revision,

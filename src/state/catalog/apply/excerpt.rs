@@ -1,4 +1,5 @@
-//! Excerpts in the catalog of an agent that is no server: they take the place of Commands there.
+//! Applies excerpts received from the servers to a client agent's catalog. Client agents do not
+//! apply commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +19,11 @@ use crate::catalog::excerpt::NodeExcerpt;
 use crate::catalog::reply::{Changes, Topic};
 use crate::catalog::state::Catalog;
 
-/// Puts a node with all that is held about it in the place of what was there; nothing where nothing is held any more.
-/// `revision` is the agent's own and above all before it, since two servers may tell parts of one change. Nodes,
-/// services and checks keep the revisions that the servers gave them.
+/// Replaces a cached node, including its services and checks, or removes it if `after` is `None`.
+///
+/// `revision` is local to the agent and must exceed all earlier ones, because two servers may each
+/// deliver part of the same change. Nodes, services and checks keep the revisions assigned by the
+/// servers.
 pub fn put_node_excerpt(
     catalog: &mut Catalog,
     revision: Revision,
@@ -36,7 +39,7 @@ pub fn put_node_excerpt(
     changes
 }
 
-/// Puts what a token grants in the place of what was known of it; nothing where nobody has the secret.
+/// Replaces the cached grants of a token. `None` means that no token has this secret.
 pub fn put_cached_grants(
     catalog: &mut Catalog,
     revision: Revision,
@@ -52,7 +55,8 @@ pub fn put_cached_grants(
     Changes { topics: [Topic::Acl].into(), ..Changes::default() }
 }
 
-/// Counts on without a change, so that whoever compares revisions looks again.
+/// Advances the revision without changing any data, so that readers that compare revisions read the
+/// catalog again.
 pub fn advance_revision(catalog: &mut Catalog, revision: Revision) {
     catalog.tables.applied = catalog.tables.applied.max(revision);
 }
@@ -82,7 +86,7 @@ fn replace_node(
     }
 }
 
-/// Removes services and checks that the node does not have any more, and services that have another name now.
+/// Removes the services and checks that the node no longer has, and the services that were renamed.
 fn remove_missing(
     catalog: &mut Catalog,
     revision: Revision,
@@ -113,7 +117,7 @@ fn put_node_info(
     if catalog.nodes.get(&node.name).is_some_and(|entry| entry.node == *node) {
         return;
     }
-    // The machine had another name before.
+    // If the node was renamed, remove the entry under its old name.
     if let Some(old) = other_node_with_id(catalog, node).map(|old| old.name.clone()) {
         remove_node(catalog, revision, &old, changes);
     }
@@ -124,13 +128,13 @@ fn put_node_info(
     record_service_changes(catalog, &node.name, None, changes);
 }
 
-/// Whether a machine has another name since: an excerpt that is about to be renewed may still have the old one.
+/// Returns whether `node` has since been renamed. An outdated excerpt may still carry the old name.
 fn is_renamed(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)
 }
 
-/// The machine under its other name.
+/// Returns the node that has the same ID but a different name.
 fn other_node_with_id<'c>(catalog: &'c Catalog, node: &Node) -> Option<&'c Arc<Node>> {
     let name = catalog.node_ids.get(&node.id).filter(|name| **name != node.name)?;
     catalog.nodes.get(name).map(|entry| &entry.node)

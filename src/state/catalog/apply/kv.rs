@@ -1,4 +1,5 @@
-//! Keys and values: set, lock, delete, and the tombstones that keep indexes from going backwards.
+//! Applies key/value commands, and maintains the tombstones that keep blocking-query indexes
+//! monotonic.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::catalog::reply::{Changes, LockFailure, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Puts a value under a key. A value that is there already keeps its revision and wakes nobody; who holds
-/// the lock keeps it.
+/// Sets a key's value without affecting its lock. An unchanged key keeps its revision and wakes no
+/// watchers.
 pub(super) fn set_key(
     catalog: &mut Catalog,
     revision: Revision,
@@ -22,7 +23,7 @@ pub(super) fn set_key(
 ) -> Reply {
     let before = catalog.kv.get(&set.key).cloned();
     let modified = before.as_ref().map(|entry| entry.modify_revision).unwrap_or_default();
-    // Revision 0 is "must not exist", and what does not exist has revision 0.
+    // A missing key has revision 0, so a check-and-set with 0 means "must not exist".
     if set.cas.is_some_and(|cas| cas != modified) {
         return Reply::CasMismatch;
     }
@@ -40,7 +41,7 @@ pub(super) fn set_key(
     Reply::Done(revision)
 }
 
-/// Puts a value under a key for who has its lock or gets it now.
+/// Acquires a key's lock and sets its value. Also succeeds if the session already holds the lock.
 pub(super) fn acquire_lock(
     catalog: &mut Catalog,
     revision: Revision,
@@ -66,7 +67,7 @@ pub(super) fn acquire_lock(
     Reply::Done(revision)
 }
 
-/// Puts a value under a key for who has its lock, and frees that.
+/// Releases a key's lock and sets its value. Fails unless the session holds the lock.
 pub(super) fn release_lock(
     catalog: &mut Catalog,
     revision: Revision,
@@ -84,7 +85,7 @@ pub(super) fn release_lock(
     Reply::Done(revision)
 }
 
-/// Frees a lock whose holder is gone; the value stays.
+/// Releases the lock of an invalidated session, keeping the key's value.
 pub(super) fn force_unlock(
     catalog: &mut Catalog,
     revision: Revision,
@@ -96,7 +97,7 @@ pub(super) fn force_unlock(
     store_pair(catalog, revision, Some(&before), after, changes);
 }
 
-/// Takes a key away and says so.
+/// Deletes a key, leaves a tombstone and records the change.
 pub(super) fn remove_key(
     catalog: &mut Catalog,
     revision: Revision,
@@ -127,8 +128,8 @@ fn pair_from_lock(
     }
 }
 
-/// Puts an entry in the place of another one, which it shares the time of creation with. One that is there
-/// already keeps its revision and wakes nobody.
+/// Replaces `before` with `after`, preserving the create revision. An unchanged pair keeps its
+/// revision and wakes no watchers.
 fn store_pair(
     catalog: &mut Catalog,
     revision: Revision,
@@ -152,7 +153,7 @@ fn store_pair(
     changes.topics.insert(Topic::Key(key));
 }
 
-/// Takes a key away. A check-and-set on a key that is not there succeeds, as Consul's does.
+/// Deletes a key. As in Consul, a check-and-set on a missing key succeeds.
 pub(super) fn delete_key(
     catalog: &mut Catalog,
     revision: Revision,
@@ -167,8 +168,11 @@ pub(super) fn delete_key(
     Reply::Done(revision)
 }
 
-/// Takes all keys away that begin with a text. One tombstone stands for all of them, as in Consul: what is asked below it
-/// has the index of the whole store then. Without a text, there is no key that it could stand at, and no need for one.
+/// Deletes all keys with a given prefix.
+///
+/// As in Consul, a single tombstone at the prefix covers all of them, so queries for a longer
+/// prefix return the index of the whole store. The empty prefix is not a valid key and needs no
+/// tombstone.
 pub(super) fn delete_tree(
     catalog: &mut Catalog,
     revision: Revision,
@@ -194,14 +198,14 @@ pub(super) fn delete_tree(
         changes.rows.insert(RowKey::Tombstone(key));
     }
     catalog.tables.kv = revision;
-    // One row and one topic for all: naming each of a million keys would cost more than the deletion.
+    // Record only the prefix: listing up to a million keys would cost more than deleting them.
     changes.deleted_trees.insert(tree.prefix.clone());
     changes.topics.insert(Topic::KeyTree(tree.prefix.clone()));
     Reply::Done(revision)
 }
 
-/// Forgets deletions. Every key that is not there counts as deleted at the newest forgotten one, so
-/// indexes stay monotonic without the tombstones.
+/// Removes old tombstones. To keep indexes monotonic, every missing key is then treated as deleted
+/// at the revision of the newest removed tombstone.
 pub(super) fn reap_tombstones(
     catalog: &mut Catalog,
     revision: Revision,

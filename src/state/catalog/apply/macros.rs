@@ -1,4 +1,4 @@
-//! The list of Commands in `apply/mod.rs` → the enum, and all that differs between its variants.
+//! Generates the `Command` enum and its per-variant methods from the list in `apply/mod.rs`.
 
 macro_rules! commands {
     (|$it:ident| $(
@@ -9,12 +9,13 @@ macro_rules! commands {
             description: $description:expr,
         }
     )+) => {
-        /// A change to the catalog, as it is replicated; [`crate::catalog::command`] has the rules of its encoding.
+        /// A replicated change to the catalog. See [`crate::catalog::command`] for the encoding
+        /// rules.
         #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
         #[serde(tag = "op", rename_all = "snake_case")]
         pub enum Command {
             $($(#[$doc])* $name($payload),)+
-            /// A command of a newer version. The state machine stops before it.
+            /// A command from a newer version. The state machine stops instead of applying it.
             #[serde(other)]
             Unknown,
         }
@@ -28,7 +29,7 @@ macro_rules! commands {
                 }
             }
 
-            /// The names under which its times are measured, if they are.
+            /// Returns the names of this command's timer metrics, or `None` if it is not measured.
             #[must_use]
             pub fn metrics(&self) -> Option<CommandMetricNames> {
                 match self {
@@ -37,7 +38,8 @@ macro_rules! commands {
                 }
             }
 
-            /// Says what it does, without its values, which may be secret.
+            /// Returns a short description of the command. Values are omitted because they may be
+            /// secret.
             #[must_use]
             pub fn describe(&self) -> String {
                 match self {
@@ -51,14 +53,14 @@ macro_rules! commands {
 
 pub(super) use commands;
 
-/// The metrics of one kind of command.
 #[derive(Clone, Copy)]
 pub struct CommandMetricNames {
-    /// The time until a command is agreed on and applied. Only what Consul has an endpoint for has such a name.
+    /// Timer from proposing a command until it is committed and applied. Only set if Consul has an
+    /// endpoint for the command.
     pub propose_timer: Option<&'static str>,
-    /// The time in which the catalog takes it.
+    /// Timer for applying the command to the catalog.
     pub apply_timer: &'static str,
-    /// The operation, where one name stands for several.
+    /// Distinguishes commands that share a timer name.
     pub operation: &'static str,
 }
 

@@ -1,8 +1,8 @@
-//! `Command × Catalog → Reply + Changes`, at one log position. Pure: the same catalog and command give
-//! the same result on every peer.
+//! Applies commands to the catalog. The same catalog and command produce the same result on every
+//! server.
 //!
-//! The maps of the catalog change in `catalog/edit.rs` (nodes, services, checks) and `catalog/edit_locks.rs` (keys,
-//! sessions, locks).
+//! The catalog's maps are modified in `catalog/edit.rs` (nodes, services, checks) and
+//! `catalog/edit_locks.rs` (keys, sessions, locks).
 
 mod macros;
 
@@ -54,10 +54,11 @@ use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Applies one command at `revision`, the position that the log gave it, which was proposed at `now`.
+/// Applies one command. `revision` is derived from its log position, and `now` is the time at which
+/// it was proposed.
 ///
-/// A command that is refused, or that changes nothing, touches no topic, and no row but the tables' own and
-/// those of lock delays that have passed.
+/// A rejected or no-op command notifies no topic. It only changes the `Tables` row and the rows of
+/// expired lock delays.
 pub fn apply(
     catalog: &mut Catalog,
     revision: Revision,
@@ -75,64 +76,65 @@ pub fn apply(
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
     }
-    // A backup that was restored may be ahead of the log; whoever counts goes on from there.
+    // A restored backup may be ahead of the log, in which case revisions continue from the
+    // backup's.
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
 }
 
-// For each Command: the function that applies it, its metrics, and how `operator recover` shows it.
+// Each entry defines a command's handler, its metrics, and the description that `operator recover`
+// prints.
 commands! {
     |it|
-    /// Puts a node, one of its services and some of its checks in place.
+    /// Creates or updates a node, one of its services and any number of its checks.
     Register(Box<Registration>) {
         handler: registration::register(it),
         metrics: endpoint_metrics("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
-    /// The same, but a node that is there stays as it is: said by who knows less of it than its agent.
+    /// Like `Register`, but leaves an existing node unchanged. For callers that know less about the
+    /// node than its agent does.
     Welcome(Box<Registration>) {
         handler: registration::register_keeping_node(it),
         metrics: endpoint_metrics("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
-    /// Takes a node, a service or a check away.
+    /// Deletes a node, a service or a check.
     Deregister(Deregistration) {
         handler: registration::deregister(it),
         metrics: endpoint_metrics("consul.catalog.deregister", "consul.fsm.deregister", ""),
         description: it.describe(),
     }
-    /// Puts a value under a key.
     KvSet(KvSet) {
         handler: kv::set_key(it),
         metrics: kv_metrics(if it.cas.is_some() { "cas" } else { "set" }),
         description: format!("set key `{}`", it.key),
     }
-    /// Puts a value under a key and takes its lock.
+    /// Sets a key's value and acquires its lock.
     KvAcquire(KvLock) {
         handler: kv::acquire_lock(it),
         metrics: kv_metrics("lock"),
         description: format!("lock key `{}`", it.key),
     }
-    /// Puts a value under a key and gives its lock back.
+    /// Sets a key's value and releases its lock.
     KvRelease(KvLock) {
         handler: kv::release_lock(it),
         metrics: kv_metrics("unlock"),
         description: format!("unlock key `{}`", it.key),
     }
-    /// Takes a key away.
     KvDelete(KvDelete) {
         handler: kv::delete_key(it),
         metrics: kv_metrics(if it.cas.is_some() { "delete-cas" } else { "delete" }),
         description: format!("delete key `{}`", it.key),
     }
-    /// Takes all keys away that begin with a text.
+    /// Deletes all keys with a given prefix.
     KvDeleteTree(KvDeleteTree) {
         handler: kv::delete_tree(it),
         metrics: kv_metrics("delete-tree"),
         description: format!("delete keys below `{}`", String::from_utf8_lossy(it.prefix.as_bytes())),
     }
-    /// Begins a session. Its revisions are ignored.
+    /// Creates a session. The revisions in the payload are ignored.
     SessionCreate(Box<Session>) {
         handler: session::create(it),
         metrics: endpoint_metrics("consul.session.apply", "consul.fsm.session", "create"),
@@ -143,79 +145,77 @@ commands! {
         metrics: endpoint_metrics("consul.session.apply", "consul.fsm.session", "destroy"),
         description: format!("destroy session {}", it.id),
     }
-    /// Does several things together or none of them, in their order.
+    /// Applies several operations atomically, in order.
     Transact(Transaction) {
         handler: transaction::apply_transaction(&it.operations),
         metrics: endpoint_metrics("consul.txn.apply", "consul.fsm.txn", ""),
         description: format!("a transaction of {} operations", it.operations.len()),
     }
-    /// Forgets deletions up to a revision.
+    /// Removes the tombstones of deleted keys up to a revision.
     ReapTombstones(ReapTombstones) {
         handler: kv::reap_tombstones(it),
         metrics: fsm_metrics("consul.fsm.tombstone", "reap"),
         description: "forget old deletions",
     }
-    /// Says where a node is in the network.
+    /// Sets a node's network coordinate.
     UpdateCoordinate(Box<CoordinateUpdate>) {
         handler: coordinates::update_coordinate(it),
         metrics: fsm_metrics("consul.fsm.coordinate.batch-update", ""),
         description: format!("coordinate of node `{}`", it.node),
     }
-    /// Changes what the leader does with servers by itself.
+    /// Sets the autopilot configuration.
     AutopilotSet(AutopilotSet) {
         handler: autopilot::set_config(it),
         metrics: fsm_metrics("consul.fsm.autopilot", ""),
         description: "change the settings of autopilot",
     }
-    /// Sets a part of a backup aside.
+    /// Stages one part of a backup for a later `Restore`.
     StagePart(StageRestorePart) {
         handler: restore::stage_part(it),
         metrics: None,
         description: "a part of a restore",
     }
-    /// Puts the backup whose parts were set aside in the place of everything.
+    /// Replaces the entire state with the staged backup.
     Restore(CommitRestore) {
         handler: restore::restore(it),
         metrics: fsm_metrics("consul.raft.fsm.restore", ""),
         description: "restore a snapshot",
     }
-    /// Forgets the parts of a restore that nobody goes on with.
+    /// Discards the staged parts of an abandoned restore.
     DropStaged(AbortRestore) {
         handler: restore::drop_staged(it),
         metrics: None,
         description: "a part of a restore",
     }
-    /// Stores a prepared query under a new id.
     PreparedQueryCreate(Box<PreparedQuery>) {
         handler: prepared_query::create(it),
         metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "create"),
         description: "create a prepared query",
     }
-    /// Puts a prepared query in the place of the one with its id.
+    /// Replaces the prepared query that has the same ID.
     PreparedQueryUpdate(Box<PreparedQuery>) {
         handler: prepared_query::update(it),
         metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "update"),
         description: "change a prepared query",
     }
-    /// Takes a prepared query away.
     PreparedQueryDelete(PreparedQueryDelete) {
         handler: prepared_query::delete(it),
         metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "delete"),
         description: "delete a prepared query",
     }
-    /// Stores the first token that may do everything.
+    /// Stores the initial management token.
     AclBootstrap(Box<AclBootstrap>) {
         handler: acl::bootstrap(it),
         metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
         description: "store a token",
     }
-    /// Puts a token in place.
+    /// Creates or updates a token.
     AclTokenSet(Box<AclToken>) {
         handler: acl::put_token(it),
         metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
         description: "store a token",
     }
-    /// Stores the token of who logged in.
+    /// Stores the token created by a login through an auth method.
     AclLogin(Box<AclLogin>) {
         handler: auth_method::log_in(it),
         metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
@@ -226,7 +226,7 @@ commands! {
         metrics: fsm_metrics("consul.fsm.acl.token", "delete"),
         description: "delete a token",
     }
-    /// Puts a policy in place.
+    /// Creates or updates a policy.
     AclPolicySet(Box<AclPolicy>) {
         handler: acl::put_policy(it),
         metrics: fsm_metrics("consul.fsm.acl.policy", "upsert"),
@@ -237,7 +237,7 @@ commands! {
         metrics: fsm_metrics("consul.fsm.acl.policy", "delete"),
         description: "delete a policy",
     }
-    /// Puts a role in place.
+    /// Creates or updates a role.
     AclRoleSet(Box<AclRole>) {
         handler: acl::put_role(it),
         metrics: fsm_metrics("consul.fsm.acl.role", "upsert"),
@@ -248,7 +248,7 @@ commands! {
         metrics: fsm_metrics("consul.fsm.acl.role", "delete"),
         description: "delete a role",
     }
-    /// Puts an auth method in place.
+    /// Creates or updates an auth method.
     AuthMethodSet(Box<AuthMethod>) {
         handler: auth_method::put_method(it),
         metrics: fsm_metrics("consul.fsm.acl.authmethod", "upsert"),
@@ -260,25 +260,25 @@ commands! {
         metrics: fsm_metrics("consul.fsm.acl.authmethod", "delete"),
         description: "delete an auth method",
     }
-    /// Puts a binding rule in place.
+    /// Creates or updates a binding rule.
     BindingRuleSet(Box<BindingRule>) {
         handler: auth_method::put_rule(it),
         metrics: fsm_metrics("consul.fsm.acl.bindingrule", "upsert"),
         description: "store a binding rule",
     }
-    /// Deletes a binding rule.
     BindingRuleDelete(AclDelete) {
         handler: auth_method::delete_rule(&it.id),
         metrics: fsm_metrics("consul.fsm.acl.bindingrule", "delete"),
         description: "delete a binding rule",
     }
-    /// Changes records of a zone, if its prerequisites hold.
+    /// Applies a dynamic DNS update to a zone if the update's prerequisites are met.
     ZoneUpdate(Box<ZoneUpdate>) {
         handler: zones::update_zone(it),
         metrics: fsm_metrics("consul.fsm.zone", "update"),
         description: format!("update zone `{}`", it.zone),
     }
-    /// Gives the live domain a new serial.
+    /// Advances the SOA serial of the service discovery domain after a server's DNS settings
+    /// changed.
     DnsSettingsChanged(DnsSettingsChanged) {
         handler: serial::record_dns_settings(it.digest),
         metrics: None,

@@ -1,4 +1,4 @@
-//! Prepared queries: put and delete.
+//! Applies the commands that create, update and delete prepared queries.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Stores a query under a new id. One that is there under it already is the same command once more.
+/// Stores a query under a new ID. If the ID already exists, the command is a duplicate and is not
+/// rejected.
 pub(super) fn create(
     catalog: &mut Catalog,
     revision: Revision,
@@ -25,7 +26,7 @@ pub(super) fn create(
     Reply::Done(revision)
 }
 
-/// Puts a query in the place of what is there under its id.
+/// Replaces an existing query. Rejects an unknown ID.
 pub(super) fn update(
     catalog: &mut Catalog,
     revision: Revision,
@@ -38,7 +39,6 @@ pub(super) fn update(
     create(catalog, revision, query, changes)
 }
 
-/// Takes a query away.
 pub(super) fn delete(
     catalog: &mut Catalog,
     revision: Revision,
@@ -53,7 +53,7 @@ pub(super) fn delete(
     Reply::Done(revision)
 }
 
-/// Takes the queries away that were to end with a session.
+/// Deletes the queries that are bound to a session.
 pub(super) fn delete_for_session(
     catalog: &mut Catalog,
     revision: Revision,
@@ -66,7 +66,8 @@ pub(super) fn delete_for_session(
     }
 }
 
-/// What other queries forbid: names and ids are looked up alike, so that each stands for one query.
+/// Checks that the query's session exists and that its name does not clash with another query's
+/// name or ID. Lookups accept both names and IDs, so each must be unambiguous.
 fn validate_query(catalog: &Catalog, query: &PreparedQuery) -> Result<(), Rejection> {
     let name = query.folded_name();
     let is_another = |other: Option<&PreparedQueryId>| other.is_some_and(|id| *id != query.id);
@@ -96,7 +97,7 @@ fn put_query(
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let modify_revision = before.map_or(revision, |before| before.modify_revision);
     let candidate = PreparedQuery { create_revision, modify_revision, ..query.clone() };
-    // What is there already keeps its revision and wakes nobody.
+    // An unchanged query keeps its revision and wakes no watchers.
     if before.is_some_and(|before| **before == candidate) {
         return;
     }

@@ -1,4 +1,4 @@
-//! Registrations: nodes, services and checks come, change and go.
+//! Applies registrations and deregistrations of nodes, services and checks.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, NodeEntry};
 
-/// Puts a node, a service and checks in place; all of it or nothing.
+/// Atomically creates or updates a node, a service and checks.
 pub(super) fn register(
     catalog: &mut Catalog,
     revision: Revision,
@@ -41,7 +41,7 @@ pub(super) fn register(
     Reply::Done(revision)
 }
 
-/// Does the same, but leaves a node as it is that is there already.
+/// Like `register`, but leaves the attributes of an existing node unchanged.
 pub(super) fn register_keeping_node(
     catalog: &mut Catalog,
     revision: Revision,
@@ -55,7 +55,7 @@ pub(super) fn register_keeping_node(
     register(catalog, revision, registration, changes)
 }
 
-/// Takes a node, a service or a check away. What is not there is gone already.
+/// Deletes a node, a service or a check. Succeeds if the target does not exist.
 pub(super) fn deregister(
     catalog: &mut Catalog,
     revision: Revision,
@@ -71,7 +71,7 @@ pub(super) fn deregister(
     Reply::Done(revision)
 }
 
-/// Finds the rule that forbids a registration, before anything is touched.
+/// Validates a registration up front, so that a rejected one changes nothing.
 fn validate_registration(catalog: &Catalog, registration: &Registration) -> Result<(), Rejection> {
     let name = &registration.node;
     let entry = catalog.nodes.get(name);
@@ -91,7 +91,7 @@ fn validate_registration(catalog: &Catalog, registration: &Registration) -> Resu
     Ok(())
 }
 
-/// A name that belongs to another UUID may be taken over only while its owner is not alive.
+/// Rejects the registration if the node name belongs to a live node with a different UUID.
 fn validate_node_identity(
     catalog: &Catalog,
     name: &NodeName,
@@ -112,9 +112,9 @@ fn validate_node_identity(
     })
 }
 
-/// The check that the gossip reports for a node, if an agent runs there.
+/// Returns the node's gossip health check, which exists only if the node runs an agent.
 fn serf_health_check(entry: &NodeEntry) -> Option<&Arc<Check>> {
-    // Looked up by the folded form, as every name is.
+    // The map is keyed by case-folded IDs.
     entry.checks.get(SERF_HEALTH.to_ascii_lowercase().as_str())
 }
 
@@ -125,7 +125,7 @@ fn put_node(
     node_info: &NodeAttributes,
     changes: &mut Changes,
 ) {
-    // A machine that comes back under another name is renamed: its old entry goes.
+    // A known node ID under a new name is a rename, so delete the old entry.
     if let Some(old) = catalog.node_ids.get(&node_info.id).filter(|old| *old != name).cloned() {
         remove_node(catalog, revision, &old, changes);
     }
@@ -188,7 +188,7 @@ fn put_service(
     changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
     catalog.tables.services = revision;
-    // Under its new name, it may leave nobody under the old one.
+    // Renaming the instance may have left the old service without instances.
     if name_before.is_some_and(|name| !catalog.services.contains_key(&name)) {
         catalog.tables.service_extinction = revision;
     }
@@ -203,7 +203,7 @@ fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> O
     Some(catalog.nodes.get(node)?.services.get(id)?.name.clone())
 }
 
-/// Checks show their service's name and tags: keeps them up to date.
+/// Updates the copies of a service's name and tags in its checks.
 fn refresh_service_checks(
     catalog: &mut Catalog,
     revision: Revision,
@@ -259,7 +259,8 @@ fn put_check(
         } else {
             changes.history.push(HistoryEntry::for_check(&after));
         }
-        // A node without an agent is looked after by programs like consul-esm, which wait for their own reports.
+        // Skip an unchanged check only if the node has an agent. Other nodes are monitored by
+        // programs such as consul-esm, which block until they see their own update.
         if after == *before && serf_health_check(entry).is_some() {
             return;
         }
@@ -359,14 +360,13 @@ pub(super) fn remove_check(
     session::invalidate_for_check(catalog, revision, node, id, changes);
 }
 
-/// Notes that something on a node changed.
 pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &mut Changes) {
     let name = catalog.nodes.get(node).map_or(node, |entry| &entry.node.name).clone();
     changes.rows.insert(RowKey::Node(name.clone()));
     changes.topics.insert(Topic::Node(name));
 }
 
-/// Notes the services that a check decides about.
+/// Records a change to the services whose health depends on `check`.
 fn record_check_targets(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
     record_service_changes(
         catalog,
@@ -376,7 +376,7 @@ fn record_check_targets(catalog: &Catalog, node: &NodeName, check: &Check, chang
     );
 }
 
-/// Notes that one service of a node, or all of them, look different.
+/// Records a change to one service of a node, or to all of them if `id` is `None`.
 pub(super) fn record_service_changes(
     catalog: &Catalog,
     node: &NodeName,

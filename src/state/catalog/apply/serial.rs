@@ -1,7 +1,8 @@
-//! The serial of the live domain, which secondaries compare: it grows when DNS can answer differently, and only then.
+//! Maintains the SOA serial of the service discovery domain, which secondary DNS servers poll.
 //!
-//! It is the time of that change in seconds, by the log's clock, or one more than before. So all servers have the same, and
-//! a cluster that is rebuilt from nothing goes on above the old one.
+//! The serial increases exactly when DNS answers can change. The new value is the command's
+//! timestamp in seconds, or the previous serial plus one if that is greater. All servers therefore
+//! agree on it, and a cluster rebuilt from scratch continues above the old serial.
 
 use std::sync::Arc;
 
@@ -16,14 +17,15 @@ use crate::catalog::reply::{Changes, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
-/// A server says that it answers by other settings, which the catalog cannot see.
+/// Reports that a server's DNS settings have changed. The settings themselves are not in the
+/// catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsSettingsChanged {
-    /// A hash of them, by which a server finds out at its start whether they are new.
+    /// Hash of the settings. A server compares it at startup to detect a change.
     pub digest: u64,
 }
 
-/// The tables that DNS answers from, at one moment.
+/// A point-in-time copy of the tables from which DNS answers are built.
 pub(super) struct DnsTables {
     nodes: OrdMap<NodeName, Arc<NodeEntry>>,
     services: OrdMap<ServiceName, Arc<ServiceEntry>>,
@@ -34,14 +36,15 @@ impl DnsTables {
         Self { nodes: catalog.nodes.clone(), services: catalog.services.clone() }
     }
 
-    /// Whether DNS can see any of these changes, which led from here to `after`.
+    /// Returns whether any of the `changes` between `self` and `after` can affect DNS answers.
     pub(super) fn has_visible_change(&self, after: &Self, changes: &Changes) -> bool {
         let differs = |node: &NodeName, id: &ServiceId| {
             self.visible_instance(node, id) != after.visible_instance(node, id)
         };
         let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
-            // The check may be new, gone, or about another service than before.
+            // Inspect both states: the check may have been added, deleted or moved to another
+            // service.
             RowKey::Check(node, id) => {
                 [self, after].iter().filter_map(|side| side.nodes.get(node)).any(|entry| {
                     entry.checks.get(id).is_some_and(|check| match &check.service {
@@ -57,7 +60,8 @@ impl DnsTables {
             || changes.rows.iter().any(is_visible)
     }
 
-    /// What DNS may show of an instance. Warnings count, since each agent decides about them by its own settings.
+    /// Returns an instance's status and service, or `None` if it is missing or critical. Warning is
+    /// distinct from passing because each agent's settings decide whether it is included.
     fn visible_instance(
         &self,
         node: &NodeName,
@@ -71,13 +75,14 @@ impl DnsTables {
 }
 
 impl Catalog {
-    /// The serial of the live domain. Where no command has set one, as at a client agent, the revision stands in.
+    /// Returns the SOA serial of the service discovery domain. Falls back to the revision if no
+    /// command has set a serial, as on a client agent.
     #[must_use]
     pub fn dns_serial(&self) -> u32 {
         self.tables.dns_serial.unwrap_or_else(|| low_32_bits(self.tables.applied.0))
     }
 
-    /// The serial after this one, by the arithmetic of RFC 1982.
+    /// Returns the serial that follows `serial`, using RFC 1982 arithmetic.
     pub(super) fn next_serial(&self, serial: u32) -> u32 {
         let seconds = low_32_bits(self.tables.clock.0 / 1_000);
         if is_newer_serial(seconds, serial) { seconds } else { serial.wrapping_add(1) }
@@ -99,7 +104,7 @@ pub(super) fn record_dns_settings(
     Reply::Done(revision)
 }
 
-/// Whether one serial is after another (RFC 1982 §3.2).
+/// Returns whether `serial` is greater than `other` (RFC 1982 §3.2).
 #[must_use]
 pub fn is_newer_serial(serial: u32, other: u32) -> bool {
     0 < serial.wrapping_sub(other).cast_signed()
@@ -138,7 +143,7 @@ mod tests {
             (200, check(None, "critical", ""), 200),
             (300, check(Some("web"), "warning", ""), 200),
             (300, web(81), 200),
-            // A clock that is behind.
+            // The serial still advances if the clock jumps backwards.
             (50, json!({ "op": "deregister", "node": "n1", "target": { "check": "node" } }), 201),
         ];
         let mut catalog = Catalog::default();

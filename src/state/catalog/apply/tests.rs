@@ -1,4 +1,4 @@
-//! What Commands do, as tables; and replicas under random Commands, which must stay byte-identical.
+//! Table-driven tests of commands, and randomized tests that replicas stay byte-identical.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -18,7 +18,8 @@ use crate::catalog::reply::Topic;
 use crate::catalog::row::kv_row_prefixes;
 use crate::catalog::{Catalog, Reply};
 
-/// Applies lines, the first at revision 1 and at second 0, and shows each Reply and what is asked about the end.
+/// Applies one command per line, starting at revision 1 and time 0. Compares the replies and the
+/// output of `inspect` with `expected`.
 pub(super) fn check(lines: &str, inspect: impl FnOnce(&Catalog) -> String, expected: &Expect) {
     let mut catalog = Catalog::default();
     let mut output = String::new();
@@ -337,12 +338,14 @@ fn unknown_command_is_a_no_op() {
     assert_eq!((reply, changes.topics.len()), (Reply::Done(Revision(9)), 0));
 }
 
-/// A moment within three lock delays, before or after the one before: clocks may be wrong.
+/// Returns a random time within three maximum lock delays. Times are not monotonic, to simulate
+/// clock skew.
 fn random_now(rng: &mut Rng) -> Now {
     Now(rng.u64(0..180_000))
 }
 
-/// One replica applies Commands as they were made, the other as they come out of the log.
+/// One replica applies the original commands; the other applies them after a serialization round
+/// trip.
 #[test]
 fn replicas_stay_byte_identical_under_random_commands() {
     for seed in 0..40 {
@@ -365,7 +368,8 @@ fn replicas_stay_byte_identical_under_random_commands() {
     }
 }
 
-/// The mirror writes only the rows that a Command names: they must be all that changed.
+/// The on-disk mirror only writes the rows listed in `Changes`, so every changed row must be
+/// listed.
 #[test]
 fn changes_list_every_changed_row() {
     for seed in 100..140 {
@@ -394,7 +398,7 @@ fn changes_list_every_changed_row() {
     }
 }
 
-/// What a reader was told never becomes younger again, or blocking queries would miss changes.
+/// Revisions must never decrease, or blocking queries would miss changes.
 #[test]
 fn revisions_are_monotonic() {
     for seed in 200..240 {

@@ -1,5 +1,7 @@
-//! Dynamic updates (RFC 2136 §3.2, §3.4.2). Prerequisites are judged here, in the order of the log, so that only one of two
-//! clients gets a name that both found free.
+//! Applies dynamic DNS updates (RFC 2136 §3.2, §3.4.2).
+//!
+//! Prerequisites are evaluated here, in log order, so that only one of two clients can claim a name
+//! that both saw as unused.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +30,9 @@ pub(super) fn update_zone(
     if let Some(outcome) = catalog.update_outcome(update.receipt) {
         return Reply::Updated(outcome);
     }
-    // Two clocks have to agree: a leader's that is ahead would drop receipts whose signatures other servers accept.
+    // Expire a receipt only if the leader's clock and the client's signing time both agree.
+    // Otherwise a leader with a fast clock would drop receipts for signatures that other servers
+    // still accept.
     let now = catalog.tables.clock.min(update.receipt.signed_after());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
@@ -42,7 +46,7 @@ pub(super) fn update_zone(
     Reply::Updated(outcome)
 }
 
-/// Works on a copy, so that all changes are made or none (§3.7).
+/// Applies an update to a copy of the zone, so that it is atomic (RFC 2136 §3.7).
 fn apply_update(
     catalog: &mut Catalog,
     update: &ZoneUpdate,
@@ -61,7 +65,8 @@ fn apply_update(
     {
         return unmet;
     }
-    // A message can change one name thousands of times, so each name is copied and sorted only once.
+    // A message can change one name thousands of times, so each name is copied and sorted only
+    // once.
     let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
         let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
@@ -86,11 +91,12 @@ fn apply_update(
     if DYNAMIC_ZONE_RECORDS_MAX < after.record_count || DYNAMIC_ZONE_BYTES_MAX < after.rdata_bytes {
         return UpdateOutcome::ZoneFull;
     }
-    // Older servers do not see a change of spelling, so it must neither create a zone nor advance its serial.
+    // Older servers ignore changes that only affect letter case, so those must neither create a
+    // zone nor advance its serial.
     let is_changed =
         names.iter().any(|name| !is_same_data(before.records_at(name), after.records_at(name)));
     if is_changed || !names.is_empty() && catalog.zones.contains_key(apex) {
-        // §3.6: unless the update has a new serial itself.
+        // RFC 2136 §3.6: advance the serial unless the update already did.
         let old = soa_serial(before.records_at(apex));
         if is_changed && soa_serial(after.records_at(apex)) == old {
             set_soa_serial(&mut after, apex, catalog.next_serial(old));
@@ -108,7 +114,7 @@ fn apply_update(
     outcome
 }
 
-/// After a restore: gives each zone a serial above its own, and above that of the state before.
+/// Advances each zone's serial past both its restored value and its value before the restore.
 pub(super) fn advance_zone_serials(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
     for (apex, mut zone) in catalog.zones.clone() {
         let restored_serial = soa_serial(zone.records_at(&apex));
@@ -119,7 +125,8 @@ pub(super) fn advance_zone_serials(catalog: &mut Catalog, before: &OrdMap<String
         set_soa_serial(&mut zone, &apex, catalog.next_serial(newer.unwrap_or(restored_serial)));
         catalog.zones.insert(apex, zone);
     }
-    // A zone that the backup lacks is empty now, which its secondaries have to hear too.
+    // A zone missing from the backup is now empty. Keep its SOA and NS with a new serial so that
+    // secondaries notice.
     for (apex, old) in before.clone().relative_complement(catalog.zones.clone()) {
         let mut zone = DynamicZone::new(
             &apex,
@@ -158,13 +165,14 @@ fn check_prerequisite(
     (!is_met).then_some(failure)
 }
 
-/// Compares records without their spelling.
+/// Compares two lists of records, ignoring the letter case of names in their data.
 fn is_same_data(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
     let key = |record: &ZoneRecord| (record.kind, record.ttl, record.data.clone());
     one.iter().map(key).eq(other.iter().map(key))
 }
 
-/// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with other types.
+/// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with
+/// other types.
 fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
     let is_protected = |record_type| is_apex && matches!(record_type, SOA | NS);
     match change {
@@ -180,7 +188,7 @@ fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: boo
             records.retain(|it| {
                 it.kind != new.kind || !(matches!(it.kind, SOA | CNAME) || it.data == new.data)
             });
-            // RFC 2181 §5.2: a set has one TTL.
+            // RFC 2181 §5.2: all records of an RRset have the same TTL.
             records.iter_mut().filter(|it| it.kind == new.kind).for_each(|it| it.ttl = new.ttl);
             records.push(new.clone());
         }
@@ -228,7 +236,8 @@ mod tests {
     use crate::catalog::Command;
     use crate::catalog::apply::apply;
 
-    /// Adds so many names, each with a record of so many bytes, in a message that is signed at this second.
+    /// Applies an update signed at second `now` that adds `names` names, each with one record of
+    /// `bytes` bytes.
     fn add_names(catalog: &mut Catalog, now: u64, names: usize, bytes: usize) -> Reply {
         let record = ZoneRecord { kind: 16, ttl: 0, data: vec![0; bytes].into(), spelling: None };
         let update = ZoneUpdate {

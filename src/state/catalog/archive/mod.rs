@@ -1,17 +1,20 @@
-//! Catalog ⇄ the file that people keep, which is a snapshot of Consul's: a gzip tar with `meta.json`, `state.bin`
-//! ([`mod@records`]) and `SHA256SUMS`. In snapshots of format 1, which are still read, `state.bin` is a backup.
+//! Reads and writes snapshot files in Consul's format.
 //!
-//! Behind one of ours stands a seal: an empty gzip member, which every tool skips, whose comment is the SHA-256 of all
-//! bytes before it. Some bits of a gzip file mean nothing to those who unpack it, and so no checksum inside it can vouch
-//! for them; with the seal, a file that is cut at any byte or has any other bit is refused.
+//! A snapshot is a gzipped tar archive of `meta.json`, `state.bin` ([`mod@records`]) and
+//! `SHA256SUMS`. Snapshots of format 1, whose `state.bin` is a backup, can still be read.
 //!
-//! Both ways go piece by piece: writing takes the memory of one row, reading that of the catalog that is read.
-//! A snapshot is good only if all of it is: [`read()`] returns nothing before gzip, tar, checksums, backup, audit and
-//! seal were looked at.
+//! lictor appends a trailer: an empty gzip member, which other tools skip, whose comment is the
+//! SHA-256 of all preceding bytes. Decompressors ignore some bits of a gzip file, so no checksum
+//! inside the archive can cover them. With the trailer, any truncation or bit flip is detected.
 //!
-//! Limits: [`lictor_base::model::limits::SNAPSHOT_STATE_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_META_BYTES_MAX`],
-//! [`lictor_base::model::limits::SNAPSHOT_PADDING_BYTES_MAX`]. Together they bound the unpacked size. The compression
-//! ratio has no limit, since values of keys may compress arbitrarily well.
+//! Both directions stream: writing needs memory for one row, and reading for the resulting catalog.
+//! [`read()`] succeeds only after verifying the gzip and tar layers, the checksums, the state, the
+//! audit and the trailer.
+//!
+//! Limits:
+//! [`lictor_base::model::limits::SNAPSHOT_STATE_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_META_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_PADDING_BYTES_MAX`].
+//! Together they bound the unpacked size. The compression ratio has no limit, since values of keys
+//! may compress arbitrarily well.
 
 mod write;
 
@@ -32,31 +35,31 @@ pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords};
 pub use self::stats::{TableStats, table_stats};
 pub use self::write::{write, write_with_state};
 
-/// `meta.json`: what a snapshot says about itself, under Consul's names.
+/// The contents of `meta.json`, with Consul's field names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ArchiveMeta {
     pub version: u32,
-    /// Term, index and the milliseconds since 1970.
+    /// `<term>-<index>-<Unix time in milliseconds>`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The last revision that is in it.
+    /// The last revision included in the snapshot.
     pub index: u64,
-    /// The election in which it was made.
+    /// The Raft term in which the snapshot was taken.
     pub term: u64,
-    /// The servers' addresses as Consul packs them: base64 of MessagePack.
+    /// The server addresses in Consul's encoding: base64 of a MessagePack array.
     #[serde(default)]
     pub peers: Option<String>,
     #[serde(default)]
     pub configuration: ArchivedRaftConfig,
-    /// When the servers last changed; Consul tells it, nothing follows from it.
+    /// Index of the last Raft membership change. Consul writes it; lictor does not use it.
     #[serde(default)]
     pub configuration_index: u64,
     /// The size of `state.bin`, in bytes.
     pub size: u64,
 }
 
-/// The servers of the cluster that made it.
+/// The Raft membership of the cluster that took the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ArchivedRaftConfig {
@@ -64,20 +67,18 @@ pub struct ArchivedRaftConfig {
     pub servers: Vec<ArchivedServer>,
 }
 
-/// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ArchivedServer {
-    /// 0 for one that votes, 1 for another.
+    /// 0 for a voter, 1 for a non-voter.
     pub suffrage: u8,
     #[serde(rename = "ID")]
     pub id: String,
-    /// Where it is reached.
     pub address: String,
 }
 
 impl ArchiveMeta {
-    /// Describes a state; its size is for the writer to say.
+    /// Creates snapshot metadata. `size` is 0 until the writer fills it in.
     #[must_use]
     pub fn new(index: u64, term: u64, time_ms: u64, servers: Vec<ArchivedServer>) -> Self {
         let addresses: Vec<&str> = servers.iter().map(|server| server.address.as_str()).collect();
@@ -94,14 +95,14 @@ impl ArchiveMeta {
     }
 }
 
-/// The version of a description, Consul's too.
+/// The `meta.json` format version, which matches Consul's.
 const META_VERSION: u32 = 1;
 
 const META_FILE: &str = "meta.json";
 
 const STATE_FILE: &str = "state.bin";
 
-/// SHA-256 of both, a line each.
+/// Lists the SHA-256 of `meta.json` and `state.bin`, one per line.
 const SUMS_FILE: &str = "SHA256SUMS";
 
 #[cfg(test)]

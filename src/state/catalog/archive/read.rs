@@ -1,4 +1,4 @@
-//! The bytes of a snapshot → what is in it, if all of it is good.
+//! Reads and verifies a snapshot file.
 
 use std::io::{self, BufReader, Read};
 
@@ -15,57 +15,57 @@ use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
 use crate::catalog::backup;
 use crate::catalog::state::Catalog;
 
-/// What is in a snapshot.
+/// The verified contents of a snapshot file.
 #[derive(Debug)]
 pub struct Archive {
-    /// What it says about itself.
     pub meta: ArchiveMeta,
     pub catalog: Catalog,
     pub provenance: ArchiveProvenance,
 }
 
-/// Why a file is no snapshot that can be restored. Where Consul has a text for it, it begins so.
+/// An error from reading a snapshot file. Messages begin with Consul's wording if Consul has an
+/// equivalent error.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It is no gzip file.
+    /// The file has no valid gzip header.
     #[error("failed to decompress snapshot: {0}")]
     Gzip(&'static str),
-    /// It cannot be unpacked.
+    /// Reading or unpacking the file failed.
     #[error(
         "failed to read snapshot file: failed to read or write snapshot data: {0}; copy the file again, or save a new one"
     )]
     Io(io::Error),
-    /// It is not made of what snapshots are made of.
+    /// A file in the archive is missing, unexpected, too large or malformed.
     #[error("failed to read snapshot file: {0}")]
     Content(String),
-    /// What is in it is not what was put in.
+    /// The named file does not match its checksum.
     #[error(
         "failed to read snapshot file: failed checking integrity of snapshot: hash check failed for {0:?}; copy the file \
          again, or save a new one"
     )]
     Hash(&'static str),
-    /// Its seal is missing or broken.
+    /// The checksum trailer is missing or invalid.
     #[error(
         "failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another \
          program"
     )]
     Trailer,
-    /// The state in it does not hold together.
+    /// `state.bin` is malformed or inconsistent.
     #[error("failed to read snapshot file: {STATE_FILE}: {0}")]
     State(String),
 }
 
-/// Reads a snapshot of lictor's or Consul's to its end.
+/// Reads a complete snapshot written by lictor or Consul.
 ///
 /// # Errors
-/// [`ArchiveError`], where anything is missing, was added or changed, or is too large.
+/// Returns [`ArchiveError`] if the snapshot is truncated, modified or too large.
 pub fn read(source: impl Read, rule_parser: AclRuleParser) -> Result<Archive, ArchiveError> {
     let mut source = TrailerReader::new(source);
     check_gzip_header(source.peek_gzip_header().map_err(ArchiveError::Io)?)?;
     let gzip = GzDecoder::new(BufReader::new(source));
     let mut tar = tar::Archive::new(gzip);
     let content = read_files(&mut tar, rule_parser)?;
-    // To the end of the gzip member, whose checksum stands there.
+    // Read to the end of the gzip member, so that its checksum is verified.
     let mut padding = tar.into_inner().take(SNAPSHOT_PADDING_BYTES_MAX + 1);
     io::copy(&mut padding, &mut io::sink()).map_err(ArchiveError::Io)?;
     if padding.limit() == 0 {
@@ -82,7 +82,7 @@ pub fn read(source: impl Read, rule_parser: AclRuleParser) -> Result<Archive, Ar
     Ok(archive)
 }
 
-/// Whether a gzip file begins, in the words of Go's decoder.
+/// Validates the gzip header, using the error messages of Go's decoder.
 fn check_gzip_header(head: &[u8]) -> Result<(), ArchiveError> {
     match head {
         [] => Err(ArchiveError::Gzip("EOF")),
@@ -92,17 +92,17 @@ fn check_gzip_header(head: &[u8]) -> Result<(), ArchiveError> {
     }
 }
 
-/// The files of a snapshot, read and not compared with each other yet.
+/// The files of a snapshot, before they are checked against each other.
 #[derive(Default)]
 struct SnapshotFiles {
     meta: Option<Vec<u8>>,
     state: Option<StateFile>,
-    /// What the sums are said to be.
+    /// The contents of `SHA256SUMS`.
     sums: Option<Vec<u8>>,
 }
 
 struct StateFile {
-    /// A fault counts only once the sums say that the bytes are as they were written.
+    /// The decoded state. A decoding error is only reported after the checksums have been verified.
     content: Result<(Catalog, ArchiveProvenance), String>,
     size: u64,
     checksum: String,
@@ -113,7 +113,8 @@ fn read_files<R: Read>(
     rule_parser: AclRuleParser,
 ) -> Result<SnapshotFiles, ArchiveError> {
     let mut content = SnapshotFiles::default();
-    // Raw: no long names and no extended headers, which the library would gather in memory.
+    // Raw mode disables long names and extended headers, which the `tar` crate would buffer in
+    // memory.
     for entry in tar.entries().map_err(ArchiveError::Io)?.raw(true) {
         let mut entry = entry.map_err(ArchiveError::Io)?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -160,7 +161,7 @@ fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Res
     } else {
         records::load(&mut reader, rule_parser)
     };
-    // Where the bytes give out, the archive is to blame, not what it holds.
+    // Report a read failure as an I/O error of the archive, not as invalid state.
     if let Some(error) = hashing.error.take() {
         return Err(io::Error::other(error));
     }
@@ -173,7 +174,7 @@ fn too_large_error(name: &str, bytes_max: u64) -> ArchiveError {
 }
 
 impl SnapshotFiles {
-    /// Compares the files with each other.
+    /// Verifies the checksums, the metadata and the catalog's invariants.
     fn verify(self) -> Result<Archive, ArchiveError> {
         let missing = |name| ArchiveError::Content(format!("file {name:?} is missing in snapshot"));
         let meta_json = self.meta.ok_or_else(|| missing(META_FILE))?;
@@ -197,7 +198,7 @@ impl SnapshotFiles {
             let text = format!("{META_FILE} does not describe {STATE_FILE}");
             return Err(ArchiveError::Content(text));
         }
-        // Consul also counts entries of its log that changed no table.
+        // Consul's index also counts log entries that changed no table.
         catalog.tables.applied = Revision(meta.index);
         match catalog.audit().first() {
             None => Ok(Archive { meta, catalog, provenance }),
@@ -206,10 +207,10 @@ impl SnapshotFiles {
     }
 }
 
-/// A source whose bytes are counted and summed.
+/// A reader that counts and hashes the bytes read through it.
 struct HashingReader<R> {
     source: R,
-    /// Why the source failed, if it did.
+    /// The last error returned by `source`, if any.
     error: Option<String>,
     hash: Sha256,
     count: u64,
@@ -226,5 +227,5 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
-/// Revisions count on from the index of a snapshot, and must not run out.
+/// Limit on a snapshot's index. Revisions continue from that index and must not overflow.
 const INDEX_MAX: u64 = 1 << 63;

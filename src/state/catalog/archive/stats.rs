@@ -1,18 +1,17 @@
-//! Catalog → how much of what is in it.
+//! Computes row counts and sizes for each table of the catalog.
 
 use crate::catalog::state::Catalog;
 
-/// How much there is of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableStats {
-    /// What: `services`.
+    /// The table's display name, such as `services`.
     pub name: &'static str,
     pub count: usize,
-    /// How many bytes they take as they are stored.
+    /// Total serialized size of the rows.
     pub bytes: usize,
 }
 
-/// Counts what is in a catalog, by kind, those that are there in the order of their rows.
+/// Returns statistics for each non-empty table, in row order.
 #[must_use]
 pub fn table_stats(catalog: &Catalog) -> Vec<TableStats> {
     let mut tables: Vec<TableStats> = Vec::new();

@@ -1,4 +1,4 @@
-//! Snapshots: whole, cut, with a bit flipped, too large, of others.
+//! Tests snapshot files: round trips, truncation, bit flips, size limits and foreign files.
 
 use std::io::{Read, Write};
 
@@ -24,7 +24,7 @@ use crate::catalog::backup::encode;
 use crate::catalog::fixture::{kv_set, random_command};
 use crate::catalog::{Catalog, Command};
 
-/// A catalog after random Commands.
+/// Builds a catalog by applying `commands` random commands.
 fn random_catalog(commands: u64) -> Catalog {
     seeded_catalog(5, commands)
 }
@@ -33,7 +33,7 @@ fn seeded_catalog(seed: u64, commands: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for revision in (1..=commands).map(Revision) {
-        // A restore would count on from its own backup.
+        // Exclude restores, which would make the revision jump to that of their backup.
         let commands = std::iter::repeat_with(|| random_command(&mut rng));
         let mut others = commands.filter(|command| !matches!(command, Command::Restore(_)));
         apply(&mut catalog, revision, Now(revision.0 * 1000), &others.next().unwrap());
@@ -60,14 +60,14 @@ fn write_archive(catalog: &Catalog) -> Vec<u8> {
     bytes
 }
 
-/// What a snapshot unpacks to, as any other program sees it.
+/// Decompresses a snapshot as a standard gzip tool would.
 fn gunzip(bytes: &[u8]) -> Vec<u8> {
     let mut unpacked = Vec::new();
     flate2::read::MultiGzDecoder::new(bytes).read_to_end(&mut unpacked).unwrap();
     unpacked
 }
 
-/// A tar of these files, packed and sealed.
+/// Builds a gzipped tar archive of `files`, with a checksum trailer.
 fn pack_files(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let gzip = GzEncoder::new(TrailerWriter::new(&mut bytes), Compression::fast());
@@ -81,7 +81,7 @@ fn pack_files(files: &[(&str, &[u8])]) -> Vec<u8> {
     bytes
 }
 
-/// Packs these files with the sums of the first two.
+/// Builds a snapshot from `meta.json` and `state.bin`, with a matching `SHA256SUMS`.
 fn pack_with_checksums(meta: &[u8], state: &[u8]) -> Vec<u8> {
     use sha2::{Digest, Sha256};
     let hex = |bytes: &[u8]| crate::catalog::archive::trailer::to_hex(&Sha256::digest(bytes));
@@ -89,7 +89,7 @@ fn pack_with_checksums(meta: &[u8], state: &[u8]) -> Vec<u8> {
     pack_files(&[("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_bytes())])
 }
 
-/// All random policies have the rules of the built-in one.
+/// A stub parser. It returns the built-in policy's rules, which all random policies share.
 pub(super) const RULE_PARSER: AclRuleParser = AclRuleParser {
     policy: |text| {
         if text == "bad" {
@@ -125,7 +125,7 @@ fn snapshot_round_trips() {
     }
 }
 
-/// Pieces as small as they come: nothing depends on where they are cut.
+/// Decoding must not depend on how the input is split into reads.
 #[test]
 fn snapshot_can_be_read_byte_by_byte() {
     struct OneByteReader<'a>(&'a [u8]);
@@ -170,7 +170,8 @@ fn truncated_snapshot_is_rejected() {
     }
 }
 
-/// Every byte once, the bit at random; and all bits of those bytes that mean nothing to gzip.
+/// Flips one random bit in every byte, and every bit of the header and trailer bytes, some of which
+/// gzip ignores.
 #[test]
 fn bit_flip_is_rejected() {
     let mut bytes = write_archive(&random_catalog(30));
@@ -279,7 +280,7 @@ fn unpacked_size_is_limited() {
         gzip.write_all(content).unwrap();
         gzip.finish().unwrap()
     };
-    // The header is enough for the refusal.
+    // The size in the tar header is enough to reject the file.
     let mut header = tar::Header::new_ustar();
     header.set_path("state.bin").unwrap();
     header.set_size(SNAPSHOT_STATE_BYTES_MAX + 1);

@@ -1,15 +1,16 @@
-//! The end of a snapshot: the SHA-256 of all before it, as an empty gzip member (RFC 1952 §2.2 lets members follow
-//! each other).
+//! Writes and verifies the snapshot trailer, an empty gzip member that carries the SHA-256 of all
+//! preceding bytes.
+//!
+//! RFC 1952 §2.2 allows a gzip file to have several members.
 
 use std::fmt::Write as _;
 use std::io::{self, Read, Write};
 
 use sha2::{Digest, Sha256};
 
-/// Hashes what goes through it, and seals it in the end.
+/// A writer that hashes its output and appends the checksum trailer in `finish`.
 pub(super) struct TrailerWriter<W> {
     sink: W,
-    /// The hash of what went.
     hash: Sha256,
 }
 
@@ -36,14 +37,14 @@ impl<W: Write> Write for TrailerWriter<W> {
     }
 }
 
-/// Reads what stands before a seal: of a source of unknown length, the last bytes are held back.
+/// A reader that yields the bytes before the checksum trailer. The source's length is unknown, so
+/// the last `TRAILER_BYTES` are held back.
 pub(super) struct TrailerReader<R> {
     source: R,
-    /// The hash of what was handed out.
+    /// Hash of the bytes returned so far.
     hash: Sha256,
-    /// What was read and is not handed out.
+    /// Bytes read from `source` but not yet returned.
     buffer: Vec<u8>,
-    /// Whether the source has ended.
     is_eof: bool,
 }
 
@@ -52,7 +53,7 @@ impl<R: Read> TrailerReader<R> {
         Self { source, hash: Sha256::new(), buffer: Vec::new(), is_eof: false }
     }
 
-    /// The first bytes that there are, ten of them unless the source ends before.
+    /// Returns the first ten bytes without consuming them, or fewer if the source is shorter.
     pub(super) fn peek_gzip_header(&mut self) -> io::Result<&[u8]> {
         while !self.is_eof && self.buffer.len() < GZIP_HEADER_BYTES {
             self.fill_buffer()?;
@@ -60,14 +61,14 @@ impl<R: Read> TrailerReader<R> {
         Ok(self.buffer.get(..GZIP_HEADER_BYTES).unwrap_or(&self.buffer))
     }
 
-    /// Whether what follows is the seal of all that was handed out, and nothing else.
+    /// Returns whether the remaining input is exactly the trailer for the bytes returned so far.
     pub(super) fn verify_trailer(mut self) -> io::Result<bool> {
         let rest = io::copy(&mut self, &mut io::sink())?;
         Ok(rest == 0 && self.buffer == build_trailer(self.hash))
     }
 
-    /// How much of what is held may be handed out: all where no seal can stand at the end, so that the reader
-    /// finds out what it is instead.
+    /// Returns how many buffered bytes may be passed to the caller. At EOF, a tail that cannot be a
+    /// trailer is released too, so that the caller can parse it.
     fn readable_len(&self) -> usize {
         let readable = self.buffer.len().saturating_sub(TRAILER_BYTES);
         let may_be_trailer =
@@ -101,7 +102,6 @@ impl<R: Read> Read for TrailerReader<R> {
     }
 }
 
-/// The seal of what was hashed.
 fn build_trailer(hash: Sha256) -> Vec<u8> {
     let mut bytes = TRAILER_PREFIX.to_vec();
     bytes.extend_from_slice(to_hex(&hash.finalize()).as_bytes());
@@ -109,7 +109,6 @@ fn build_trailer(hash: Sha256) -> Vec<u8> {
     bytes
 }
 
-/// Bytes as hexadecimal digits.
 pub(super) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -117,17 +116,16 @@ pub(super) fn to_hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Magic, deflate, a comment, no time, no flags, of an unknown system; then how the comment begins.
+/// A gzip header (magic, deflate, comment flag, no mtime, no extra flags, unknown OS) and the start
+/// of its comment.
 const TRAILER_PREFIX: &[u8] = b"\x1f\x8b\x08\x10\0\0\0\0\0\xfflictor sha256 ";
 
-/// The end of the comment, an empty block, and the checksum and length of nothing.
+/// The comment's terminator, an empty deflate block, and the CRC-32 and length of empty input.
 const TRAILER_SUFFIX: &[u8] = b"\0\x03\0\0\0\0\0\0\0\0\0";
 
-/// How long a seal is.
 const TRAILER_BYTES: usize = TRAILER_PREFIX.len() + 64 + TRAILER_SUFFIX.len();
 
-/// The length of a gzip member's head (RFC 1952 §2.3).
+/// Length of the fixed gzip header (RFC 1952 §2.3).
 const GZIP_HEADER_BYTES: usize = 10;
 
-/// How much is asked of the source at a time.
 const READ_CHUNK_BYTES: usize = 64 * 1024;

@@ -1,4 +1,4 @@
-//! Catalog × Description → the bytes of a snapshot.
+//! Writes a catalog and its metadata as a snapshot file.
 
 use std::io::{self, Read, Write};
 
@@ -17,7 +17,7 @@ use crate::catalog::state::Catalog;
 /// Writes a snapshot of a datacenter's catalog.
 ///
 /// # Errors
-/// Those of the sink.
+/// Returns an error if writing to `sink` fails.
 pub fn write(
     catalog: &Catalog,
     datacenter: &Datacenter,
@@ -25,16 +25,18 @@ pub fn write(
     now: Now,
     sink: impl Write,
 ) -> io::Result<()> {
-    // What is set aside belongs to a restore under way here, not to the state.
+    // Staged parts belong to a restore in progress and must not be saved.
     let catalog = catalog.without_staged();
     write_with_state(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
 }
 
-/// Writes a snapshot around a `state.bin`. A tar says how long a file is before the file begins, so `open_state` is
-/// called twice: once to measure and sum it, once to write it.
+/// Writes a snapshot with the given `state.bin`.
+///
+/// A tar header includes the file's size, so `open_state` is called twice: once to compute the size
+/// and checksum, and once to write the data.
 ///
 /// # Errors
-/// Those of the state and of the sink.
+/// Returns an error if reading the state or writing to `sink` fails.
 pub fn write_with_state<R: Read>(
     open_state: impl Fn() -> io::Result<R>,
     meta: ArchiveMeta,
@@ -61,7 +63,6 @@ pub fn write_with_state<R: Read>(
     tar.into_inner()?.into_inner()?.finish()?.finish()
 }
 
-/// Size and SHA-256 of all that there is to read.
 fn size_and_sha256(mut source: impl Read) -> io::Result<(u64, String)> {
     let mut hash = Sha256::new();
     let size = io::copy(&mut source, &mut hash)?;

@@ -1,29 +1,28 @@
-//! Catalog ⇄ bytes: the whole state as servers send it to each other, and as a restore carries it through the log.
+//! Serializes the entire catalog as a backup, the format used for state transfers between servers
+//! and for restores through the log.
 //!
-//! `LICTORB1`, then for each row a key length and a value length (u32, little endian), key and value; then
-//! two zero lengths and the CRC-32 of all before. Rows and their order are those of [`crate::catalog::row`].
-//! Both ways go row by row, so that neither needs the bytes in one piece.
+//! A backup starts with `LICTORB1`. Each row follows as key length and value length (little-endian
+//! `u32`), key and value. Two zero lengths and the CRC-32 of all preceding bytes end it.
+//! [`crate::catalog::row`] defines the rows and their order. Encoding and decoding both stream row
+//! by row.
 
 use std::io::{self, Read};
 
 use crate::catalog::row::{RowError, RowKey, is_staged_row};
 use crate::catalog::state::Catalog;
 
-/// Why bytes are no backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// They do not begin as one.
+    /// The input does not start with the expected magic bytes.
     #[error("this is no backup, or one of a newer format")]
     Format,
-    /// They end too early.
+    /// The input ended at this byte offset.
     #[error("the backup is cut short at byte {0}")]
     Truncated(u64),
     #[error("the backup is damaged: its checksum does not match")]
     Checksum,
-    /// A row is damaged.
     #[error(transparent)]
     Row(#[from] RowError),
-    /// Where they come from gave out.
     #[error("the backup cannot be read: {0}")]
     Io(io::Error),
 }
@@ -37,20 +36,21 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
     bytes
 }
 
-/// Reads a backup that is here as a whole, with what is set aside in it.
+/// Decodes an in-memory backup, including any staged restore in it.
 ///
 /// # Errors
-/// [`BackupError`], where a byte is missing, was added or changed.
+/// Returns [`BackupError`] if the backup is truncated, corrupt or followed by extra bytes.
 pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
     let mut decoder = BackupDecoder::with_staged();
     decoder.push(bytes)?;
     decoder.finish()
 }
 
-/// Reads a backup to its end, which must be the source's, without what is set aside in it.
+/// Decodes a backup from `source`, skipping any staged restore in it.
 ///
 /// # Errors
-/// [`BackupError`], where a byte is missing, was added or changed, or the source fails.
+/// Returns [`BackupError`] if reading fails, or if the backup is truncated, corrupt or followed by
+/// extra bytes.
 pub fn read(mut source: impl Read) -> Result<Catalog, BackupError> {
     let mut decoder = BackupDecoder::default();
     let mut chunk = vec![0; READ_CHUNK_BYTES];
@@ -64,46 +64,44 @@ pub fn read(mut source: impl Read) -> Result<Catalog, BackupError> {
     }
 }
 
-/// A backup that is read as its bytes arrive.
+/// An incremental backup decoder.
 #[derive(Clone, Debug, Default)]
 pub struct BackupDecoder {
-    /// The rows so far.
+    /// The catalog built from the rows decoded so far.
     catalog: Catalog,
-    /// Bytes of a row that is not whole yet.
+    /// The bytes of an incomplete row.
     buffer: Vec<u8>,
-    /// The checksum of what was read.
+    /// Running checksum of the decoded bytes.
     checksum: crc32fast::Hasher,
-    /// How much was read.
     bytes_read: u64,
-    /// What the next bytes are.
     next_section: BackupSection,
-    /// Whether a backup that is set aside in this one is read too. What people restore never holds one, and backups in
-    /// backups without end would exhaust the stack.
+    /// Whether to decode a staged restore nested in this backup. Backups restored by users never
+    /// contain one, and unbounded nesting would overflow the stack.
     includes_staged: bool,
 }
 
-/// What a backup consists of, in this order.
+/// The sections of a backup, in order.
 #[derive(Clone, Copy, Debug, Default)]
 enum BackupSection {
     #[default]
     Magic,
-    /// A row, or the zeros after the last one.
+    /// A row, or the two zero lengths that end the rows.
     Row,
     Checksum,
     End,
 }
 
 impl BackupDecoder {
-    /// A decoder that reads what is set aside in a backup too, as one server sends it to another.
+    /// Creates a decoder that also decodes a staged restore, for state transfers between servers.
     #[must_use]
     pub fn with_staged() -> Self {
         Self { includes_staged: true, ..Self::default() }
     }
 
-    /// Reads the next bytes, wherever they are cut.
+    /// Decodes the next chunk of input. Chunks may be split at any byte.
     ///
     /// # Errors
-    /// [`BackupError`], where they cannot be those of a backup.
+    /// Returns [`BackupError`] if the input is not a valid backup.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.extend_from_slice(bytes);
@@ -116,10 +114,10 @@ impl BackupDecoder {
         Ok(())
     }
 
-    /// Ends the reading.
+    /// Returns the decoded catalog.
     ///
     /// # Errors
-    /// [`BackupError`], where bytes are missing.
+    /// Returns [`BackupError`] if the input was incomplete.
     pub fn finish(self) -> Result<Catalog, BackupError> {
         match self.next_section {
             BackupSection::End => Ok(self.catalog),
@@ -130,7 +128,8 @@ impl BackupDecoder {
         }
     }
 
-    /// Reads what is due. Returns how many bytes that took, or nothing where it is not whole yet.
+    /// Decodes the next section. Returns the number of bytes consumed, or `None` if more input is
+    /// needed.
     fn decode_section(&mut self, bytes: &[u8]) -> Result<Option<usize>, BackupError> {
         match self.next_section {
             BackupSection::Magic => {
@@ -172,7 +171,7 @@ impl BackupDecoder {
         }
     }
 
-    /// Counts and sums bytes; returns how many they are.
+    /// Adds `bytes` to the checksum and the byte count, and returns their length.
     fn consume(&mut self, bytes: &[u8]) -> usize {
         self.checksum.update(bytes);
         self.bytes_read += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
@@ -185,17 +184,17 @@ fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     Some((usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX), rest))
 }
 
-/// A backup as something to read: made row by row, while it is read.
+/// A reader that encodes a backup lazily, row by row.
 pub struct BackupEncoder<R> {
-    /// Rows that are still to come.
+    /// The rows that remain to be encoded.
     rows: R,
-    /// The checksum of what was made.
+    /// Running checksum of the encoded bytes.
     checksum: crc32fast::Hasher,
-    /// What was made and is not read yet.
+    /// The most recently encoded section.
     buffer: Vec<u8>,
-    /// How much of it is read.
+    /// Read offset into `buffer`.
     position: usize,
-    /// Whether the end was made.
+    /// Whether the end marker and checksum have been encoded.
     is_finished: bool,
 }
 
@@ -217,7 +216,7 @@ impl<'a> BackupEncoder<Box<dyn Iterator<Item = (RowKey, Vec<u8>)> + Send + 'a>> 
 }
 
 impl<R: Iterator<Item = (RowKey, Vec<u8>)>> BackupEncoder<R> {
-    /// Makes the next row, or the end.
+    /// Fills the buffer with the next row, or with the end marker and checksum.
     fn encode_next_row(&mut self) {
         self.buffer.clear();
         self.position = 0;
@@ -254,10 +253,9 @@ fn length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// How a backup of this format begins.
+/// The first bytes of a backup, which identify its format version.
 pub(in crate::catalog) const MAGIC: &[u8; 8] = b"LICTORB1";
 
-/// How much of a source is read at a time.
 const READ_CHUNK_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]

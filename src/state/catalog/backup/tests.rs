@@ -1,4 +1,4 @@
-//! Backups of random catalogs, whole, cut and damaged.
+//! Tests backups of random catalogs: round trips, truncation and corruption.
 
 use fastrand::Rng;
 use lictor_base::model::number::Revision;
@@ -9,7 +9,7 @@ use crate::catalog::apply::apply;
 use crate::catalog::backup::{BackupError, decode, encode};
 use crate::catalog::fixture::random_command;
 
-/// A catalog after random Commands.
+/// Builds a catalog by applying random commands.
 fn random_catalog(seed: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();

@@ -1,4 +1,4 @@
-//! Coordinates of nodes: where they are in the catalog, and what is nearest to a node.
+//! Stores the network coordinates of nodes and sorts nodes by estimated round-trip time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,19 +11,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::state::{Catalog, NodeEntry};
 
-/// Where a node is, in each network segment that it measures in. Most know one, whose name is empty.
+/// A node's coordinate in each of its network segments. Most nodes are only in the default segment,
+/// whose name is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCoordinates {
-    /// By segment; never empty.
+    /// Coordinates by segment name. Never empty.
     pub segments: BTreeMap<String, Coordinate>,
-    /// When any of them last changed.
+    /// The revision at which any of the coordinates last changed.
     pub revision: Revision,
 }
 
 impl NodeCoordinates {
-    /// The estimated round trip to another node; nothing where they have no segment in common.
+    /// Estimates the round-trip time to another node. Returns `None` unless both have a coordinate
+    /// in the chosen segment.
     ///
-    /// As Consul does, the one segment of a node decides, be it this one's or the other's: only servers are in many.
+    /// As in Consul, if either node is in exactly one segment, that segment is chosen. Otherwise
+    /// both are servers, and the default segment is chosen.
     #[must_use]
     pub fn round_trip(&self, other: &Self) -> Option<Duration> {
         let only_segment =
@@ -34,26 +37,25 @@ impl NodeCoordinates {
     }
 }
 
-/// Who looks for what is near.
+/// The request context needed to resolve a `near` parameter.
 #[derive(Clone, Copy, Debug)]
 pub struct NearContext<'s> {
-    /// The agent that is asked: `_agent`.
+    /// The agent that handles the request, used for `near=_agent`.
     pub agent: &'s NodeName,
-    /// The client's address: `_ip`.
+    /// The client's address, used for `near=_ip`.
     pub client: IpAddr,
 }
 
-/// A node from which distances are measured.
+/// Sorts items by estimated round-trip time from one node.
 pub struct RttSorter<'a> {
-    /// The catalog that knows the others.
     catalog: &'a Catalog,
-    /// Where the node is.
+    /// The coordinates of the node from which distances are measured.
     origin: &'a NodeCoordinates,
 }
 
 impl RttSorter<'_> {
-    /// Sorts by the estimated round trip to the node that each item is on. Those as far as each other keep their
-    /// order, and so do those of unknown distance, behind all others.
+    /// Sorts items by the estimated round-trip time to their node. The sort is stable, and unknown
+    /// distances come last.
     pub fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &NodeName) {
         items.sort_by_cached_key(|item| {
             let to = self.catalog.coordinates.get(node_of(item));
@@ -64,7 +66,8 @@ impl RttSorter<'_> {
 }
 
 impl Catalog {
-    /// The node that a `near` means; nothing where it is no node's name, or that of none at the client's address.
+    /// Resolves a `near` parameter to a node name. Returns `None` for an invalid name, or for `_ip`
+    /// if no node has the client's address.
     #[must_use]
     pub fn resolve_near(&self, near: &str, context: &NearContext<'_>) -> Option<NodeName> {
         match near {
@@ -77,20 +80,20 @@ impl Catalog {
         }
     }
 
-    /// Measures from a node, by folded name; nothing where it is not known where that is.
+    /// Returns a sorter that measures from the given node, or `None` if the node has no
+    /// coordinates.
     #[must_use]
     pub fn rtt_sorter(&self, folded_node: &str) -> Option<RttSorter<'_>> {
         let from = self.coordinates.get(folded_node)?;
         Some(RttSorter { catalog: self, origin: from })
     }
 
-    /// Where a node is, by folded name.
     #[must_use]
     pub fn node_coordinates(&self, folded_node: &str) -> Option<&NodeCoordinates> {
         self.coordinates.get(folded_node).map(AsRef::as_ref)
     }
 
-    /// All nodes of which it is known where they are, by name.
+    /// Returns all nodes that have coordinates, ordered by name.
     pub fn coordinates(&self) -> impl Iterator<Item = (&NodeEntry, &NodeCoordinates)> {
         let coordinates = self.coordinates.iter();
         coordinates.filter_map(|(name, coordinates)| {
@@ -98,7 +101,8 @@ impl Catalog {
         })
     }
 
-    /// When it last changed where a node is; for an unknown one, when a node last vanished.
+    /// Returns the revision at which a node's coordinates last changed. If it has none, returns the
+    /// revision of the last node deletion.
     #[must_use]
     pub fn node_coordinates_revision(&self, folded_node: &str) -> Revision {
         let coordinates = self.node_coordinates(folded_node);
@@ -108,10 +112,10 @@ impl Catalog {
     }
 }
 
-/// Near to the agent that is asked.
+/// The `near` value that selects the agent handling the request.
 const NEAR_AGENT: &str = "_agent";
 
-/// Near to the client, by its address.
+/// The `near` value that selects the node with the client's IP address.
 pub const NEAR_CLIENT: &str = "_ip";
 
 #[cfg(test)]

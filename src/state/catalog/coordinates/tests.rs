@@ -11,7 +11,7 @@ use crate::catalog::command::{
 };
 use crate::catalog::{Catalog, Reply};
 
-/// `node NAME`, `gone NAME`, `at NAME SECONDS [SEGMENT]`.
+/// Parses `node NAME`, `gone NAME` or `at NAME SECONDS [SEGMENT]`.
 fn parse_command(line: &str) -> Command {
     let words: Vec<&str> = line.split(' ').collect();
     let node = NodeName::new(words[1]).unwrap();
@@ -38,7 +38,8 @@ fn parse_command(line: &str) -> Command {
     }
 }
 
-/// Applies lines, the first at revision 1; for each, whether anybody wakes.
+/// Applies one command per line, starting at revision 1. Returns whether each command woke
+/// watchers.
 fn apply_all(catalog: &mut Catalog, lines: &[&str]) -> Vec<bool> {
     let mut wakes = Vec::new();
     for (revision, line) in (1..).zip(lines) {
@@ -87,10 +88,10 @@ fn nearest_sorts_first_and_unknown_last() {
         catalog.rtt_sorter(from)?.sort(&mut nodes, |name| name);
         Some(nodes.iter().map(NodeName::as_str).collect::<String>())
     };
-    // `e` is in two segments, so that the one of `b` decides, and there `e` is nowhere.
+    // `b` is only in the default segment, where `e` has no coordinate, so `e` sorts last.
     assert_eq!(sorted("b").as_deref(), Some("bCade"));
     assert_eq!(sorted("a").as_deref(), Some("aCbde"));
-    // Two that are in several segments measure in the one that all are in.
+    // Two nodes that are both in several segments are compared in the default segment.
     assert_eq!(sorted("c").as_deref(), Some("Cabde"));
     assert_eq!((sorted("d"), sorted("nowhere")), (None, None));
 }

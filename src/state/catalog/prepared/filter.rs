@@ -1,4 +1,4 @@
-//! Instance → Ruling: whether a prepared query means it, and which of its rules says no.
+//! Decides whether an instance matches a prepared query and, if not, which criterion excludes it.
 
 use std::collections::BTreeMap;
 
@@ -8,46 +8,45 @@ use lictor_base::model::prepared_query::ServiceQuery;
 
 use crate::catalog::state::Instance;
 
-/// A service query, folded once so that each instance is compared and nothing more.
+/// The criteria of a service query, case-folded in advance so that matching only needs comparisons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceFilter {
-    /// The service, folded.
+    /// The case-folded service name.
     pub service: String,
-    /// Whether instances that warn are left out too.
+    /// Whether instances in the warning state are excluded too.
     only_passing: bool,
-    /// Ids of checks that do not count, folded.
+    /// Case-folded IDs of the checks to ignore.
     ignored_checks: Vec<String>,
-    /// Tags that are needed, folded.
+    /// Case-folded tags that an instance must have.
     required_tags: Vec<String>,
-    /// Tags that are forbidden, folded.
+    /// Case-folded tags that an instance must not have.
     forbidden_tags: Vec<String>,
-    /// Metadata of the node.
+    /// Metadata that the instance's node must have.
     node_meta: BTreeMap<String, String>,
-    /// Metadata of the service.
+    /// Metadata that the service instance must have.
     service_meta: BTreeMap<String, String>,
-    /// Whether nothing is meant: there are no proxies of a mesh.
+    /// Whether the query selects service mesh proxies. lictor has none, so no instance matches.
     is_mesh: bool,
 }
 
-/// Whether an instance is meant.
+/// Indicates whether an instance matches a filter, or why it is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterVerdict {
     Included,
-    /// A check is critical that counts.
+    /// A check that is not ignored is critical.
     Critical,
-    /// A check warns that counts, and `OnlyPassing` is set.
+    /// A check that is not ignored is in the warning state, and `OnlyPassing` is set.
     Warning,
-    /// Its node lacks metadata.
+    /// The node lacks required metadata.
     NodeMeta,
     ServiceMeta,
-    /// It lacks a tag, or carries one that is forbidden.
+    /// The instance lacks a required tag or has a forbidden one.
     Tags,
-    /// The mesh's proxies are meant, and it is none.
+    /// The query selects only service mesh proxies.
     Mesh,
 }
 
 impl InstanceFilter {
-    /// What a service query means.
     #[must_use]
     pub fn new(service: &ServiceQuery) -> Self {
         let folded = |text: &String| text.to_lowercase();
@@ -65,13 +64,14 @@ impl InstanceFilter {
         }
     }
 
-    /// The same for the mesh's proxies.
+    /// Restricts the filter to service mesh proxies.
     #[must_use]
     pub fn for_mesh(self) -> Self {
         Self { is_mesh: true, ..self }
     }
 
-    /// Judges an instance: the first rule that says no, health last.
+    /// Returns the first criterion that excludes the instance, or `Included`. Health is evaluated
+    /// last.
     #[must_use]
     pub fn evaluate(&self, instance: &Instance) -> FilterVerdict {
         if self.is_mesh {
@@ -97,7 +97,7 @@ impl InstanceFilter {
         }
     }
 
-    /// The worst word of the checks that count.
+    /// Returns the worst status among the checks that are not ignored.
     #[must_use]
     pub fn status(&self, instance: &Instance) -> HealthStatus {
         HealthStatus::worst(
@@ -105,7 +105,7 @@ impl InstanceFilter {
         )
     }
 
-    /// Whether a check counts.
+    /// Returns `false` if the query ignores this check.
     #[must_use]
     pub fn should_consider(&self, check: &Check) -> bool {
         !self.ignored_checks.iter().any(|id| check.id.folded() == id)

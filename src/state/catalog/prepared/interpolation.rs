@@ -1,4 +1,4 @@
-//! Text with `${…}` in it → text: the language of templates.
+//! Evaluates the `${…}` interpolations in prepared query templates.
 //!
 //! ```text
 //! text     = { any letter | "$$" for "$" | "${" sum "}" }
@@ -7,8 +7,8 @@
 //! factor   = "-" factor | digits | '"' text '"' | "(" sum ")" | variable | "match" "(" sum ")"
 //! variable = "name.full" | "name.prefix" | "name.suffix" | "agent.segment"
 //! ```
-//! As in Consul, whose language knows fractions too. What counts and what is text find together: a text that spells
-//! a number counts, and numbers are told in digits.
+//! This is Consul's template language without floating-point numbers. Types convert implicitly: a
+//! numeric string can be used as a number, and numbers are rendered in decimal.
 
 use std::fmt;
 
@@ -17,96 +17,82 @@ use regex::Captures;
 
 use crate::catalog::prepared::parser::InterpolationParser;
 
-/// A text that was understood.
+/// A parsed template string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) struct InterpolatedString {
-    /// What it is made of.
     pub(in crate::catalog::prepared) segments: Vec<InterpolationSegment>,
 }
 
-/// A part of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum InterpolationSegment {
-    /// It stands for itself.
+    /// Text that is copied to the output unchanged.
     Literal(String),
-    /// It is worked out.
+    /// A `${…}` expression.
     Interpolated(InterpolationExpr),
 }
 
-/// What stands between `${` and `}`.
+/// An expression inside `${…}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum InterpolationExpr {
     Number(i64),
-    /// A text between quotes.
+    /// A quoted string, which may contain further interpolations.
     Quoted(InterpolatedString),
-    /// What is known of the name that was asked.
     Variable(InterpolationVariable),
-    /// A group of the regular expression.
+    /// `match(n)`: a capture group of the template's regular expression.
     Match(Box<Self>),
-    /// A number below zero.
+    /// Unary minus.
     Negative(Box<Self>),
     Binary(Box<Self>, ArithmeticOp, Box<Self>),
 }
 
-/// What is known of the name that was asked.
+/// A variable that templates can reference, such as `name.full`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum InterpolationVariable {
     Full,
-    /// The template's own name.
+    /// `name.prefix`: the name of the template.
     Prefix,
-    /// What stands behind that.
+    /// `name.suffix`: the requested name without the template's name.
     Suffix,
-    /// The network segment of whoever asks; there are none.
+    /// `agent.segment`: always empty, since network segments are not supported.
     Segment,
 }
 
-/// What is done with two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum ArithmeticOp {
-    /// `+`
     Add,
-    /// `-`
     Subtract,
-    /// `*`
     Multiply,
-    /// `/`
     Divide,
-    /// `%`
     Remainder,
 }
 
-/// What texts are rendered with.
+/// The values available while rendering a template.
 pub(in crate::catalog::prepared) struct InterpolationScope<'s> {
-    /// The name that was asked.
+    /// The name requested by the client.
     pub(in crate::catalog::prepared) full_name: &'s str,
-    /// The template's own name.
+    /// The name of the template.
     pub(in crate::catalog::prepared) prefix: &'s str,
-    /// What the regular expression found in the name.
+    /// The regular expression's capture groups for `full_name`, if it matched.
     pub(in crate::catalog::prepared) captures: Option<Captures<'s>>,
 }
 
-/// What is wrong with a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) enum InterpolationError {
-    /// It cannot be read.
     Syntax,
-    /// A variable that there is not.
     UnknownVariable(TemplatePosition, String),
-    /// A function that there is not.
     UnknownFunction(TemplatePosition, String),
-    /// `match` with another number of arguments than one.
+    /// `match` was not called with exactly one argument.
     ArgumentCount(TemplatePosition, usize),
-    /// A text that spells no number, where one is needed.
+    /// A non-numeric string was used as a number.
     NotANumber(String),
-    /// A number divided by zero.
     DivisionByZero,
-    /// A number beyond 64 bits.
+    /// A result does not fit in an `i64`.
     Overflow,
-    /// It becomes longer than [`QUERY_TEXT_BYTES_MAX`].
+    /// The rendered string exceeds [`QUERY_TEXT_BYTES_MAX`].
     TooLong,
 }
 
-/// Where something stands in a text, from 1.
+/// A one-based line and column in a template string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::catalog::prepared) struct TemplatePosition {
     pub(in crate::catalog::prepared) line: usize,
@@ -145,7 +131,6 @@ impl fmt::Display for InterpolationError {
     }
 }
 
-/// A number or a text.
 enum InterpolationValue {
     Number(i64),
     Text(String),
@@ -156,7 +141,6 @@ impl InterpolatedString {
         InterpolationParser::new(text).parse()
     }
 
-    /// Works a text out.
     pub(in crate::catalog::prepared) fn render(
         &self,
         scope: &InterpolationScope<'_>,
@@ -187,7 +171,8 @@ impl InterpolationExpr {
             Self::Quoted(text) => InterpolationValue::Text(text.render(scope)?),
             Self::Variable(variable) => InterpolationValue::Text(scope.value(*variable).to_owned()),
             Self::Match(group) => {
-                // A group that there is not is empty, so that names that do not fit find nothing.
+                // A missing capture group is empty, so that a name that does not match the regexp
+                // selects no instances.
                 let group = usize::try_from(group.evaluate(scope)?.into_number()?).ok();
                 let found = group.and_then(|group| scope.captures.as_ref()?.get(group));
                 InterpolationValue::Text(
@@ -253,7 +238,8 @@ impl InterpolationScope<'_> {
     }
 }
 
-/// What stands behind a prefix; all of a name that spells it in another case of letters, as in Consul.
+/// Strips `prefix` from `full`. As in Consul, returns `full` unchanged if the prefix differs in
+/// case.
 pub(in crate::catalog::prepared) fn name_suffix<'n>(full: &'n str, prefix: &str) -> &'n str {
     full.strip_prefix(prefix).unwrap_or(full)
 }

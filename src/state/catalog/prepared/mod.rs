@@ -1,15 +1,16 @@
-//! Prepared queries in the catalog: how they are found and what they mean, for HTTP and DNS alike.
+//! Stores prepared queries and resolves them to service instances, for both HTTP and DNS.
 //!
-//! ```text
-//! id or name ── find_prepared ──► FoundQuery ── instances ──► who is meant ── rank ──► in which order
-//! ```
+//! `resolve_prepared_query` looks up a query by ID or name, `matching_instances` applies its
+//! filter, and `sort_by_proximity` orders the result.
+//!
 //! Invariants
-//! - What is stored never depends on whether this version can compile it: replicas of two versions agree, and a
-//!   template that one of them does not understand is refused when it is asked, not when it is applied.
-//!   [`validate_template`] is asked before a query is proposed.
-//! - Randomness comes in: whoever executes a query shuffles.
+//! - The stored state never depends on whether this version can compile a template, so replicas of
+//!   different versions agree. An unsupported template fails when it is executed, not when it is
+//!   applied. [`validate_template`] runs before a query is proposed.
+//! - This module uses no randomness. The caller shuffles the results.
 //!
-//! Limits: [`lictor_base::model::limits`], `QUERY_…`. Regular expressions match in linear time.
+//! The limits are the `QUERY_…` constants in [`lictor_base::model::limits`]. Regular expressions
+//! match in linear time.
 
 use std::sync::Arc;
 
@@ -33,59 +34,58 @@ pub use self::template::TemplateError;
 
 use self::template::CompiledTemplate;
 
-/// A prepared query, ready to be asked.
+/// A prepared query with its compiled filter or template.
 #[derive(Clone, Debug)]
 pub(in crate::catalog) struct CompiledQuery {
     pub(in crate::catalog) query: Arc<PreparedQuery>,
-    /// How it is asked.
     form: QueryForm,
 }
 
-/// How a prepared query is asked.
+/// The compiled form of a prepared query.
 #[derive(Clone, Debug)]
 enum QueryForm {
     Plain(Arc<InstanceFilter>),
-    /// Rendered for each name; nothing where this version cannot.
+    /// A template, rendered for each requested name. `None` if this version cannot compile it.
     Template(Option<Box<CompiledTemplate>>),
 }
 
-/// A prepared query as a name means it.
+/// A prepared query resolved for a specific name.
 #[derive(Clone, Debug)]
 pub struct ResolvedQuery {
-    /// What was stored, a template rendered.
+    /// The stored query, or the rendered query for a template.
     pub query: Arc<PreparedQuery>,
-    /// Which instances are meant.
+    /// Selects the instances that match the query.
     pub filter: Arc<InstanceFilter>,
-    /// Whether it is a template's, and what that says of other names.
     pub origin: QueryOrigin,
 }
 
 impl ResolvedQuery {
-    /// A query of another datacenter, which has no instances for it.
+    /// Wraps a query forwarded by another datacenter that has no matching instances.
     #[must_use]
     pub fn from_remote_datacenter(query: PreparedQuery) -> Self {
         let filter = Arc::new(InstanceFilter::new(&query.service));
-        // Names mean something else here.
+        // The query's name is defined in the other datacenter, so treat it as unbounded.
         Self { query: Arc::new(query), filter, origin: QueryOrigin::Unbounded }
     }
 }
 
-/// Where a query came from.
+/// Indicates whether a resolved query came from a template, and how many names can produce its
+/// result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryOrigin {
-    /// It was stored so.
+    /// A stored query that is not a template.
     Stored,
-    /// A template, whose service spells out what is peculiar to the name: there are no more names that find something
-    /// than there are services.
+    /// A template whose rendered service name contains the requested name's suffix. The number of
+    /// names with results is therefore bounded by the number of services.
     Bounded,
-    /// A template; any number of names may mean the same.
+    /// A template for which any number of names may produce the same result.
     Unbounded,
 }
 
-/// Checks whether a template can be rendered; a query that is none can.
+/// Checks that a query's template compiles and renders. Queries without a template always pass.
 ///
 /// # Errors
-/// [`TemplateError`], where it cannot.
+/// Returns [`TemplateError`] if the template is invalid.
 pub fn validate_template(query: &PreparedQuery) -> Result<(), TemplateError> {
     if query.is_template() { CompiledTemplate::compile(query).map(|_| ()) } else { Ok(()) }
 }
@@ -100,7 +100,7 @@ impl CompiledQuery {
         Self { query, form }
     }
 
-    /// The query as a name means it.
+    /// Resolves the query for `name`, rendering its template if it has one.
     fn resolve(&self, name: &str) -> Result<ResolvedQuery, TemplateError> {
         let query = Arc::clone(&self.query);
         let template = match &self.form {
@@ -124,21 +124,22 @@ impl CompiledQuery {
 }
 
 impl Catalog {
-    /// All prepared queries, by id.
+    /// Returns all prepared queries, ordered by ID.
     pub fn prepared_queries(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.prepared_queries.values().map(|prepared| &prepared.query)
     }
 
-    /// A prepared query as it was stored.
+    /// Returns a stored query without rendering its template.
     #[must_use]
     pub fn prepared_query(&self, id: &PreparedQueryId) -> Option<&Arc<PreparedQuery>> {
         self.prepared_queries.get(id).map(|prepared| &prepared.query)
     }
 
-    /// Finds the query that is meant: by its id, by its name, or the template with the longest beginning.
+    /// Resolves a query by ID, then by exact name, then by the template with the longest matching
+    /// prefix.
     ///
     /// # Errors
-    /// [`TemplateError`], where a template cannot be rendered with the name.
+    /// Returns [`TemplateError`] if a template cannot be rendered or is requested by ID.
     pub fn resolve_prepared_query(
         &self,
         id_or_name: &str,
@@ -160,7 +161,7 @@ impl Catalog {
         prepared.resolve(id_or_name).map(Some)
     }
 
-    /// The template with the longest name that a folded name begins with.
+    /// Returns the template whose name is the longest prefix of `folded`.
     fn longest_prefix_template(&self, folded: &str) -> Option<&PreparedQueryId> {
         let mut candidate = folded.to_owned();
         loop {
@@ -168,21 +169,21 @@ impl Catalog {
             if folded.starts_with(prefix.as_str()) {
                 return Some(id);
             }
-            // Whatever both begin with is sorted before this one, and nothing longer can be a beginning.
+            // Any match must be a prefix of both strings, so continue the search from their common
+            // prefix.
             let common = prefix.chars().zip(folded.chars()).take_while(|(a, b)| a == b);
             candidate.truncate(common.map(|(ch, _)| ch.len_utf8()).sum());
         }
     }
 
-    /// Whether a prepared query's dotted name ends with a dot and this folded one, so that its labels stand below
-    /// those of this one.
+    /// Returns whether the name of any prepared query is a subdomain of `folded`.
     #[must_use]
     pub fn has_prepared_query_below(&self, folded: &str) -> bool {
         let below = reverse_labels(folded) + ".";
         self.prepared_dotted.get_next(&below).is_some_and(|next| next.starts_with(&below))
     }
 
-    /// The instances that a filter keeps, in the catalog's order.
+    /// Returns the instances that pass `filter`, in catalog order.
     #[must_use]
     pub fn matching_instances(&self, filter: &InstanceFilter) -> Vec<&Arc<Instance>> {
         let service = self.service(&filter.service);
@@ -190,8 +191,8 @@ impl Catalog {
         instances.filter(|instance| filter.evaluate(instance) == FilterVerdict::Included).collect()
     }
 
-    /// Puts the instances of a node first, since nothing is nearer than the machine itself, and the others behind them
-    /// by the estimated round trip. Those of which no distance is known keep their order.
+    /// Sorts instances by estimated round-trip time from `near`, with those on `near` itself first.
+    /// Instances at an unknown distance keep their relative order.
     pub fn sort_by_proximity(&self, instances: &mut [&Arc<Instance>], near: &NodeName) {
         if let Some(near) = self.rtt_sorter(near.folded()) {
             near.sort(instances, |instance| &instance.node.name);
@@ -217,7 +218,7 @@ impl Catalog {
         self.prepared_queries.insert(id, Arc::new(CompiledQuery::new(Arc::clone(query))));
     }
 
-    /// The prepared queries that end with a session.
+    /// Returns the IDs of the prepared queries bound to a session.
     pub(in crate::catalog) fn prepared_queries_for_session(
         &self,
         session: SessionId,
@@ -284,12 +285,12 @@ impl Catalog {
     }
 }
 
-/// The labels of a dotted name from the right, so that names below another one stand together.
+/// Reverses the labels of a dotted name, so that the subdomains of a name sort next to each other.
 fn reverse_labels(name: &str) -> String {
     name.rsplit('.').collect::<Vec<&str>>().join(".")
 }
 
-/// Sorts before every other id.
+/// Sorts before every other query ID.
 const ID_LOWER_BOUND: &str = "00000000-0000-0000-0000-000000000000";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Letters of a template → [`InterpolatedString`].
+//! Parses a template string into an [`InterpolatedString`].
 
 use lictor_base::model::limits::QUERY_TEMPLATE_DEPTH_MAX;
 
@@ -7,14 +7,15 @@ use crate::catalog::prepared::interpolation::{
     InterpolationVariable, TemplatePosition,
 };
 
-/// What was not read yet of a text.
+/// A recursive-descent parser for template strings.
 pub(in crate::catalog::prepared) struct InterpolationParser<'t> {
     input: &'t str,
-    /// The rest of it.
+    /// The unparsed remainder of `input`.
     rest: &'t str,
-    /// How many texts, parentheses and calls are open.
+    /// Current nesting depth of strings, parentheses and calls.
     depth: usize,
-    /// The first thing that could be read and not be worked out: what cannot be read comes before it.
+    /// The first semantic error, such as an unknown variable. It is deferred because syntax errors
+    /// take precedence.
     deferred_error: Option<InterpolationError>,
 }
 
@@ -23,7 +24,7 @@ impl<'t> InterpolationParser<'t> {
         Self { input, rest: input, depth: 0, deferred_error: None }
     }
 
-    /// Reads to the end.
+    /// Parses the entire input.
     pub(in crate::catalog::prepared) fn parse(
         mut self,
     ) -> Result<InterpolatedString, InterpolationError> {
@@ -64,7 +65,7 @@ impl<'t> InterpolationParser<'t> {
         Ok(InterpolatedString { segments })
     }
 
-    /// A letter behind a backslash; the backslash itself where it means nothing.
+    /// Parses an escape sequence. An unknown escape yields a literal backslash.
     fn parse_escape(&mut self) -> char {
         for (escape, ch) in [("\\n", '\n'), ("\\\"", '"'), ("\\\\", '\\')] {
             if self.consume(escape) {
@@ -148,7 +149,7 @@ impl<'t> InterpolationParser<'t> {
         }
     }
 
-    /// What stands behind a function's name and `(`.
+    /// Parses a call's arguments. The function name and `(` have already been consumed.
     fn parse_call(
         &mut self,
         position: TemplatePosition,
@@ -174,13 +175,13 @@ impl<'t> InterpolationParser<'t> {
         }
     }
 
-    /// Something that is read on behind and refused in the end.
+    /// Records a semantic error and returns a placeholder expression, so that parsing can continue.
     fn defer_error(&mut self, error: InterpolationError) -> InterpolationExpr {
         self.deferred_error.get_or_insert(error);
         InterpolationExpr::Number(0)
     }
 
-    /// Reads something that stands in something else. Each level takes room on the stack.
+    /// Runs `read` one nesting level deeper. The depth is limited to prevent a stack overflow.
     fn parse_nested<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, InterpolationError>,
@@ -236,10 +237,10 @@ impl<'t> InterpolationParser<'t> {
     }
 }
 
-/// What a text stands in.
+/// The delimiter that ends the string being parsed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StringDelimiter {
-    /// A field of a prepared query.
+    /// No delimiter: the string is an entire field of a prepared query.
     Bare,
     Quotes,
 }

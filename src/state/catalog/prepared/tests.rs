@@ -19,8 +19,8 @@ use crate::catalog::command::{
 };
 use crate::catalog::fixture::prepared::query_id;
 
-/// `create ID NAME [template|session=S] [service=S]`, `update …`, `delete ID`, `node NAME`,
-/// `session ID NODE`, `end ID`; a name of `-` is none.
+/// Parses `create ID NAME [template|session=S] [service=S]`, `update …`, `delete ID`, `node NAME`,
+/// `session ID NODE` or `end ID`. The name `-` means an empty name.
 fn parse_command(line: &str) -> Command {
     let words: Vec<&str> = line.split(' ').collect();
     let query = |id: &str, name: &str, rest: &[&str]| {
@@ -79,7 +79,8 @@ fn session_id(digit: &str) -> SessionId {
     SessionId::from_bits(digit.parse().unwrap())
 }
 
-/// Applies lines, the first at revision 1; the catalog with what is said of each.
+/// Applies one command per line, starting at revision 1. Returns the catalog and a transcript of
+/// the replies.
 fn apply_lines(lines: &str) -> (Catalog, String) {
     let mut catalog = Catalog::default();
     let mut output = String::new();
@@ -104,7 +105,7 @@ fn check(lines: &str, expected: &Expect) {
     expected.assert_eq(&apply_lines(lines).1);
 }
 
-/// Which query each name finds.
+/// Checks which query each of `names` resolves to.
 fn check_resolved(lines: &str, names: &[&str], expected: &Expect) {
     let (catalog, _) = apply_lines(lines);
     let format_one = |name: &&str| {
@@ -295,8 +296,11 @@ fn dotted_names_create_empty_non_terminals() {
     assert!(!below("a.b.c") && !below("d") && !below("ab.c") && !below(""));
 }
 
-/// What a service query keeps of three instances: `n1` passes with tags `a` and `V1`, `n2` warns with `a` and `b`,
-/// `n3` is critical with `b`; their metadata is `rack=r1`, `r2`, `r1` and `v=1`, `2`, `1`.
+/// Checks which of three instances match the query after `change` is applied to it.
+///
+/// - `n1`: passing, tags `a` and `V1`, `rack=r1`, `v=1`
+/// - `n2`: warning, tags `a` and `b`, `rack=r2`, `v=2`
+/// - `n3`: critical, tag `b`, `rack=r1`, `v=1`
 fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
     let mut catalog = Catalog::default();
     let instances = [

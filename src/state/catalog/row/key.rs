@@ -1,4 +1,4 @@
-//! RowKey → the bytes by which a row is stored and sorted.
+//! Encodes row keys as the bytes by which rows are stored and sorted.
 
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -6,7 +6,7 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_base::model::zone_update::UpdateReceipt;
 
-/// The letter of a table, then the parts of a key with a zero byte between them.
+/// Builds a row key from the table's prefix byte and `parts`, separating the parts with zero bytes.
 pub(super) fn join(table: u8, parts: &[&dyn RowKeyPart]) -> Vec<u8> {
     let mut bytes = vec![table];
     for (index, part) in parts.iter().enumerate() {
@@ -18,7 +18,7 @@ pub(super) fn join(table: u8, parts: &[&dyn RowKeyPart]) -> Vec<u8> {
     bytes
 }
 
-/// What the key of a row may consist of.
+/// A type that can be a component of a row key.
 pub(super) trait RowKeyPart {
     fn append_to(&self, bytes: &mut Vec<u8>);
 }
@@ -47,7 +47,7 @@ impl RowKeyPart for UpdateReceipt {
     }
 }
 
-/// Whether each letter comes after the one before it.
+/// Returns whether the bytes are in strictly ascending order.
 pub(super) const fn ascend(letters: &[u8]) -> bool {
     match letters {
         [first, rest @ ..] => !matches!(rest, [second, ..] if *second <= *first) && ascend(rest),
@@ -55,23 +55,24 @@ pub(super) const fn ascend(letters: &[u8]) -> bool {
     }
 }
 
-/// How the rows begin that a deleted tree of keys may leave behind: those of its keys and of their tombstones.
+/// Returns the row key prefixes of the key/value pairs and tombstones under `prefix`, for deleting
+/// a key tree.
 #[must_use]
 pub fn kv_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
     [KV_TABLE, TOMBSTONE_TABLE].map(|table| [&[table], prefix.as_bytes()].concat())
 }
 
-/// Whether a row is a part of a backup that is set aside.
+/// Returns whether a row key belongs to a staged part of a restore.
 #[must_use]
 pub fn is_staged_row(row: &[u8]) -> bool {
     row.first() == Some(&STAGED_TABLE)
 }
 
-/// The table of keys.
+/// Row key prefix of key/value pairs.
 pub(super) const KV_TABLE: u8 = b'V';
 
-/// The table of deleted keys.
+/// Row key prefix of tombstones.
 pub(super) const TOMBSTONE_TABLE: u8 = b'W';
 
-/// The table of parts that are set aside.
+/// Row key prefix of the staged parts of a restore.
 pub(super) const STAGED_TABLE: u8 = b'Z';

@@ -1,10 +1,12 @@
-//! Catalog ⇄ rows: the state as a sorted list of keys and values, for the mirror on disk and backups.
+//! Converts the catalog to and from a sorted list of key/value rows, for the on-disk mirror and for
+//! backups.
 //!
-//! A row's key is a table's letter and the folded names, parted by a zero byte, which no node's can hold; ids may, and
-//! come last. A value is MessagePack with field names: a reader ignores fields that it does not know. What can be
-//! derived from other rows (joined instances, reverse addresses) is not stored.
+//! A row's key is the table's prefix byte followed by case-folded names, separated by zero bytes.
+//! Node names cannot contain a zero byte; IDs can, so they come last. Values are MessagePack with
+//! field names, and readers ignore unknown fields. Derived data, such as joined instances and
+//! address indexes, is not stored.
 
-/// Makes [`RowKey`] and all that differs between tables of the list in [`mod@tables`].
+/// Generates [`RowKey`] and the per-table methods from the list in [`mod@tables`].
 macro_rules! tables {
     (|$catalog:ident| $(
         $(#[$doc:meta])*
@@ -16,14 +18,14 @@ macro_rules! tables {
             load: |$loaded:pat_param| $load:expr,
         }
     )+) => {
-        /// The identity of a row.
+        /// Identifies a row of the catalog.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum RowKey {
             $($(#[$doc])* $table $(($($type),+))?,)+
         }
 
         impl RowKey {
-            /// The key's bytes. Sorting them sorts the rows into loading order.
+            /// Encodes the key. Encoded keys sort in the order in which rows must be loaded.
             #[must_use]
             pub fn to_bytes(&self) -> Vec<u8> {
                 match self {
@@ -31,7 +33,7 @@ macro_rules! tables {
                 }
             }
 
-            /// What people call the rows of its table.
+            /// Returns the display name of the row's table, or `None` for internal tables.
             #[must_use]
             pub fn label(&self) -> Option<&'static str> {
                 match self {
@@ -41,7 +43,7 @@ macro_rules! tables {
         }
 
         impl Catalog {
-            /// The keys that may have a row, in loading order.
+            /// Returns the keys of all rows in loading order. Some of them may have no row.
             pub(in crate::catalog) fn row_keys(&self) -> impl Iterator<Item = RowKey> + Send + '_ {
                 let $catalog = self;
                 let tables: [Box<dyn Iterator<Item = RowKey> + Send>; _] =
@@ -49,7 +51,7 @@ macro_rules! tables {
                 tables.into_iter().flatten()
             }
 
-            /// The value of a row, or nothing where the row is gone.
+            /// Returns the encoded value of a row, or `None` if the row does not exist.
             #[must_use]
             pub fn row(&self, key: &RowKey) -> Option<Vec<u8>> {
                 let $catalog = self;
@@ -58,10 +60,11 @@ macro_rules! tables {
                 }
             }
 
-            /// Puts a stored row back. Rows must come in the order of their keys.
+            /// Loads a stored row into the catalog. Rows must be loaded in key order.
             ///
             /// # Errors
-            /// [`RowError`], where the row is none that [`Catalog::rows`] could have written here.
+            /// Returns [`RowError`] if the table is unknown, the value is malformed, or the row's
+            /// node is missing.
             pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
                 let $catalog = self;
                 match key.first().copied() {
@@ -90,22 +93,20 @@ pub use crate::catalog::row::key::{is_staged_row, kv_row_prefixes};
 pub use crate::catalog::row::tables::RowKey;
 use crate::catalog::state::Catalog;
 
-/// What a row could not be read for.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
-    /// The key is none that this version writes.
+    /// The key's prefix byte is not a table known to this version.
     #[error("a row of an unknown table: {0:?}")]
     UnknownTable(Vec<u8>),
-    /// The value does not decode.
     #[error("the row {key:?} cannot be read")]
     Decode { key: String, source: rmp_serde::decode::Error },
-    /// A service or check without its node.
+    /// The row refers to a node that does not exist.
     #[error("the row {0:?} belongs to a node that is not there")]
     Orphan(String),
 }
 
 impl Catalog {
-    /// Whether there is a row of a key or tombstone, by the row's own key.
+    /// Returns whether the encoded row key `row` refers to an existing key/value pair or tombstone.
     #[must_use]
     pub fn has_kv_row(&self, row: &[u8]) -> bool {
         match row.split_first() {
@@ -115,7 +116,7 @@ impl Catalog {
         }
     }
 
-    /// About how many bytes all rows have, without making them.
+    /// Estimates the serialized size of all rows without encoding them.
     #[must_use]
     pub fn estimated_bytes(&self) -> u64 {
         let pairs = self.kv.values().map(|pair| 2 * pair.key.as_bytes().len() + pair.value.len());
@@ -133,7 +134,7 @@ impl Catalog {
         u64::try_from(payload + fields).unwrap_or(u64::MAX)
     }
 
-    /// All rows, in loading order.
+    /// Returns all rows in loading order.
     pub fn rows(&self) -> impl Iterator<Item = (RowKey, Vec<u8>)> + '_ {
         self.row_keys().filter_map(|key| self.row(&key).map(|value| (key, value)))
     }
@@ -142,12 +143,12 @@ impl Catalog {
 fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     match rmp_serde::to_vec_named(value) {
         Ok(bytes) => bytes,
-        // These types hold only text, numbers and lists, and a Vec takes every write.
+        // Rows contain only strings, numbers and lists, and writing to a `Vec` cannot fail.
         Err(error) => unreachable!("a row did not encode: {error}"),
     }
 }
 
-/// Decodes a row's value and hands it to `put`, which returns nothing where the row's node is missing.
+/// Decodes a row's value and passes it to `put`, which returns `None` if the row's node is missing.
 fn load<'a, T: Deserialize<'a>>(
     key: &[u8],
     value: &'a [u8],
@@ -159,10 +160,10 @@ fn load<'a, T: Deserialize<'a>>(
     put(value).ok_or_else(|| RowError::Orphan(key_text()))
 }
 
-/// About what a key's row has besides key and value: names of fields and numbers.
+/// Estimated overhead of field names and numbers in a row, excluding its key and value.
 const ROW_FIELDS_BYTES: usize = 80;
 
-/// About what the row of a node, an instance or a check has.
+/// Estimated size of the row of a node, an instance or a check.
 const ENTRY_BYTES: usize = 300;
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! The list of all replicated tables, in the order of their letters. That is the order of loading: a service's node comes
-//! before it.
+//! Lists all replicated tables, sorted by prefix byte.
 //!
-//! | field | says |
+//! This is also the loading order, so nodes come before their services.
+//!
+//! | field | meaning |
 //! |---|---|
-//! | `letter` | the first byte of each stored key; data dirs depend on it |
-//! | `label` | what `snapshot inspect` calls the rows; nothing for bookkeeping |
-//! | `keys` | all rows that the table has, in order |
-//! | `value` | what is stored of one row; `?` where the row is gone |
-//! | `load` | how a stored value gets back into the catalog; `?` where its node is missing |
+//! | `prefix` | the first byte of each stored key; existing data directories depend on it |
+//! | `label` | the name that `snapshot inspect` shows; `None` for internal tables |
+//! | `keys` | the keys of all rows, in order |
+//! | `value` | the stored value of one row; uses `?` if the row does not exist |
+//! | `load` | inserts a stored value into the catalog; uses `?` if its node is missing |
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ use crate::catalog::state::Catalog;
 
 tables! {
     |catalog|
-    /// When the tables last changed.
+    /// The revisions at which each table last changed.
     Tables {
         prefix: b'A',
         label: None,
@@ -39,7 +40,7 @@ tables! {
         value: catalog.tables,
         load: |tables| catalog.tables = tables,
     }
-    /// What the leader does with servers by itself.
+    /// The autopilot configuration.
     Autopilot {
         prefix: b'B',
         label: Some("autopilot settings"),
@@ -68,7 +69,7 @@ tables! {
         value: catalog.acl.tokens.get(id)?,
         load: |token| catalog.put_acl_token(&Arc::new(token)),
     }
-    /// An auth method, by its folded name.
+    /// An auth method, keyed by its case-folded name.
     AuthMethod(name: String) {
         prefix: b'F',
         label: Some("auth methods"),
@@ -83,7 +84,7 @@ tables! {
         value: catalog.acl.bindings.get(id)?,
         load: |rule| catalog.put_binding_rule(&Arc::new(rule)),
     }
-    /// The records of one name in a zone that takes updates.
+    /// The records of one name in a dynamic zone.
     ZoneName(zone: String, name: String) {
         prefix: b'H',
         label: Some("names of DNS zones"),
@@ -101,7 +102,7 @@ tables! {
             zone.set_records(&name, records);
         },
     }
-    /// The result of a recent update.
+    /// The outcome of a recent dynamic DNS update.
     Receipt(receipt: UpdateReceipt) {
         prefix: b'I',
         label: None,
@@ -109,7 +110,7 @@ tables! {
         value: catalog.update_receipts.get_key_value(receipt)?,
         load: |(receipt, outcome)| catalog.update_receipts.insert(receipt, outcome),
     }
-    /// A node with its revision.
+    /// A node and its revision.
     Node(name: NodeName) {
         prefix: b'N',
         label: Some("nodes"),
@@ -120,7 +121,7 @@ tables! {
         },
         load: |NodeRow { node, revision }| catalog.put_node(&Arc::new(node), revision),
     }
-    /// Where a node is in the network.
+    /// A node's network coordinates.
     Coordinates(node: NodeName) {
         prefix: b'O',
         label: Some("coordinates of nodes"),
@@ -167,7 +168,7 @@ tables! {
             catalog.put_check(&Arc::new(check), Revision(0));
         },
     }
-    /// When a service last changed.
+    /// The revision at which a service last changed.
     ServiceRevision(name: ServiceName) {
         prefix: b'U',
         label: None,
@@ -179,7 +180,8 @@ tables! {
         load: |ServiceRevisionRow { name, revision }| {
             let name = ServiceName::new(&name).ok()?;
             let entry = Arc::make_mut(catalog.services.get_mut(&name)?);
-            // The first instance that was loaded need not be the one that named the service.
+            // Also restore the name's letter case, which may differ from that of the loaded
+            // instances.
             (entry.name, entry.revision) = (name, revision);
         },
     }
@@ -204,7 +206,7 @@ tables! {
         value: catalog.sessions.get(id)?,
         load: |session| catalog.put_session(&Arc::new(session)),
     }
-    /// Until when nobody may have the lock of a key.
+    /// The time until which a key's lock cannot be acquired.
     LockDelay(key: KvKey) {
         prefix: b'Y',
         label: Some("lock delays"),
@@ -212,7 +214,7 @@ tables! {
         value: LockDelayRow { key: key.clone(), until: *catalog.lock_delays.get(key)? },
         load: |LockDelayRow { key, until }| catalog.set_lock_delay(&key, until),
     }
-    /// A part of a backup that is about to be restored.
+    /// A staged part of a restore in progress.
     Staged(number: u32) {
         prefix: STAGED_TABLE,
         label: None,
@@ -226,7 +228,8 @@ tables! {
     }
 }
 
-/// The name that rows have for their node: a node that is spelled anew must not change them.
+/// Returns the case-folded node name that rows store, so that changing the case of a node's name
+/// does not change them.
 fn folded_node_name(node: &NodeName) -> Option<NodeName> {
     NodeName::new(node.folded()).ok()
 }
@@ -236,53 +239,47 @@ struct ZoneNameRow {
     zone: String,
     name: String,
     records: Vec<ZoneRecord>,
-    /// The flag of the zone. A reset zone has only the row of its apex.
+    /// Copy of `DynamicZone::is_reset`. A reset zone has only one row, for its apex.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_reset: bool,
 }
 
-/// A node as it is stored.
 #[derive(Serialize, Deserialize)]
 struct NodeRow {
     node: Node,
-    /// When anything on it last changed.
+    /// The revision at which the node, its services or its checks last changed.
     revision: Revision,
 }
 
-/// Where a node is, as it is stored.
 #[derive(Serialize, Deserialize)]
 struct CoordinatesRow {
-    /// Its folded name.
+    /// The case-folded node name.
     node: NodeName,
     known: NodeCoordinates,
 }
 
-/// A service instance as it is stored.
 #[derive(Serialize, Deserialize)]
 struct ServiceRow {
     node: NodeName,
     service: Service,
 }
 
-/// A revision under a name, as it is stored: the value carries the name's spelling.
+/// A service's revision and its name in the original case, which the row key does not preserve.
 #[derive(Serialize, Deserialize)]
 struct ServiceRevisionRow {
     name: String,
     revision: Revision,
 }
 
-/// A tombstone as it is stored.
 #[derive(Serialize, Deserialize)]
 struct TombstoneRow {
     name: KvKey,
-    /// When it was deleted.
+    /// The revision at which the key was deleted.
     revision: Revision,
 }
 
-/// A lock delay as it is stored.
 #[derive(Serialize, Deserialize)]
 struct LockDelayRow {
-    /// The key whose lock it is.
     key: KvKey,
     until: Now,
 }

@@ -1,4 +1,4 @@
-//! How many bytes rows have, about and exactly.
+//! Tests the estimate of the catalog's serialized size.
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;

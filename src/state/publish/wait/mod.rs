@@ -1,5 +1,5 @@
-//! Changed topics → wake-ups of the blocking queries that watch them. The cost grows with the number of watchers of those
-//! topics, not with the size of the catalog.
+//! Wakes the blocking queries that watch a changed topic. The cost depends on the number of
+//! watchers of that topic, not on the size of the catalog.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,26 +11,25 @@ use tokio::sync::Notify;
 
 use crate::catalog::reply::Topic;
 
-/// All registered [`TopicWaiter`]s; clones share them.
+/// The registry of all [`TopicWaiter`]s. Clones share the same registry.
 #[derive(Clone, Default)]
 pub(in crate::publish) struct TopicWaiters {
-    /// Locked only to add, remove or wake waiters, never while one waits.
+    /// Locked only to add, remove or wake waiters, never while waiting.
     registry: Arc<Mutex<WaiterRegistry>>,
 }
 
 #[derive(Default)]
 struct WaiterRegistry {
-    /// The id of the next waiter.
     next_id: u64,
-    /// By topic and id. Ordered, so that the keys below a prefix are neighbours.
+    /// Waiters by topic and ID. The map is ordered so that keys under the same prefix are adjacent.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Notify>>>,
-    /// Length of a prefix → the number of waiters for prefixes of that length. A changed key is looked up only at
-    /// these lengths.
+    /// Number of prefix waiters for each prefix length. A changed key is looked up only at these
+    /// lengths.
     prefix_lengths: BTreeMap<usize, usize>,
     count: usize,
 }
 
-/// Waits for a change of any of its topics; a drop ends the registration.
+/// Waits for a change to any of its topics. Dropping it unregisters it.
 #[must_use = "a waiter that is not awaited only costs memory"]
 pub struct TopicWaiter {
     waiters: TopicWaiters,
@@ -40,7 +39,7 @@ pub struct TopicWaiter {
 }
 
 impl TopicWaiter {
-    /// Returns as soon as one of the topics has changed since the registration or the last return.
+    /// Waits until one of the topics has changed since registration or the previous call.
     pub async fn changed(&mut self) {
         self.notify.notified().await;
     }
@@ -88,19 +87,19 @@ impl TopicWaiters {
         }
     }
 
-    /// Wakes the waiters for keys and prefixes below this one, and for prefixes above it.
+    /// Wakes the waiters for all keys and prefixes under `prefix`, and for its parent prefixes.
     fn wake_tree(&self, prefix: &KvPrefix) {
         self.lock().wake_prefixes(prefix.as_bytes());
-        // An empty prefix is no key: then all keys are below it, and these stand between the checks and the
-        // prefixes.
+        // An empty prefix is not a valid key but covers all keys, so start at the first key topic,
+        // which sorts right after `Topic::Checks`.
         let keys = KvKey::new(prefix)
             .map_or(Bound::Excluded(Topic::Checks), |key| Bound::Included(Topic::Key(key)));
         let prefixes = Bound::Included(Topic::KeyPrefix(prefix.clone()));
         for start in [keys, prefixes] {
             let mut next = Some(start);
             while let Some(start) = next {
-                // Releases the lock between portions, so that new waiters can register. They already see the new
-                // View.
+                // Release the lock between batches so that new waiters can register. They already
+                // see the new view.
                 next = self.lock().wake_below(prefix.as_bytes(), start);
             }
         }
@@ -108,7 +107,7 @@ impl TopicWaiters {
 
     pub(in crate::publish) fn wake_all(&self) {
         for notify in self.lock().topics.values().flat_map(BTreeMap::values) {
-            // `notify_one` keeps a permit for a waiter that is not awaiting at this moment.
+            // `notify_one` stores a permit if the waiter is not currently awaiting.
             notify.notify_one();
         }
     }
@@ -161,8 +160,8 @@ impl WaiterRegistry {
         }
     }
 
-    /// Wakes up to [`WAKE_BATCH_MAX`] waiters for keys and prefixes that begin with `prefix`, and returns where the
-    /// next portion starts.
+    /// Wakes up to [`WAKE_BATCH_MAX`] waiters for keys and prefixes that start with `prefix`, and
+    /// returns the start of the next batch.
     fn wake_below(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
         let below =
             self.topics.range((start, Bound::Unbounded)).take_while(|(topic, _)| match topic {
@@ -207,7 +206,8 @@ impl WaiterRegistry {
     }
 }
 
-/// Waiters that are woken before the lock is released. Waiters for one topic are never split, so it may be more.
+/// Number of waiters to wake before releasing the lock. A batch may be larger, since one topic's
+/// waiters are never split.
 const WAKE_BATCH_MAX: usize = 256;
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ fn service(text: &str) -> Topic {
     Topic::Service(ServiceName::new(text).unwrap())
 }
 
-/// Whether a waiter for `waited` is woken by `published`.
+/// Asserts whether publishing `published` wakes a waiter for `watched`.
 fn check(watched: &[Topic], published: &[Topic], is_woken: bool) {
     let waiters = TopicWaiters::default();
     let mut waiter = waiters.register(watched.to_vec());

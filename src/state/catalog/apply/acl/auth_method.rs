@@ -1,4 +1,4 @@
-//! Auth methods and their binding rules are put in place and deleted.
+//! Applies the commands for auth methods, binding rules and logins.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(in crate::catalog::apply) fn put_method(
     Reply::Done(revision)
 }
 
-/// Deletes an auth method. Whoever logged in by it is out, and its rules mean nothing any more.
+/// Deletes an auth method together with its binding rules and its tokens.
 pub(in crate::catalog::apply) fn delete_method(
     catalog: &mut Catalog,
     revision: Revision,
@@ -52,7 +52,8 @@ pub(in crate::catalog::apply) fn delete_method(
     Reply::Done(revision)
 }
 
-/// Stores the token of who logged in, unless the auth method changed since it said who he is.
+/// Stores the token created by a login, unless the auth method has changed since it authenticated
+/// the caller.
 pub(in crate::catalog::apply) fn log_in(
     catalog: &mut Catalog,
     revision: Revision,

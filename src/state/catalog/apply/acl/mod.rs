@@ -1,4 +1,4 @@
-//! Access control: tokens, policies and roles are put in place and deleted.
+//! Applies the commands that create, update and delete ACL tokens, policies and roles.
 
 pub(super) mod auth_method;
 
@@ -13,7 +13,7 @@ use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Puts a token in place. Of two with one secret, the first stays.
+/// Creates or updates a token. Rejects it if another token has the same secret.
 pub(super) fn put_token(
     catalog: &mut Catalog,
     revision: Revision,
@@ -30,7 +30,7 @@ pub(super) fn put_token(
     let before = catalog.acl.tokens.get(&token.accessor);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let mut token = AclToken { create_revision, modify_revision: revision, ..token.clone() };
-    // Policies and roles may have gone since the client named them.
+    // Linked policies and roles may have been deleted since the client sent its request.
     token.policies.retain(|id| catalog.acl_policy(id).is_some());
     token.roles.retain(|id| catalog.acl.roles.contains_key(id));
     catalog.put_acl_token(&Arc::new(token.clone()));
@@ -38,7 +38,8 @@ pub(super) fn put_token(
     Reply::Done(revision)
 }
 
-/// Stores the first token that may do everything, once.
+/// Stores the initial management token. Rejects a repeated bootstrap unless it names the revision
+/// of the previous one.
 pub(super) fn bootstrap(
     catalog: &mut Catalog,
     revision: Revision,
@@ -87,7 +88,7 @@ pub(super) fn put_policy(
     Reply::Done(revision)
 }
 
-/// Deletes a policy, also from the tokens and roles that have it.
+/// Deletes a policy and unlinks it from all tokens and roles.
 pub(super) fn delete_policy(
     catalog: &mut Catalog,
     revision: Revision,
@@ -127,7 +128,7 @@ pub(super) fn put_role(
     Reply::Done(revision)
 }
 
-/// Deletes a role, also from the tokens that have it.
+/// Deletes a role and unlinks it from all tokens.
 pub(super) fn delete_role(
     catalog: &mut Catalog,
     revision: Revision,
@@ -142,7 +143,7 @@ pub(super) fn delete_role(
     Reply::Done(revision)
 }
 
-/// Takes an id out of a list of all tokens.
+/// Removes `id` from every token's policies or roles, as selected by `list`.
 fn unlink_from_tokens(
     catalog: &mut Catalog,
     revision: Revision,
@@ -160,7 +161,6 @@ fn unlink_from_tokens(
     }
 }
 
-/// Says that something of access control changed.
 fn record_change(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
     catalog.tables.acl = revision;
     changes.rows.insert(row);

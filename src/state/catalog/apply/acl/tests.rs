@@ -1,4 +1,4 @@
-//! What goes with an auth method.
+//! Tests auth methods and binding rules.
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -46,7 +46,7 @@ fn deleting_auth_method_deletes_its_tokens_and_rules() {
     assert_eq!(run(Command::AuthMethodDelete(delete)), (Ok(true), [2, 1, 1]));
 }
 
-/// What a newer version binds is kept, and gives nothing.
+/// A binding kind added by a newer version is accepted as `Unknown`, which grants nothing.
 #[test]
 fn unknown_binding_kind_deserializes() {
     let bytes = rmp_serde::to_vec_named("policy").unwrap();

@@ -1,5 +1,7 @@
-//! A backup in the place of everything: its parts are set aside one by one, and one command puts the whole in
-//! place, or leaves all as it was. Each part is read when it comes, so that the last command has little left to do.
+//! Restores the catalog from a backup.
+//!
+//! The backup's parts are staged one by one, and a final command swaps in the new state atomically.
+//! Each part is decoded on arrival, so that the final command has little work left.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
 
-/// Sets a part aside. The first one of a restore takes the place of what another one left.
+/// Stages one part of a backup. Part 0 discards any previously staged parts.
 pub(super) fn stage_part(
     catalog: &mut Catalog,
     revision: Revision,
@@ -31,10 +33,10 @@ pub(super) fn stage_part(
     Reply::Done(revision)
 }
 
-/// Puts what was set aside in the place of everything.
+/// Replaces the entire state with the staged backup.
 ///
-/// The revision of the restore is above that of every command before it here, and above that of every command in
-/// the backup: whatever a reader was told by either, the answers of now are newer.
+/// The restore's revision exceeds every earlier revision of both this catalog and the backup, so
+/// readers of either state see their index increase.
 pub(super) fn restore(
     catalog: &mut Catalog,
     revision: Revision,
@@ -64,7 +66,7 @@ pub(super) fn restore(
     let (last, now) = (restored.tables.applied, catalog.tables.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
     let acl_bootstrapped = restored.tables.acl_bootstrapped;
-    // Secondaries may have a copy of either state.
+    // Secondary DNS servers may have a copy of either state, so continue from the higher serial.
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
@@ -91,13 +93,13 @@ pub(super) fn restore(
         dns_settings: None,
     };
     zones::advance_zone_serials(catalog, &zones_before);
-    // Every key that is not there counts as deleted by the restore.
+    // Tombstones are unnecessary, since every missing key is treated as deleted by the restore.
     catalog.tombstones = OrdMap::new();
     *changes = Changes { is_full_reset: true, ..Changes::default() };
     Reply::Done(revision)
 }
 
-/// Gives a restore up.
+/// Aborts a restore and discards its staged parts.
 pub(super) fn drop_staged(
     catalog: &mut Catalog,
     revision: Revision,
@@ -116,7 +118,8 @@ fn clear_staged(catalog: &mut Catalog, changes: &mut Changes) {
 }
 
 impl Catalog {
-    /// Adds a part to those that are set aside. Nothing if it does not follow on them.
+    /// Appends a part to the staged restore. Returns `None` if it is out of sequence or belongs to
+    /// another restore.
     pub(in crate::catalog) fn put_staged_part(&mut self, part: &StageRestorePart) -> Option<()> {
         if part.number == 0 && self.staged.is_none() {
             let (restore, parts) = (part.restore.clone(), OrdMap::new());
@@ -137,7 +140,7 @@ impl Catalog {
         Some(())
     }
 
-    /// The same catalog without what is set aside: what people keep.
+    /// Returns a copy without the staged restore, as saved in snapshot files.
     #[must_use]
     pub fn without_staged(&self) -> Self {
         Self { staged: None, ..self.clone() }
@@ -145,13 +148,12 @@ impl Catalog {
 }
 
 impl StagedRestore {
-    /// How many bytes its parts have.
+    /// Returns the total size of the staged parts.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         u64::try_from(self.parts.values().map(Bytes::len).sum::<usize>()).unwrap_or(u64::MAX)
     }
 
-    /// How many parts there are.
     #[must_use]
     pub fn part_count(&self) -> u32 {
         u32::try_from(self.parts.len()).unwrap_or(u32::MAX)

@@ -1,4 +1,4 @@
-//! Restores: in parts, in disorder, of damaged bytes, and what revisions readers are told afterwards.
+//! Tests restores: multiple parts, out-of-order parts, corrupt data, and the resulting revisions.
 
 use lictor_base::model::number::Revision;
 
@@ -9,7 +9,7 @@ use crate::catalog::fixture::restore::{
 };
 use crate::catalog::{Catalog, Rejection, Reply};
 
-/// Cuts a backup into this many parts and restores it.
+/// Splits a backup into `parts` parts and restores it.
 fn restore_in_parts(catalog: &mut Catalog, bytes: &[u8], parts: u32) -> Reply {
     let size = bytes.len().div_ceil(parts as usize);
     for (number, bytes) in (0..).zip(bytes.chunks(size)) {
@@ -41,8 +41,8 @@ fn restore_replaces_state_with_the_backup() {
     }
 }
 
-/// Whatever a reader asks for, the answer after a restore is newer than any before: also where the backup is from
-/// a longer log than ours.
+/// Every revision increases after a restore, even if the backup comes from a longer log than the
+/// current one.
 #[test]
 fn restore_advances_every_revision() {
     for last in [5, 1_000] {
@@ -126,7 +126,8 @@ fn corrupt_backup_is_rejected_and_unstaged() {
     assert_eq!(catalog.kv_pair("a").unwrap().value, "kept");
 }
 
-/// A peer that is sent the state in the middle of a restore ends it as those that saw all of it.
+/// A server that receives the state in the middle of a restore completes it like the servers that
+/// saw every part.
 #[test]
 fn staged_parts_are_included_in_backups() {
     let bytes = encode(&catalog_at_revision(9));
@@ -141,7 +142,7 @@ fn staged_parts_are_included_in_backups() {
     assert_eq!(encode(&one), encode(&other));
 }
 
-/// Whoever may restore could otherwise exhaust the stack with a backup in a backup in a backup.
+/// Decoding nested backups would let a client with restore permission overflow the stack.
 #[test]
 fn nested_staged_backup_is_skipped() {
     let mut inner = catalog_at_revision(9);

@@ -1,4 +1,4 @@
-//! Sessions begin and end; whatever ends one gives back its locks.
+//! Creates and invalidates sessions. Invalidating a session always releases its locks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::catalog::reply::{
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Begins a session. One that is there already was begun by the same command: it is left as it is.
+/// Creates a session. If the ID already exists, the command is a duplicate and changes nothing.
 pub(super) fn create(
     catalog: &mut Catalog,
     revision: Revision,
@@ -37,7 +37,8 @@ pub(super) fn create(
     Reply::Done(revision)
 }
 
-/// Ends a session that a client or the leader's timer wants to end. One that is not there has ended already.
+/// Destroys a session on a client's request or on TTL expiry. Succeeds if the session does not
+/// exist.
 pub(super) fn destroy(
     catalog: &mut Catalog,
     revision: Revision,
@@ -50,7 +51,6 @@ pub(super) fn destroy(
     Reply::Done(revision)
 }
 
-/// Ends the sessions of a node.
 pub(super) fn invalidate_for_node(
     catalog: &mut Catalog,
     revision: Revision,
@@ -64,7 +64,7 @@ pub(super) fn invalidate_for_node(
     }
 }
 
-/// Ends the sessions that depend on a check.
+/// Invalidates the sessions that depend on a check.
 pub(super) fn invalidate_for_check(
     catalog: &mut Catalog,
     revision: Revision,
@@ -83,8 +83,8 @@ pub(super) fn invalidate_for_check(
     }
 }
 
-/// Forgets lock delays that have passed. One that would take longer than any may was stamped by a clock that
-/// was wrong, and must not hold a lock back until that time comes.
+/// Removes expired lock delays. Also removes delays that end more than `LOCK_DELAY_MAX` in the
+/// future: they were set by a skewed clock and would block the lock for too long.
 pub(super) fn expire_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
     let now = catalog.tables.clock;
     let latest = now.after(LOCK_DELAY_MAX);
@@ -116,7 +116,7 @@ fn validate_session(catalog: &Catalog, session: &Session) -> Result<(), Rejectio
     Ok(())
 }
 
-/// Ends a session: its locks are released or its keys deleted, and nobody gets them for its lock delay.
+/// Deletes a session, releases or deletes the keys that it locked, and starts their lock delay.
 fn invalidate(
     catalog: &mut Catalog,
     revision: Revision,

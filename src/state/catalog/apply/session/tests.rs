@@ -1,4 +1,4 @@
-//! Sessions and locks, as tables.
+//! Table-driven tests of sessions and locks.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,8 @@ use lictor_base::model::session::SessionId;
 use crate::catalog::Catalog;
 use crate::catalog::apply::tests::check;
 
-/// Every key with its holder, how often it was locked, and when it last changed; then every session.
+/// Formats each key with its lock holder, lock index and modify revision, followed by the session
+/// IDs.
 fn format_locks(catalog: &Catalog) -> String {
     let mut text = String::new();
     for entry in catalog.pairs_with_prefix("") {

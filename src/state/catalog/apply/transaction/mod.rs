@@ -1,8 +1,8 @@
-//! Transactions: operations that are done together or not at all.
+//! Applies transactions atomically.
 //!
-//! They are done on a clone of the catalog, which costs a few reference counts and takes the original's place
-//! only if nothing failed. All failures are told, not only the first: each operation sees what those before it
-//! did, also in a transaction that has failed already.
+//! The operations run on a cheap clone of the catalog, which replaces the original only if all of
+//! them succeed. All failures are reported, not just the first. Each operation sees the effects of
+//! earlier ones, even after a failure.
 
 use bytes::Bytes;
 use lictor_base::model::kv::KvPair;
@@ -17,7 +17,7 @@ use crate::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, TxnOutcom
 use crate::catalog::reply::{Changes, LockFailure, Reply};
 use crate::catalog::state::Catalog;
 
-/// Does operations in their order; all of them or none.
+/// Applies the operations in order. If any fails, the catalog is left unchanged.
 pub(super) fn apply_transaction(
     catalog: &mut Catalog,
     revision: Revision,
@@ -37,10 +37,11 @@ pub(super) fn apply_transaction(
 }
 
 impl Catalog {
-    /// Does operations that only look ([`TxnOperation::is_read`]); of others, says what they would find.
+    /// Evaluates operations without modifying the catalog. This fully executes a read-only
+    /// transaction; the effects of writes are discarded.
     ///
     /// # Errors
-    /// Those that cannot be done, in their order.
+    /// Returns the failed operations, in order.
     pub fn dry_run_transaction(
         &self,
         operations: &[TxnOperation],
@@ -73,7 +74,6 @@ fn run_operations(
     if failures.is_empty() { Ok(found) } else { Err(failures) }
 }
 
-/// Does one operation: what it found.
 fn run_operation(
     catalog: &mut Catalog,
     revision: Revision,
@@ -178,7 +178,7 @@ fn register(
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
     let stale = || TxnConflict::SetStale(subject.clone());
-    // Revision 0 is "must not exist", and what does not exist has revision 0.
+    // A missing object has revision 0, so a check-and-set with 0 means "must not exist".
     let modified =
         find_subject(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
     if cas.is_some_and(|cas| cas != modified) {
@@ -195,7 +195,7 @@ fn deregister(
     cas: Option<Revision>,
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
-    // Unlike a key, what is not there cannot be deleted at a revision.
+    // Unlike for keys, a check-and-set delete fails if the object does not exist.
     let modified = find_subject(catalog, subject).map(|found| found.modify_revision());
     if cas.is_some() && cas != modified {
         return Err(TxnConflict::DeleteStale(subject.clone()));
@@ -221,13 +221,14 @@ fn get_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
-/// An entry without its value, which who wrote it knows.
+/// Returns a key's entry without its value, which the writer already knows.
 fn outcome_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
     let pair = get_pair(catalog, key);
     pair.map(|pair| TxnOutcome::Key(KvPair { value: Bytes::new(), ..pair })).into_iter().collect()
 }
 
-/// What became of a change that finds nothing; `stale` says so of one that names another revision.
+/// Converts the reply of a write that returns no data. `stale` builds the error for a check-and-set
+/// mismatch.
 fn reply_to_result(
     reply: Reply,
     stale: impl FnOnce() -> TxnConflict,
@@ -242,7 +243,7 @@ fn reply_to_result(
     }
 }
 
-/// What became of a change to a lock.
+/// Converts the reply of a lock or unlock operation.
 fn lock_reply_to_result(
     reply: Reply,
     catalog: &Catalog,

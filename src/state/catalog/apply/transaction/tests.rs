@@ -1,4 +1,4 @@
-//! Transactions, as tables.
+//! Table-driven tests of transactions.
 
 use bytes::Bytes;
 use expect_test::expect;
@@ -34,7 +34,7 @@ pub(in crate::catalog::apply) fn format_failures(failures: &[TxnFailure]) -> Str
     failures.iter().map(format_one).collect()
 }
 
-/// What a catalog holds, in short.
+/// Lists the catalog's keys, nodes and services on one line.
 fn format_catalog(catalog: &Catalog) -> String {
     let keys = catalog.keys().map(ToString::to_string);
     let nodes = catalog.nodes().map(|entry| entry.node.name.to_string());

@@ -1,4 +1,4 @@
-//! Tokens, policies, roles, auth methods and binding rules ⇄ Consul's structures.
+//! Maps tokens, policies, roles, auth methods and binding rules to Consul's snapshot records.
 
 use std::time::Duration;
 
@@ -98,19 +98,19 @@ record!(BindingRule {
     modify_revision: "ModifyIndex",
 });
 
-/// Policies or roles of a token. Consul looks their names up by itself.
+/// Links to policies or roles. Only IDs are written; Consul resolves the names itself.
 struct LinkedIds(Vec<UuidText>);
 
 /// Consul writes nil or the zero time for a token that does not expire.
 struct TokenExpiry(Option<Now>);
 
-/// `Type` and `Rules`, which only tokens of the kind before Consul 1.4 have.
+/// The `Type` and `Rules` fields, which only legacy tokens (before Consul 1.4) have.
 struct LegacyTokenFields(Option<LegacyRules>);
 
-/// Whether such a token may do everything.
+/// `true` for a legacy management token.
 struct LegacyTokenType(bool);
 
-/// What a text of rules means. The loader parses it.
+/// Placeholder for parsed rules, which are not stored. The loader parses them from the rule text.
 struct UnparsedRules(Vec<AclRule>);
 
 struct TemplateVariables(String);

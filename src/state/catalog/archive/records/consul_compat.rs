@@ -1,5 +1,7 @@
-//! What Consul checks while it restores a snapshot. It panics where a check fails, so a value that lictor takes and
-//! Consul might not goes into a field that Consul ignores. In doubt, the answer here is no.
+//! Predicts which values Consul accepts when it restores a snapshot.
+//!
+//! Consul panics on an invalid value, so values that only lictor accepts are written to fields that
+//! Consul ignores. The predicates are conservative: in doubt, they return `false`.
 
 use std::sync::LazyLock;
 
@@ -13,13 +15,14 @@ use serde_json::Value as Json;
 
 use crate::catalog::archive::records::packed::{ConsulCodec, field, map, map_entry};
 
-/// A map with one entry: under Consul's name for it if Consul accepts the value, else with `Lictor` before that name.
+/// Packs `value` into a single-entry map. The key is `name` if Consul accepts the value, and
+/// `Lictor{name}` otherwise.
 pub(super) fn pack_guarded(name: &str, value: &impl ConsulCodec, is_accepted: bool) -> Value {
     let prefix = if is_accepted { "" } else { "Lictor" };
     map([(&format!("{prefix}{name}"), value.pack())])
 }
 
-/// Reads what [`pack_guarded`] wrote.
+/// Unpacks a value written by [`pack_guarded`].
 pub(super) fn unpack_guarded<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
     let lictor_name = format!("Lictor{name}");
     field(map, if map_entry(map, &lictor_name).is_nil() { name } else { &lictor_name })
@@ -33,19 +36,20 @@ pub(super) fn accepts_service_meta(meta: &Meta) -> bool {
     meta::parse(meta.clone()).is_ok()
 }
 
-/// The types of all other keys were checked when the service was registered.
+/// Returns whether every `Config` in a proxy's settings is an object. The other keys were
+/// type-checked at registration.
 pub(super) fn accepts_proxy(settings: &Json) -> bool {
     let mut upstreams = settings.get("Upstreams").and_then(Json::as_array).into_iter().flatten();
     settings.get("Config").is_none_or(Json::is_object) && upstreams.all(accepts_proxy)
 }
 
-/// Consul compiles a template with Go's libraries. Its texts may have variables and `match`, and its regular expression
-/// the syntax that Go and Rust share.
+/// Returns whether Consul can compile the query's template. Its strings may only use variables and
+/// `match`, and its regular expression only the syntax common to Go and Rust.
 pub(super) fn accepts_prepared_query(query: &PreparedQuery) -> bool {
     let [variable, unportable, count] = &*PATTERNS;
     let service_json = serde_json::to_string(&query.service).unwrap_or_default();
     let regexp = &query.template.regexp;
-    // Go limits the product of nested repetitions.
+    // Go's regexp parser limits the product of nested repetition counts.
     let counts = count.captures_iter(regexp).filter_map(|found| found.get(1));
     let counts = counts.map(|digits| digits.as_str().parse().unwrap_or(u64::MAX).max(1));
     !query.is_template()

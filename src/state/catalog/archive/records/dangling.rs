@@ -1,4 +1,4 @@
-//! A catalog that was read from records → the same without references to what is not there.
+//! Removes dangling references from a catalog loaded from a snapshot.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::acl::stored::{AclRole, AclToken};
 use crate::catalog::archive::records::ArchiveProvenance;
 use crate::catalog::state::Catalog;
 
-/// Ends sessions whose node or checks were left out, and lets go of what such sessions held.
+/// Removes sessions whose node or checks were skipped or are critical, releases their locks, and
+/// deletes their prepared queries.
 pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let nodes = catalog.nodes.clone();
     let is_alive = |session: &Session| {
@@ -36,7 +37,8 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     }
 }
 
-/// Consul keeps the links to deleted policies and roles, and hides them when it reads.
+/// Removes links to deleted policies, roles and auth methods. Consul stores dangling policy and
+/// role links and filters them on read.
 pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let before = catalog.clone();
     for role in before.acl.roles.values() {
@@ -48,7 +50,7 @@ pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut Ar
         let mut token = AclToken::clone(token);
         token.policies.retain(|id| before.acl_policy(id).is_some());
         token.roles.retain(|id| before.acl_role(id).is_some());
-        // A global token may come from a method of the primary datacenter.
+        // A global token may refer to an auth method that exists only in the primary datacenter.
         if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
             let reason = "the method is not in the snapshot; the tokens stay, but cannot log out";
             provenance.record_skipped("auth methods of tokens", reason, None);

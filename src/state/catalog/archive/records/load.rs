@@ -1,4 +1,4 @@
-//! Records → Catalog, and what was left out of it.
+//! Builds a catalog from snapshot records and reports the records that were skipped.
 
 use std::io::{self, BufRead, Read as _};
 use std::sync::Arc;
@@ -25,18 +25,19 @@ use crate::catalog::archive::records::{
 use crate::catalog::row::is_staged_row;
 use crate::catalog::state::Catalog;
 
-/// Reads the texts of ACL rules, whose language a floor above this one knows.
+/// Parsers for ACL rule text. The caller supplies them because the rule language is defined in a
+/// higher layer.
 #[derive(Clone, Copy)]
 pub struct AclRuleParser {
     pub policy: fn(&str) -> Result<Vec<AclRule>, String>,
-    /// For tokens of the kind before Consul 1.4.
+    /// Parses the rules of legacy tokens (before Consul 1.4).
     pub legacy: fn(&str) -> Result<Vec<AclRule>, String>,
 }
 
-/// Reads `state.bin` to its end.
+/// Loads a catalog from `state.bin`.
 ///
 /// # Errors
-/// What is wrong with it, for people.
+/// Returns a user-facing message if the file is invalid.
 pub(in crate::catalog::archive) fn load(
     source: &mut dyn BufRead,
     rules: AclRuleParser,
@@ -67,7 +68,7 @@ pub(in crate::catalog::archive) fn load(
 }
 
 fn read_value(source: &mut dyn BufRead) -> io::Result<Value> {
-    // The library would read it as nil.
+    // `rmpv` would decode the reserved byte as nil instead of failing.
     if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
         return Err(io::Error::other("no value begins with its first byte"));
     }
@@ -87,7 +88,7 @@ struct RecordLoader {
 }
 
 impl RecordLoader {
-    /// Puts a record into the catalog, or counts it as left out.
+    /// Adds a record to the catalog, or counts it as skipped.
     fn load_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
         let Some((label, name_field, subject)) = describe_record(kind, record) else {
             if kind != record_type::CHUNKS || !is_go_zero(record) {
@@ -114,7 +115,8 @@ impl RecordLoader {
         if !self.provenance.is_from_consul {
             return Err(format!("`{}` of the {label}: {error}", name()));
         }
-        // Without a policy that denies something, a token might be allowed more than before.
+        // These records cannot be skipped: dropping a policy with a deny rule could give a token
+        // more access.
         if matches!(kind, record_type::POLICY | record_type::ROLE | record_type::INDEX) {
             return Err(format!(
                 "`{}` of the {label}: {error}; correct it in Consul, and save again",
@@ -137,7 +139,8 @@ impl RecordLoader {
             record_type::COORDINATES => self.put_coordinates(record)?,
             record_type::KEY => catalog.put_kv_pair(&unpack_arc(record)?),
             record_type::TOMBSTONE => {
-                // Consul keeps the tombstone of a key that was written again.
+                // Consul keeps a key's tombstone after the key is recreated, so skip it if the key
+                // exists.
                 let key = field(record, "Key")?;
                 if !catalog.kv.contains_key(&key) {
                     catalog.tombstones.insert(key, field(record, "ModifyIndex")?);
@@ -197,7 +200,7 @@ impl RecordLoader {
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
-                // Consul 1.7 saves no indexes of nodes.
+                // Consul 1.7 does not save the indexes of nodes.
                 (node.create_revision, node.modify_revision) = (last_index, last_index);
             }
             catalog.put_node(
@@ -206,7 +209,7 @@ impl RecordLoader {
             );
             provenance.datacenter = provenance.datacenter.take().or(field(record, "Datacenter")?);
         }
-        // lictor's own snapshots say exactly when each service last changed, in rows of their own.
+        // lictor's snapshots store each service's exact revision in a separate row.
         let revision = if provenance.is_from_consul { last_index } else { Revision(0) };
         if let Some(mut service) = field::<Option<Service>>(record, "Service")? {
             if provenance.is_from_consul && service.id.folded() == CONSUL_SERVICE {
@@ -247,7 +250,8 @@ impl RecordLoader {
 
     fn put_token(&mut self, mut record: Value) -> Result<(), String> {
         if is_go_zero(map_entry(&record, "AccessorID")) {
-            // Tokens had none before Consul 1.4. An accessor opens nothing, so it may be guessed.
+            // Tokens had no accessor ID before Consul 1.4. A predictable one is safe, since it
+            // grants no access.
             let accessor = match map_entry(&record, "SecretID").as_str() {
                 Some(ANONYMOUS_SECRET) => ANONYMOUS_ACCESSOR.to_owned(),
                 _ => format!("00000000-0000-4000-8000-{:012x}", self.catalog.acl.tokens.len()),
@@ -258,7 +262,8 @@ impl RecordLoader {
         if let Some(legacy) = &mut token.legacy {
             legacy.rules = (self.rule_parser.legacy)(&legacy.text)?;
             let tables = &mut self.catalog.tables;
-            // The oldest versions do not note that the first token was made.
+            // The oldest Consul versions do not record the ACL bootstrap, so infer it from a
+            // management token.
             if self.provenance.is_from_consul
                 && legacy.is_management
                 && tables.acl_bootstrapped.0 == 0
@@ -275,8 +280,8 @@ fn unpack_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
     T::unpack(record).map(Arc::new)
 }
 
-/// For a type that lictor takes: what such records are called, the field that names one without giving a secret away, and
-/// the map that has this field.
+/// Returns a record's display label, the name of a non-secret field that identifies it, and the map
+/// that contains that field. Returns `None` for unsupported record types.
 fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static str, &Value)> {
     let part = |name| Some(map_entry(record, name)).filter(|part| part.is_map());
     Some(match kind {
@@ -302,7 +307,8 @@ fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static s
     })
 }
 
-/// The peer, partition or namespace that something belongs to, unless that is ours: it would replace ours of its name.
+/// Returns a skip reason and the tenant's name if a record belongs to a peer or to a non-default
+/// partition or namespace. Loading it would overwrite a local object with the same name.
 fn foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
     let non_empty = |name| map_entry(map, name).as_str().filter(|text| !text.is_empty());
     let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(non_empty);
@@ -310,10 +316,11 @@ fn foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
     non_empty("PeerName").map(|peer| (REASON_NO_PEERING, peer)).or(tenant)
 }
 
-/// The one byte that begins no MessagePack value.
+/// The only byte that cannot start a MessagePack value.
 const MSGPACK_RESERVED_BYTE: u8 = 0xc1;
 
-/// How deep the library may call itself: twice for each level of a JSON document, which has 128 at most.
+/// Recursion limit for `rmpv`, which uses two levels for each of a JSON document's at most 128
+/// levels.
 const DEPTH_MAX: usize = 300;
 
 const NAME_CHARS_MAX: usize = 60;

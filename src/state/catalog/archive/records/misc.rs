@@ -1,4 +1,5 @@
-//! Keys, sessions, prepared queries, coordinates and the autopilot ⇄ Consul's structures.
+//! Maps keys, sessions, prepared queries, coordinates and the autopilot configuration to Consul's
+//! snapshot records.
 
 use std::time::Duration;
 

@@ -1,12 +1,15 @@
-//! Catalog ⇄ `state.bin`, in the format of Consul's snapshots.
+//! Converts the catalog to and from `state.bin` in Consul's snapshot format.
 //!
-//! The file is a header `{LastIndex}`, then records to its end: a type byte and one MessagePack value each. A structure is
-//! a map by field name, in which a missing field is zero and an unknown one is ignored.
+//! The file is a `{LastIndex}` header followed by records, each a type byte and one MessagePack
+//! value. Structs are maps keyed by field name. Missing fields are zero, and unknown fields are
+//! ignored.
 //!
 //! Invariants
-//! - What only lictor has stands in fields whose names begin with `Lictor`, so a catalog comes back as it was saved.
-//! - Consul can restore all that is written: one record that it refuses would end its server ([`mod@consul_compat`]).
-//! - No fault and no [`SkippedRecords`] shows a value that may be secret.
+//! - lictor-specific data is stored in fields whose names begin with `Lictor`, so a catalog
+//!   round-trips exactly.
+//! - Consul can restore every record written here. A record that it rejects would crash its server
+//!   ([`mod@consul_compat`]).
+//! - Errors and [`SkippedRecords`] never include values that may be secret.
 
 #[macro_use]
 mod packed;
@@ -32,32 +35,34 @@ pub(super) use self::load::load;
 pub use self::provenance::{ArchiveProvenance, SkippedRecords};
 pub(super) use self::save::state_reader;
 
-/// The type bytes of the records that lictor writes or takes.
+/// Type bytes of the records that lictor reads or writes.
 mod record_type {
-    /// A node, perhaps with one service or one check.
+    /// A node, optionally with one service or one check.
     pub(super) const REGISTRATION: u8 = 0;
     pub(super) const KEY: u8 = 2;
     pub(super) const SESSION: u8 = 3;
-    /// A token of Consul before 1.4.
+    /// A token in the format used before Consul 1.4.
     pub(super) const LEGACY_TOKEN: u8 = 4;
     pub(super) const TOMBSTONE: u8 = 5;
     pub(super) const COORDINATES: u8 = 6;
     pub(super) const PREPARED_QUERY: u8 = 7;
     pub(super) const AUTOPILOT: u8 = 9;
-    /// Whether the first token may still be made, before Consul 1.4.
+    /// Records whether ACL bootstrap is still allowed. Used before Consul 1.4.
     pub(super) const LEGACY_BOOTSTRAP: u8 = 11;
-    /// When a table last changed. It also carries the rows of tables that Consul does not have.
+    /// The last-modified index of a table. lictor also uses this type for rows that Consul has no
+    /// table for.
     pub(super) const INDEX: u8 = 16;
     pub(super) const TOKEN: u8 = 17;
     pub(super) const POLICY: u8 = 19;
     pub(super) const ROLE: u8 = 23;
     pub(super) const BINDING_RULE: u8 = 25;
     pub(super) const AUTH_METHOD: u8 = 27;
-    /// Pieces of large writes that were under way.
+    /// Chunks of large writes that were still in progress.
     pub(super) const CHUNKS: u8 = 29;
 }
 
-/// The index that says that the first token was made. Without it, anybody could make a token that may do everything.
+/// Key of the index record that marks ACLs as bootstrapped. Without it, any client could create a
+/// management token.
 const ACL_BOOTSTRAP_INDEX: &str = "acl-token-bootstrap";
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! Our types ⇄ MessagePack values as Go writes them. One list of fields for each type serves both directions.
+//! Converts lictor's types to and from MessagePack values as Go encodes them.
+//!
+//! One field list per type drives both directions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +16,10 @@ use lictor_base::model::uuid_text::UuidText;
 use rmpv::Value;
 use serde_json::Value as Json;
 
-/// Implements [`ConsulCodec`] for a struct. `field: "Name"` is an entry of the map, and `field: ""` has entries of its own in
-/// the same map. With `as Type`, the field is packed as that type, which wraps it.
+/// Implements [`ConsulCodec`] for a struct.
+///
+/// `field: "Name"` maps a field to the entry `Name`, and `field: ""` flattens the field into the
+/// parent map. `as Type` converts the field through the wrapper `Type`.
 macro_rules! record {
     ($type:ty { $($field:ident: $name:literal $(as $wrapper:ident)?),+ $(,)? }) => {
         impl ConsulCodec for $type {
@@ -32,15 +36,16 @@ macro_rules! record {
     (@pack $value:expr, $wrapper:ident) => { $wrapper($value.clone()).pack() };
 }
 
-/// A type that stands in records.
+/// Conversion to and from the MessagePack values in Consul's snapshots.
 pub(super) trait ConsulCodec: Sized {
     fn pack(&self) -> Value;
 
-    /// Nil stands for the zero of every type. The error says what is wrong, for people.
+    /// Decodes a value, treating nil as the type's zero value. The error is a user-facing message.
     fn unpack(value: &Value) -> Result<Self, String>;
 }
 
-/// A map of these entries. One without a name is a map whose entries are taken over.
+/// Builds a MessagePack map. An entry with an empty name is a nested map, which is flattened into
+/// the result.
 pub(super) fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
     let mut all = Vec::with_capacity(N);
     for entry in entries {
@@ -53,13 +58,13 @@ pub(super) fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
     Value::Map(all)
 }
 
-/// The value of a map's entry; nil where there is none.
+/// Returns the value of a map entry, or nil if it is missing.
 pub(super) fn map_entry<'a>(map: &'a Value, name: &str) -> &'a Value {
     let found = map.as_map().and_then(|map| map.iter().find(|(key, _)| key.as_str() == Some(name)));
     found.map_or(&Value::Nil, |(_, value)| value)
 }
 
-/// Unpacks an entry of a map, or for an empty name the map itself.
+/// Unpacks the entry `name` of a map, or the map itself if `name` is empty.
 pub(super) fn field<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
     if name.is_empty() {
         return T::unpack(map);
@@ -67,7 +72,7 @@ pub(super) fn field<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String
     T::unpack(map_entry(map, name)).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Whether Go would call it the zero value.
+/// Returns whether `value` is a Go zero value.
 pub(super) fn is_go_zero(value: &Value) -> bool {
     match value {
         Value::Nil | Value::Boolean(false) => true,
@@ -77,12 +82,12 @@ pub(super) fn is_go_zero(value: &Value) -> bool {
     }
 }
 
-/// What a value was read as, or zero for nil.
+/// Returns `read` if it is `Some`, the default if `value` is nil, and a type error otherwise.
 fn default_if_nil<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
     read.or_else(|| value.is_nil().then(T::default)).ok_or_else(|| format!("it is no {expected}"))
 }
 
-/// Implements [`ConsulCodec`] for types that are one value.
+/// Implements [`ConsulCodec`] from a pack expression and an unpack expression for each type.
 macro_rules! packed {
     ($($type:ty: |$it:ident| $pack:expr, |$value:ident| $unpack:expr;)+) => {$(
         impl ConsulCodec for $type {
@@ -103,13 +108,13 @@ packed! {
     u64: |it| *it, |value| default_if_nil(value, value.as_u64(), "number from 0 up");
     i64: |it| *it, |value| default_if_nil(value, value.as_i64(), "whole number");
     f64: |it| *it, |value| default_if_nil(value, value.as_f64(), "number");
-    // Consul takes any number as a port. As in the API, one that is no port counts as none.
+    // Consul accepts any integer as a port. As in the HTTP API, an out-of-range port becomes 0.
     u16: |it| *it, |value| Ok(Self::try_from(i64::unpack(value)?).unwrap_or(0));
     Revision: |it| it.0, |value| u64::unpack(value).map(Self);
     Duration: |it| i64::try_from(it.as_nanos()).unwrap_or(i64::MAX),
         |value| Ok(Self::from_nanos(i64::unpack(value)?.try_into().unwrap_or(0)));
     Bytes: |it| it.to_vec(), |value| raw_bytes(value).map(Self::copy_from_slice);
-    // The output of a check may be cut in the middle of a character.
+    // Decode lossily, since check output may be truncated in the middle of a UTF-8 character.
     String: |it| it.as_str(), |value| Ok(Self::from_utf8_lossy(raw_bytes(value)?).into_owned());
     KvKey: |it| it.as_bytes(), |value| Self::new(raw_bytes(value)?).map_err(|error| error.to_string());
     NodeName: |it| it.as_str(), |value| parse_string(value, Self::new);
@@ -123,7 +128,8 @@ packed! {
     Address: |it| it.to_string(), |value| parse_string(value, Self::parse_lenient);
 }
 
-/// Texts and bytes have one type in Consul's MessagePack.
+/// Returns the bytes of a string value. Consul's MessagePack uses the same type for strings and
+/// binary data.
 fn raw_bytes(value: &Value) -> Result<&[u8], String> {
     default_if_nil(value, value.as_slice(), "text")
 }
@@ -177,8 +183,8 @@ impl<T: ConsulCodec> ConsulCodec for BTreeMap<String, T> {
     }
 }
 
-/// Go's `Time.MarshalBinary`: a version, seconds since the year 1, nanoseconds, and minutes from UTC, which are -1 for
-/// UTC itself. Go's zero time is our 0.
+/// Uses the format of Go's `Time.MarshalBinary`: version, seconds since year 1, nanoseconds, and
+/// zone offset in minutes (-1 for UTC). Go's zero time maps to `Now(0)`.
 impl ConsulCodec for Now {
     fn pack(&self) -> Value {
         let seconds = if self.0 == 0 { 0 } else { self.0 / 1_000 + SECONDS_UNTIL_1970 };
@@ -218,7 +224,8 @@ impl ConsulCodec for Json {
         Ok(match value {
             Value::Nil => Self::Null,
             Value::Boolean(flag) => (*flag).into(),
-            // Go has read each number of a JSON document as a float, and writes whole ones without a fraction.
+            // Go parses every JSON number as a float, but prints whole numbers without a fraction.
+            // Do the same.
             Value::Integer(_) | Value::F32(_) | Value::F64(_) => {
                 value.to_string().parse().unwrap_or_default()
             }
@@ -233,5 +240,5 @@ impl ConsulCodec for Json {
     }
 }
 
-/// From the beginning of the year 1.
+/// Seconds from the start of year 1 to the Unix epoch.
 const SECONDS_UNTIL_1970: u64 = 62_135_596_800;

@@ -1,33 +1,32 @@
-//! Where a snapshot comes from, and what of it does not come along.
+//! Records where a snapshot came from and which of its records were skipped.
 
 use std::fmt;
 
 use lictor_base::model::check::output_headline;
 
-/// What the records of a snapshot say beside the catalog.
+/// Information about a snapshot's origin and skipped records, collected while loading it.
 #[derive(Debug, Default)]
 pub struct ArchiveProvenance {
-    /// Whether Consul wrote it, rather than lictor.
+    /// Whether the snapshot was written by Consul rather than lictor.
     pub is_from_consul: bool,
-    /// Whether it has namespaces or partitions.
+    /// Whether the snapshot contains namespaces or partitions.
     pub is_enterprise: bool,
-    /// The datacenter that its nodes name, if they do.
+    /// The datacenter named in the node records, if any.
     pub datacenter: Option<String>,
     pub skipped: Vec<SkippedRecords>,
 }
 
-/// Records of one kind that lictor does not take.
+/// A group of snapshot records that were skipped for the same reason.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SkippedRecords {
     pub kind: String,
     pub count: usize,
     pub reason: &'static str,
-    /// The first few of them, where they have names that are no secret.
+    /// Names of the first few records, if they have non-secret names.
     pub names: Vec<String>,
 }
 
 impl ArchiveProvenance {
-    /// Counts a record that does not come along.
     pub(super) fn record_skipped(
         &mut self,
         kind: &str,
@@ -53,7 +52,8 @@ impl ArchiveProvenance {
         }
     }
 
-    /// Counts a record of a type that lictor has no table for. Some hold private keys and tokens, so none is looked into.
+    /// Counts a record of an unsupported type. Its contents are never inspected, since they may
+    /// include private keys or tokens.
     pub(super) fn record_skipped_type(&mut self, kind: u8) {
         self.is_enterprise |= matches!(kind, 65 | 69);
         let unknown = format!("records of type {kind}");
@@ -76,7 +76,7 @@ impl ArchiveProvenance {
 }
 
 impl SkippedRecords {
-    /// The reason, and the names if there are any.
+    /// Formats the reason, followed by the record names if there are any.
     #[must_use]
     pub fn explanation(&self) -> String {
         let colon = if self.names.is_empty() { "" } else { ": " };

@@ -1,4 +1,4 @@
-//! Nodes, services and checks ⇄ the parts of Consul's `RegisterRequest`.
+//! Maps nodes, services and checks to the fields of Consul's `RegisterRequest`.
 
 use lictor_base::model::check::{Check, CheckedService, ExternalCheckDefinition};
 use lictor_base::model::health::HealthStatus;
@@ -62,7 +62,7 @@ packed! {
     NodeUuid: |it| pack_guarded("ID", &it.0, consul_compat::accepts_node_id(&it.0)), |node| unpack_guarded(node, "ID").map(Self);
     ServiceMeta: |it| pack_guarded("Meta", &it.0, consul_compat::accepts_service_meta(&it.0)),
         |service| unpack_guarded(service, "Meta").map(Self);
-    // Services from before Consul 1.2.3 have none.
+    // Services registered before Consul 1.2.3 have no weights, so use the defaults.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());
 }
@@ -110,7 +110,7 @@ impl ConsulCodec for Check {
     }
 }
 
-/// `Kind`, `Proxy` and `Connect` of a service.
+/// The `Kind`, `Proxy` and `Connect` fields of a service.
 struct MeshFields(Option<Box<MeshConfig>>);
 
 impl ConsulCodec for MeshFields {
@@ -140,7 +140,8 @@ impl ConsulCodec for MeshFields {
     }
 }
 
-/// Leaves out of a proxy's settings what Consul's API does not show. `Config` is the user's, and stays as it is.
+/// Removes zero values from a proxy's settings, as Consul's API does. The user-defined `Config` is
+/// left unchanged.
 fn omit_zero_values(value: &mut Json) {
     match value {
         Json::Object(entries) => entries.retain(|key, value| {

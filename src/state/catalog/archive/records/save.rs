@@ -1,4 +1,4 @@
-//! Catalog → records, one at a time.
+//! Serializes the catalog as a stream of snapshot records.
 
 use std::io::{self, Read};
 
@@ -14,7 +14,7 @@ use crate::catalog::chunk_reader::ChunkReader;
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// The bytes of `state.bin`, made while they are read.
+/// Returns a reader that generates `state.bin` lazily.
 pub(in crate::catalog::archive) fn state_reader(
     catalog: &Catalog,
     datacenter: &Datacenter,
@@ -37,7 +37,7 @@ pub(in crate::catalog::archive) fn state_reader(
     ChunkReader::new(std::iter::once(encode_record(&[], &header)).chain(records))
 }
 
-/// The record that Consul has for a row, if it has one.
+/// Converts a row to a Consul record, or returns `None` if Consul has no equivalent.
 fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
     let on_node = |node: &NodeName, part: (&str, Value)| {
         let node = catalog.nodes.get(node)?.node.pack();
@@ -56,7 +56,7 @@ fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Op
         RowKey::Check(node, id) => {
             let entry = catalog.nodes.get(node)?;
             let check = entry.checks.get(id)?;
-            // Consul refuses a check that spells its node in other letters.
+            // Consul rejects a check whose node name differs in case from the node's.
             let accepted = Check { node: entry.node.name.clone(), ..Check::clone(check) };
             on_node(
                 node,
@@ -97,12 +97,13 @@ fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Op
         RowKey::BindingRule(id) => {
             (record_type::BINDING_RULE, catalog.acl.bindings.get(id)?.pack())
         }
-        // All other tables, and so every new one, travel as rows of our own.
+        // All other tables, including future ones, are written by `lictor_record`.
         _ => return None,
     })
 }
 
-/// A row as the data dir has it. Consul takes the record for the index of a table `lictor`, and has no use for it.
+/// Wraps a row, encoded as in the data directory, in an index record. Consul reads it as the index
+/// of a table named `lictor` and otherwise ignores it.
 fn lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
@@ -123,7 +124,8 @@ fn encode_record(prefix: &[u8], value: &Value) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes bytes as a text, as Consul does. It panics at a key of the newer type for bytes.
+/// Writes MessagePack, encoding binary data as strings like Consul does. Consul panics on a key of
+/// the newer `bin` type.
 fn write_msgpack(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     let count = |items| u32::try_from(items).map_err(io::Error::other);
     match value {

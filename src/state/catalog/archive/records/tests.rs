@@ -1,4 +1,5 @@
-//! Records as other versions and editions of Consul write them, and what is kept from Consul.
+//! Tests loading records from other Consul versions and editions, and hiding values that Consul
+//! would reject.
 
 use expect_test::{Expect, expect};
 use lictor_base::model::prepared_query::PreparedQuery;
@@ -9,7 +10,8 @@ use super::{consul_compat, load};
 use crate::catalog::archive::table_stats;
 use crate::catalog::archive::tests::RULE_PARSER;
 
-/// A `state.bin` of lines `TYPE JSON`. `@` stands for most of a UUID.
+/// Builds a `state.bin` from lines of the form `TYPE JSON`. `@` expands to a UUID without its last
+/// digit.
 fn build_state_file(lines: &str) -> Vec<u8> {
     let mut bytes = b"\x81\xa9LastIndex\x09".to_vec();
     for line in lines.replace('@', "aaaaaaaa-0000-4000-8000-00000000000").lines() {

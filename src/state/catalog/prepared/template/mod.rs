@@ -1,4 +1,4 @@
-//! Prepared query × asked name → prepared query: templates, compiled once and rendered for each name.
+//! Compiles prepared query templates and renders them for each requested name.
 
 use std::fmt;
 
@@ -10,37 +10,28 @@ use crate::catalog::prepared::interpolation::{
     InterpolatedString, InterpolationError, InterpolationScope,
 };
 
-/// A template that was understood.
 #[derive(Clone, Debug)]
 pub(in crate::catalog::prepared) struct CompiledTemplate {
-    /// The texts of its service, in the order of [`ServiceQuery::visit_strings`].
+    /// The parsed string fields of the service query, in the order of
+    /// [`ServiceQuery::visit_strings`].
     strings: Vec<InterpolatedString>,
-    /// What takes the asked name apart.
+    /// Matched against the requested name to provide the groups for `match(n)`.
     regexp: Option<Regex>,
 }
 
-/// Why a template cannot be used; Display is Consul's text.
+/// An error from compiling or rendering a template. `Display` produces Consul's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplateError {
-    /// The regular expression is none, or needs more memory than [`QUERY_REGEXP_COMPILED_BYTES_MAX`].
+    /// The regular expression is invalid, or its compiled size exceeds
+    /// [`QUERY_REGEXP_COMPILED_BYTES_MAX`].
     Regexp(String),
-    /// A text cannot be read.
-    Format {
-        text: String,
-        field_path: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A text cannot be rendered.
-    Evaluation {
-        text: String,
-        field_path: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// It was stored by a version that understands more.
+    /// A string field has a syntax error.
+    Format { text: String, field_path: String, reason: String },
+    /// A string field cannot be evaluated.
+    Evaluation { text: String, field_path: String, reason: String },
+    /// The template was stored by another version and uses features that this version lacks.
     Uncompiled,
-    /// It was asked for by its id, and there is no name to render it with.
+    /// The template was requested by ID, so there is no name to render it with.
     ById,
 }
 
@@ -65,7 +56,8 @@ impl fmt::Display for TemplateError {
 impl std::error::Error for TemplateError {}
 
 impl CompiledTemplate {
-    /// Compiles a template, and renders it with the shortest name that it answers.
+    /// Compiles a template and test-renders it with its own name, which is the shortest name that
+    /// it matches.
     pub(in crate::catalog::prepared) fn compile(
         query: &PreparedQuery,
     ) -> Result<Self, TemplateError> {
@@ -84,7 +76,7 @@ impl CompiledTemplate {
         Ok(template)
     }
 
-    /// The service that is meant by a name.
+    /// Renders the service query for the requested `name`.
     pub(in crate::catalog::prepared) fn render(
         &self,
         query: &PreparedQuery,
@@ -128,7 +120,7 @@ fn compile_regexp(text: &str) -> Result<Regex, TemplateError> {
     builder.dfa_size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
     builder.build().map_err(|error| {
         let message = error.to_string();
-        // The lines before the last draw where it is.
+        // Keep only the last line of the error. The earlier lines are a diagram of its position.
         let last = message.lines().last().unwrap_or_default();
         TemplateError::Regexp(format!("{}: `{text}`", last.trim_start_matches("error: ")))
     })

@@ -4,7 +4,6 @@ use lictor_base::model::prepared_query::{PreparedQueryId, QueryTemplate, Templat
 
 use super::*;
 
-/// A template of this name, regular expression and service.
 fn template_query(name: &str, regexp: &str, service: ServiceQuery) -> PreparedQuery {
     PreparedQuery {
         id: PreparedQueryId::new("f23a1eaf-39f8-47a9-a1a5-8a6a4a6bb8ef").unwrap(),
@@ -23,7 +22,8 @@ fn template_query(name: &str, regexp: &str, service: ServiceQuery) -> PreparedQu
     }
 }
 
-/// What becomes of a service's name, in a template `abc` that takes names whole, asked as `abcd`.
+/// Renders `text` as the service name of template `abc` (regexp `^(.*)$`) for the name `abcd`, and
+/// checks the result.
 fn check(text: &str, expected: &Expect) {
     let service = ServiceQuery { service: text.to_owned(), ..ServiceQuery::default() };
     let query = template_query("abc", "^(.*)$", service);
@@ -211,7 +211,7 @@ fn invalid_regexps_are_rejected() {
         .assert_eq(&error("(?=a)"));
 }
 
-/// Exponential for who tries one way after the other.
+/// This pattern takes exponential time in a backtracking engine.
 #[test]
 fn regular_expressions_match_in_linear_time() {
     let service = ServiceQuery { service: "${match(1)}".to_owned(), ..ServiceQuery::default() };
