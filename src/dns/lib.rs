@@ -1,6 +1,6 @@
-//! DNS: zone files, the answer to a query, and recursors for all other names.
+//! Implements DNS: zone files, answering queries, and forwarding all other names to recursors.
 //!
-//! `src/lib.rs` has the map of all floors and rooms.
+//! See `src/lib.rs` for a map of all crates and modules.
 
 pub mod zone;
 

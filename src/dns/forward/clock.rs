@@ -1,14 +1,15 @@
-//! The room's only clock. Only distances count, and those must not jump when somebody sets the time.
+//! Provides the forwarder's only clock. It is monotonic, so that intervals do not jump when the
+//! system time changes.
 
 use lictor_base::model::time::Now;
 use tokio::time::Instant;
 
-/// Moments since a start.
+/// A clock that measures the time since its creation.
 #[derive(Debug)]
 pub(in crate::forward) enum MonotonicClock {
-    /// Tokio's clock, and what counts as [`Now`] zero.
+    /// Tokio's clock, with the instant that corresponds to [`Now`] zero.
     Running(Instant),
-    /// One that only a test turns, in milliseconds.
+    /// A clock that tests advance manually, in milliseconds.
     #[cfg(test)]
     Manual(std::sync::atomic::AtomicU64),
 }

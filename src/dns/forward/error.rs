@@ -1,14 +1,13 @@
-//! What can be wrong with forwarding itself; that nobody answers is no fault but a
-//! [`Failure`](crate::responder::outside::Failure).
+//! Defines the errors in setting up forwarding. A failed query is reported as an `UpstreamError`
+//! instead.
 
 use std::net::SocketAddr;
 
 use thiserror::Error;
 
-/// Why forwarding cannot be set up.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum ForwardError {
-    /// A recursor is one of our own listeners: each question would come back.
+    /// A recursor is one of this agent's listeners, so every query would loop.
     #[error("recursor `{0}` is this agent itself")]
     OwnListener(SocketAddr),
 }

@@ -1,8 +1,8 @@
-//! One query to one recursor: Asked → sockets → Verdict.
+//! Sends one query to one recursor and waits for the matching reply.
 //!
-//! Not hickory-net's `UdpClientStream`: it lets one datagram with our id that cannot be read, or one with other
-//! letters, end the wait, hears any number of wrong ones, logs a warning for each, and repeats queries with a
-//! schedule of its own. What is left of it then is these few lines.
+//! hickory-net's `UdpClientStream` is not used because it stops waiting after one malformed or
+//! wrong-case datagram with the right ID, accepts unlimited mismatched replies, logs a warning for
+//! each, and retransmits on its own schedule. Without those parts, only this little code remains.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::forward::telemetry;
 use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_reply};
 
-/// Sends a query and waits for what is an answer to it; after [`MISMATCHED_REPLIES_MAX`] that are none, the last of
-/// them is the verdict.
+/// Sends a query and waits for a matching reply. After [`MISMATCHED_REPLIES_MAX`] mismatched
+/// replies, returns the verdict for the last one.
 ///
 /// # Errors
-/// Where the recursor cannot be reached, or is silent for `patience`.
+/// Returns an error if the recursor is unreachable or does not reply within `time_limit`.
 pub(in crate::forward) async fn exchange(
     recursor: SocketAddr,
     sent_query: &EncodedQuery,
@@ -38,7 +38,8 @@ pub(in crate::forward) async fn exchange(
     verdict.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// A fresh socket has a port that the kernel draws; being connected, it hears nobody else (RFC 5452 §9.2).
+/// Exchanges a query over a new UDP socket. The kernel picks a random port, and connecting the
+/// socket filters out other senders (RFC 5452 §9.2).
 async fn exchange_udp(
     recursor: SocketAddr,
     sent_query: &EncodedQuery,
@@ -47,7 +48,8 @@ async fn exchange_udp(
     let socket = UdpSocket::bind(wildcard_bind_address(recursor)).await?;
     socket.connect(recursor).await?;
     socket.send(&sent_query.bytes).await?;
-    // Datagrams get lost. The same bytes from the same port give a forger nothing that the first did not.
+    // Retransmit once in case of packet loss. Sending the same bytes from the same port gives an
+    // attacker no advantage.
     let mut wrong_replies = 0;
     match timeout(resend_after, receive_reply(&socket, sent_query, &mut wrong_replies)).await {
         Ok(verdict) => verdict,
@@ -79,7 +81,7 @@ async fn receive_reply(
 
 async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Result<ReplyVerdict> {
     let mut stream = TcpStream::connect(recursor).await?;
-    // RFC 7766 §8: length and message in one segment.
+    // Send the length and the message in one segment (RFC 7766 §8).
     let length = u16::try_from(sent_query.bytes.len()).map_err(io::Error::other)?;
     let message = [&length.to_be_bytes(), sent_query.bytes.as_slice()].concat();
     stream.write_all(&message).await?;
@@ -95,7 +97,7 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
     }
 }
 
-/// Whether the wait goes on. Each wrong reply is counted.
+/// Counts a mismatched reply, and returns whether to wait for another reply.
 fn should_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
     let ReplyVerdict::Wrong(reason) = verdict else { return false };
     *wrong_replies += 1;

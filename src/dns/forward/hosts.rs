@@ -1,4 +1,4 @@
-//! Recursors that are stated by name → where the system says that they are.
+//! Resolves the host names of recursors with the system resolver.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,11 @@ use lictor_base::model::forward_config::Recursor;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// The addresses of each host and port; none where they were never found.
+/// The addresses of each host and port. A list is empty if the name has never resolved.
 pub(in crate::forward) type HostAddresses = BTreeMap<(String, u16), Vec<SocketAddr>>;
 
-/// Looks all names up that are stated. One that cannot be found now stays where it was.
+/// Resolves all recursors that are configured by host name. If a lookup fails, the addresses in
+/// `previous` are kept.
 pub(in crate::forward) async fn resolve_hosts(
     recursors: &[Recursor],
     previous: &HostAddresses,
@@ -41,10 +42,10 @@ pub(in crate::forward) async fn resolve_hosts(
 async fn resolve_host((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> {
     let found = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), *port))).await;
     let mut addresses: Vec<_> = found.map_err(|_| io::ErrorKind::TimedOut)??.collect();
-    // DNS turns them round at each answer.
+    // Sort the addresses, because DNS rotates their order between answers.
     addresses.sort_unstable();
     Ok(addresses)
 }
 
-/// How long a look-up may hold up the start of the agent, or a reload.
+/// How long a lookup may delay the agent's startup or a reload.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,41 +1,40 @@
-//! Names that are not ours: an [`Ask`](crate::responder::outside::Ask) → what a recursor says
-//! ([`UpstreamResult`](crate::responder::outside::UpstreamResult)).
+//! Forwards queries for external names to recursors and caches the answers.
 //!
-//! ```text
-//!   Ask ── cache ──► Fetched                     cache/     Ask × Now → Found            pure
-//!    │ nothing, or stale                         choice/    who is asked next            pure
-//!    ▼                                           question/  Ask ⇄ wire, and what counts  pure
-//!   flight: one fetch for all who ask the same   probe/     loops                        pure
-//!    │ choice: which recursor, in which form     address/   configuration → addresses    pure
-//!    ▼
-//!   exchange: a socket, a query, the reply that fits it
-//! ```
+//! The `Forwarder` first looks up an `UpstreamQuery` in the `cache`. If the entry is missing or
+//! stale, `upstreams` starts one fetch for all identical queries, `selector` chooses the recursor
+//! and query format, and `exchange` sends the query and waits for a matching reply. `wire` encodes
+//! queries and validates replies, `probe` detects loops, and `address` turns the configuration into
+//! addresses. `cache`, `selector`, `wire`, `probe` and `address` perform no I/O.
 //!
-//! Invariants
-//! - What comes from the wrong address or port, has another id, another question or (over UDP) other letters is
-//!   no answer (RFC 5452 §9). It ends no wait; after [`MISMATCHED_REPLIES_MAX`] of them the question goes over TCP.
-//! - A recursor that does not repeat letters is found out over TCP, where nobody off the path can speak for it,
-//!   and is asked in lower case from then on. One that neither repeats letters nor speaks TCP is useless to us.
-//! - An answer is kept and told whole, under its own question only. What an answer says about other names is
-//!   never used for them, so there is no bailiwick to check.
-//! - Equal questions that are under way together are asked once. That is also why a loop that no probe has found
-//!   costs a time-out and no storm: the question that comes back waits for itself.
-//! - A recursor is never given up: one that fails is asked after the others. Only one that forwards to us is left
-//!   out, for as long as probes show it.
+//! Invariants:
+//! - A reply with the wrong source address, port, ID, question or (over UDP) letter case is not
+//!   accepted as an answer (RFC 5452 §9). The forwarder keeps waiting, and retries over TCP after
+//!   [`MISMATCHED_REPLIES_MAX`] such replies.
+//! - If a recursor does not echo the case of the name, this is confirmed over TCP, where off-path
+//!   spoofing is impossible. From then on it is queried in lowercase. A recursor that supports
+//!   neither case echoing nor TCP is unusable.
+//! - An answer is cached and served as a whole, and only for its own question. Its records are
+//!   never used for other names, so no bailiwick check is needed.
+//! - Identical concurrent queries share one fetch. An undetected loop therefore causes a timeout
+//!   rather than a query storm, because the looped query waits for itself.
+//! - A failing recursor is never dropped, only queried last. A recursor that forwards back to this
+//!   agent is excluded for as long as probes detect the loop.
 //! - Record data passes through unchanged, except that its names are decompressed.
-//! - What a client sent beside its question (EDNS options, cookies) is not passed on.
+//! - A client's EDNS options and cookies are not forwarded.
 //!
-//! Limits: [`RECURSORS_MAX`] recursors, [`FORWARDS_MAX`] questions under way, [`FORWARD_TIME_MAX`] for each,
-//! [`FORWARD_CACHE_BYTES_MAX`] of answers, kept for [`FORWARD_TTL_MAX_SECS`] and told [`FORWARD_STALE_MAX`]
-//! longer where nobody answers.
+//! Limits: [`RECURSORS_MAX`] recursors, [`FORWARDS_MAX`] queries in flight, [`FORWARD_TIME_MAX`]
+//! per query, and [`FORWARD_CACHE_BYTES_MAX`] of cached answers. Answers are cached for at most
+//! [`FORWARD_TTL_MAX_SECS`], and served stale for another [`FORWARD_STALE_MAX`] if no recursor
+//! responds.
 //!
-//! Deliberately absent: recursion from the root, DNSSEC validation, prefetching, cookies to recursors (RFC 7873
-//! helps where many share a path; ours are few and near), DNS over TLS, and kept TCP connections: TCP is for the
-//! rare answer that does not fit. hickory-resolver is absent too: it validates, searches and caches by its own
-//! rules, of which serving stale answers, our limits and the order of recursors are no part; hickory-proto reads
-//! and writes the messages.
+//! Deliberately not implemented: recursion from the root, DNSSEC validation, prefetching, DNS over
+//! TLS, cookies for recursors (RFC 7873 helps if many parties share a path, but our recursors are
+//! few and nearby), and persistent TCP connections (TCP is only for the rare oversized answer).
+//! hickory-proto encodes and decodes the messages. hickory-resolver is not used because it
+//! validates, searches and caches by its own rules, which do not cover stale answers, our limits or
+//! the order of recursors.
 //!
-//! [`MISMATCHED_REPLIES_MAX`]: lictor_base::model::limits::WRONG_REPLIES_MAX
+//! [`MISMATCHED_REPLIES_MAX`]: lictor_base::model::limits::MISMATCHED_REPLIES_MAX
 //! [`RECURSORS_MAX`]: lictor_base::model::limits::RECURSORS_MAX
 //! [`FORWARDS_MAX`]: lictor_base::model::limits::FORWARDS_MAX
 //! [`FORWARD_TIME_MAX`]: lictor_base::model::limits::FORWARD_TIME_MAX

@@ -1,5 +1,7 @@
-//! Probes recursors for loops, and for whether they are back: at the start, after each configuration, every few minutes,
-//! when one fails or asks what it is asked, and every few seconds from then on until it does neither.
+//! Probes recursors to detect loops and recoveries.
+//!
+//! Probes run at startup, after each reconfiguration, every few minutes, and when a recursor fails
+//! or sends a query back. They then repeat every few seconds until all recursors are healthy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::forward::selector::{ForwardingPath, INITIAL_FORMAT};
 use crate::forward::upstreams::{Upstreams, random_entropy};
 use crate::forward::wire::{self, CaseEcho, ReplyVerdict};
 
-/// Probes again and again.
+/// Probes the recursors periodically until cancelled.
 pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
     let mut pause = PAUSE_MIN;
     loop {
@@ -25,20 +27,20 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
         let is_any_unhealthy = shared.upstreams.load().is_any_unhealthy();
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
-        // There is a reason, or the time is over: either way it is time.
+        // Wait for a trigger or for the interval to elapse, whichever comes first.
         let is_triggered = timeout(interval, shared.probe_trigger.notified()).await.is_ok();
         pause = next_pause(pause, is_triggered);
         shared.refresh_hosts().await;
     }
 }
 
-/// How soon after a probe the next one may follow, where there is a reason: ever later, since a recursor that is silent
-/// for long is just gone.
+/// Returns the minimum delay before the next probe. It doubles while probes keep being triggered,
+/// since a recursor that stays silent is probably gone.
 fn next_pause(pause: Duration, is_triggered: bool) -> Duration {
     if is_triggered { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN }
 }
 
-/// Probes each recursor once.
+/// Probes all recursors once, concurrently.
 pub(in crate::forward) async fn probe_all(shared: Arc<ForwarderInner>) {
     let upstreams = shared.upstreams.load_full();
     join_all(
@@ -47,10 +49,8 @@ pub(in crate::forward) async fn probe_all(shared: Arc<ForwarderInner>) {
     .await;
 }
 
-/// Probes one recursor. Where the probe comes back to us, [`Forwarder::sees`] notes it; here it is noted where
-/// one did not, though it was answered.
-///
-/// [`Forwarder::sees`]: crate::forward::Forwarder::sees
+/// Probes one recursor, and records whether it responds without looping.
+/// `Forwarder::intercept_loop_probe` handles a probe that does loop back.
 async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor: SocketAddr) {
     let nonce = rand::random();
     let sent_query = probe::probe_query(nonce)
@@ -77,13 +77,13 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     }
 }
 
-/// The least pause between two probes of a recursor.
+/// Minimum delay between rounds of probes.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The longest one, as long as there is a reason for the next.
+/// Upper bound for the backoff between triggered probes.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long to wait for a reason while a recursor is in trouble.
+/// How long to wait for a trigger before probing anyway, while a recursor is unhealthy.
 const PAUSE_UNHEALTHY: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A recursor that does what a test tells it, on loopback sockets over UDP and TCP.
+//! Implements a scripted recursor for tests, which serves UDP and TCP on loopback.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,64 +17,61 @@ use crate::forward::forwarder::Forwarder;
 use crate::forward::probe;
 use crate::forward::wire::QueryTransport;
 
-/// What is done about one query.
+/// An action that the scripted recursor takes in response to a query.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::forward) enum ScriptedAction {
-    /// `192.0.2.1`, for a minute.
+    /// Answers with `192.0.2.1` and a TTL of one minute.
     Answer,
-    /// NXDOMAIN with an SOA, for a minute.
+    /// Responds with NXDOMAIN and an SOA whose negative TTL is one minute.
     NxDomain,
-    /// This code, with an OPT record as the query had.
+    /// Responds with this rcode, echoing the query's OPT record.
     Code(ResponseCode),
-    /// This code, without an OPT record.
+    /// Responds with this rcode and no OPT record.
     PlainCode(ResponseCode),
     Silence,
-    /// Nothing now; the answer comes when another query does, to where this one came from.
+    /// Delays the answer until a query arrives from another socket, then sends it to the original
+    /// one.
     Late,
-    /// The answer, from another port.
+    /// Sends the answer from a different port.
     Elsewhere,
-    /// An answer with another id.
     WrongId,
-    /// An answer to another question.
     WrongQuestion,
-    /// The question, as a query.
+    /// Echoes the query without setting the response bit.
     Mirror,
-    /// The answer, with all letters in lower case.
+    /// Answers with the name in lowercase.
     OtherCase,
-    /// The head and the question, and then no message.
+    /// Sends a valid header and question, but omits the announced answer record.
     Garbage,
-    /// Three bytes.
+    /// Sends only three bytes.
     Short,
-    /// An empty answer that says it was cut.
+    /// Sends an empty answer with the TC bit set.
     Truncated,
 }
 
 pub(in crate::forward) struct ScriptedRecursor {
     pub(in crate::forward) address: SocketAddr,
-    /// What it was asked, in order.
+    /// The received queries, in order.
     pub(in crate::forward) received: Arc<Mutex<Vec<RecordedQuery>>>,
     tasks: JoinSet<()>,
 }
 
 #[derive(Clone, Debug)]
 pub(in crate::forward) struct RecordedQuery {
-    /// What it came by.
     pub(in crate::forward) transport: QueryTransport,
     pub(in crate::forward) port: u16,
     pub(in crate::forward) query: Message,
 }
 
-/// What it does about loop probes.
+/// Determines how the scripted recursor handles loop probes.
 #[derive(Clone, Default)]
 pub(in crate::forward) enum ProbeBehavior {
-    /// It says that there is no such name.
     #[default]
     NxDomain,
-    /// It forwards to this agent.
+    /// Forwards the probe back to the forwarder under test.
     LoopBack(Arc<Mutex<Option<Arc<Forwarder>>>>),
 }
 
-/// What the sockets share.
+/// State shared by the UDP and TCP servers.
 struct ScriptedAnswers {
     udp: Mutex<VecDeque<&'static [ScriptedAction]>>,
     tcp: Mutex<VecDeque<&'static [ScriptedAction]>>,
@@ -83,7 +80,8 @@ struct ScriptedAnswers {
 }
 
 impl ScriptedRecursor {
-    /// Does for each query what stands there; for later ones, what stands last.
+    /// Starts a recursor that performs one list of actions per query. The last list repeats for all
+    /// further queries.
     pub(in crate::forward) async fn start(
         udp: &[&'static [ScriptedAction]],
         tcp: &[&'static [ScriptedAction]],
@@ -92,7 +90,7 @@ impl ScriptedRecursor {
         Self::serve(bind_socket_pair().await, udp, tcp, probe_behavior)
     }
 
-    /// Another one in the place of one that stopped.
+    /// Starts a recursor at the address of one that was stopped.
     pub(in crate::forward) async fn start_at(
         address: SocketAddr,
         udp: &[&'static [ScriptedAction]],
@@ -103,7 +101,7 @@ impl ScriptedRecursor {
         Self::serve((udp_socket, listener), udp, tcp, ProbeBehavior::NxDomain)
     }
 
-    /// Frees its address, so that another one can [start there](Self::start_at).
+    /// Stops the recursor and frees its address for [`Self::start_at`].
     pub(in crate::forward) async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
@@ -128,7 +126,7 @@ impl ScriptedRecursor {
         Self { address, received, tasks }
     }
 
-    /// What the queries came by, in order.
+    /// Returns the transport of each received query, separated by spaces.
     pub(in crate::forward) fn transport_log(&self) -> String {
         let names: Vec<_> = lock(&self.received)
             .iter()
@@ -145,7 +143,7 @@ fn transport_name(transport: QueryTransport) -> &'static str {
     }
 }
 
-/// Sockets of both kinds with one port.
+/// Binds a UDP socket and a TCP listener to the same port.
 async fn bind_socket_pair() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
@@ -156,7 +154,7 @@ async fn bind_socket_pair() -> (UdpSocket, TcpListener) {
 }
 
 impl ScriptedAnswers {
-    /// What is sent for a query; probes are no part of the script.
+    /// Returns the actions for a received query. Loop probes do not advance the script.
     fn next_actions(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
         let name = received.query.queries[0].name();
         if probe::parse_nonce(name).is_some() {
@@ -201,7 +199,7 @@ async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
                     let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
                     other.send_to(&bytes, client).await.unwrap();
                 }
-                // A client that gave up is no fault of the recursor's.
+                // Ignore send errors, since the client may have given up.
                 (_, Some(bytes)) => drop(socket.send_to(&bytes, client).await),
                 (_, None) => {}
             }
@@ -228,7 +226,7 @@ async fn serve_tcp(listener: TcpListener, script: Arc<ScriptedAnswers>) {
     }
 }
 
-/// The bytes of an act.
+/// Builds the reply for `action`, or returns `None` if nothing is sent.
 pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -> Option<Vec<u8>> {
     let name = query.queries[0].name().clone();
     let mut message = Message::new(query.metadata.id, MessageType::Response, OpCode::Query);
@@ -279,7 +277,7 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
     Some(message.to_bytes().unwrap())
 }
 
-/// `example.`'s SOA, with a minute for what is not there.
+/// Returns the SOA of `example.`, with a negative TTL of one minute.
 pub(in crate::forward) fn soa() -> Record {
     let name = |text| Name::from_ascii(text).unwrap();
     let soa = SOA::new(name("ns.example."), name("root.example."), 1, 3600, 600, 86_400, 60);

@@ -1,4 +1,5 @@
-//! What the configuration points at on this machine: `/etc/resolv.conf` and the interfaces' addresses.
+//! Reads the host state that recursor addresses depend on: `/etc/resolv.conf` and the interface
+//! addresses.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -14,10 +15,10 @@ use crate::forward::address::{self, ResolverContext};
 use crate::forward::error::ForwardError;
 use crate::forward::hosts::HostAddresses;
 
-/// The addresses of the configured recursors.
+/// Returns the addresses of the configured recursors.
 ///
 /// # Errors
-/// [`ForwardError::Own`] where a stated recursor is one of `listeners`.
+/// Returns [`ForwardError::OwnListener`] if an explicitly configured address is one of `listeners`.
 pub(in crate::forward) fn recursor_addresses(
     config: &ForwardConfig,
     hosts: &HostAddresses,
@@ -28,7 +29,7 @@ pub(in crate::forward) fn recursor_addresses(
     let system = match wants_system.then(|| read_resolv_conf(resolv_conf)) {
         Some(Ok(text)) => address::name_servers(&text, |name| if_nametoindex(name).ok()),
         Some(Err(error)) => {
-            // A machine without the file may get it later; what else is configured works meanwhile.
+            // The file may appear later, and the other configured recursors still work without it.
             tracing::warn!(%error, "the system's name servers cannot be read");
             Vec::new()
         }
@@ -51,12 +52,12 @@ pub(in crate::forward) fn recursor_addresses(
 fn read_resolv_conf(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(RESOLV_CONF_BYTES_MAX).read_to_end(&mut bytes)?;
-    // A remark in Latin-1 keeps no program from the name servers.
+    // Decode lossily, since other programs also tolerate comments in Latin-1.
     Ok(text::decode_lossy(&bytes).into_owned())
 }
 
 fn interface_addresses() -> Vec<IpAddr> {
-    // Without a list of interfaces, only the loopback is known to be ours.
+    // If the interfaces cannot be listed, only loopback addresses are treated as local.
     let Ok(interfaces) = getifaddrs() else { return Vec::new() };
     let addr = |interface: nix::ifaddrs::InterfaceAddress| {
         let address = interface.address?;
@@ -66,5 +67,5 @@ fn interface_addresses() -> Vec<IpAddr> {
     interfaces.filter_map(addr).collect()
 }
 
-/// What is read of the file, in bytes.
+/// Maximum number of bytes read from `resolv.conf`.
 const RESOLV_CONF_BYTES_MAX: u64 = 64 * 1024;

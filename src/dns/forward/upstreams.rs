@@ -1,4 +1,4 @@
-//! Questions that are under way: Ask → one fetch, however many wait for it.
+//! Fetches answers from the recursors, sharing one fetch among identical concurrent queries.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,28 +21,24 @@ use crate::forward::telemetry;
 use crate::forward::wire::{self, CaseEcho, EdnsMode, QueryEntropy, QueryFormat, ReplyVerdict};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
 
-/// The recursors of one configuration, and all that is known and under way of them.
+/// The recursors of one configuration, with their health, cache and in-flight queries.
 pub(in crate::forward) struct Upstreams {
-    /// As they are configured.
     pub(in crate::forward) config: ForwardConfig,
-    /// Where those are that are stated by name.
+    /// Resolved addresses of the recursors that are configured by host name.
     pub(in crate::forward) hosts: HostAddresses,
-    /// Who they are, in the order stated.
+    /// All recursor addresses, in configured order.
     addresses: Vec<SocketAddr>,
-    /// Whom to ask next.
     pub(in crate::forward) selector: Mutex<RecursorSelector>,
     pub(in crate::forward) cache: Arc<ForwardCache>,
-    /// What they are asked now.
     in_flight: Mutex<HashMap<UpstreamQuery, PendingFetch>>,
 }
 
-/// A place among those who wait for one fetch.
+/// A handle for awaiting the result of a shared fetch.
 #[derive(Clone)]
 pub(in crate::forward) struct PendingFetch(watch::Receiver<Option<UpstreamResult>>);
 
-/// Takes a fetch off the list, however it ended.
+/// Removes a fetch from the in-flight map on drop, however the fetch ends.
 struct InFlightGuard {
-    /// Where it is listed.
     upstreams: Arc<Upstreams>,
     query: UpstreamQuery,
 }
@@ -58,22 +54,23 @@ impl Upstreams {
         Self { config, hosts, addresses, selector, cache, in_flight: Mutex::default() }
     }
 
-    /// The recursors, in the order stated.
+    /// Returns the recursor addresses in configured order.
     pub(in crate::forward) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Whether there is anybody to ask, now or later.
+    /// Returns whether there are any recursors, including host names that have not resolved yet.
     pub(in crate::forward) fn has_recursors(&self) -> bool {
         !self.addresses.is_empty() || !self.hosts.is_empty()
     }
 
-    /// Whether one of them fails or cannot be found, so that it should be seen soon when that is over.
+    /// Returns whether any recursor is failing or unresolved, in which case probes should run more
+    /// often.
     pub(in crate::forward) fn is_any_unhealthy(&self) -> bool {
         self.hosts.values().any(Vec::is_empty) || lock(&self.selector).is_any_unhealthy()
     }
 
-    /// Whether a question is under way, whatever is wanted beside its answer.
+    /// Returns whether a query with the same name and type is in flight, ignoring its flags.
     pub(in crate::forward) fn is_in_flight(&self, query: &UpstreamQuery) -> bool {
         lock(&self.in_flight)
             .keys()
@@ -86,19 +83,19 @@ impl Upstreams {
 }
 
 impl PendingFetch {
-    /// Waits for what the fetch brings.
+    /// Waits for the result of the fetch.
     pub(in crate::forward) async fn completion(mut self) -> UpstreamResult {
         let completed = self.0.wait_for(Option::is_some).await;
-        // A fetch that ends without a word was stopped together with the program.
+        // The sender is dropped without a result only during shutdown.
         let fetched = completed.ok().and_then(|fetched| fetched.clone());
         fetched.unwrap_or(UpstreamResult::Failed(UpstreamError::Unreachable))
     }
 }
 
-/// Joins the fetch of an equal question, or begins one.
+/// Joins the in-flight fetch for an identical query, or starts a new one.
 ///
 /// # Errors
-/// [`UpstreamError::Overloaded`] where too many are under way.
+/// Returns [`UpstreamError::Overloaded`] if too many fetches are in flight.
 pub(in crate::forward) fn join_or_start_fetch(
     shared: &Arc<ForwarderInner>,
     upstreams: &Arc<Upstreams>,
@@ -108,8 +105,8 @@ pub(in crate::forward) fn join_or_start_fetch(
     if let Some(pending) = in_flight.get(query) {
         return Ok(pending.clone());
     }
-    // An equal one may have landed since the caller looked: it takes itself off the list after keeping what it
-    // brought.
+    // Check the cache again, since an identical fetch may have finished after the caller's lookup.
+    // A fetch caches its result before it leaves `in_flight`.
     if let CacheLookup::Fresh(answer) = upstreams.cache.lookup(query, shared.clock.now()) {
         return Ok(PendingFetch(watch::channel(Some(UpstreamResult::Answered(answer))).1));
     }
@@ -118,7 +115,8 @@ pub(in crate::forward) fn join_or_start_fetch(
     }
     let (result_sender, pending) = watch::channel(None);
     in_flight.insert(query.clone(), PendingFetch(pending.clone()));
-    // A runtime that is shutting down drops the task at once, which takes it off the list.
+    // Unlock first: a runtime that is shutting down drops the task immediately, and its guard locks
+    // `in_flight`.
     drop(in_flight);
     let guard = InFlightGuard { upstreams: Arc::clone(upstreams), query: query.clone() };
     shared.spawn(run_fetch(Arc::clone(shared), guard, result_sender));
@@ -144,7 +142,7 @@ async fn run_fetch(
         }
     };
     telemetry::record_fetch_time(started.elapsed());
-    // What came is in the cache, so nobody begins a second fetch between these lines.
+    // The result is already cached, so no second fetch can start between these lines.
     drop(guard);
     result_sender.send_replace(Some(fetched));
 }
@@ -155,7 +153,7 @@ impl Drop for InFlightGuard {
     }
 }
 
-/// Asks one recursor after the other until one answers.
+/// Queries the recursors in order until one answers.
 async fn query_upstreams(
     shared: &ForwarderInner,
     upstreams: &Upstreams,
@@ -174,7 +172,7 @@ async fn query_upstreams(
                 return handle_fallback_negative(upstreams, query, answer, now());
             }
             Ok(answer) => return Ok(answer),
-            // Somebody who answers with an error is worth more to a reader than somebody who is silent.
+            // Prefer reporting an error response, which is more informative than a timeout.
             Err(UpstreamError::Unreachable) => {}
             Err(other) => failure = other,
         }
@@ -182,13 +180,12 @@ async fn query_upstreams(
     if lock(&upstreams.selector).is_all_looping() { Err(UpstreamError::Loop) } else { Err(failure) }
 }
 
-/// Whether an answer has nothing of what was asked for.
 fn is_negative(answer: &UpstreamAnswer) -> bool {
     answer.answers.is_empty()
 }
 
-/// What a "no" is worth that does not come from the first recursor. That one may know the name, and be back in a moment:
-/// what is known of the name already counts for more, and the "no" is not kept.
+/// Handles a negative answer from a fallback recursor. The preferred recursor may know the name and
+/// recover soon, so a stale cached answer wins. Otherwise the negative answer gets a short TTL.
 fn handle_fallback_negative(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
@@ -203,7 +200,8 @@ fn handle_fallback_negative(
     }
 }
 
-/// Asks one recursor, in as many forms as it takes, and notes how it did.
+/// Queries one recursor, retrying in other formats if needed, and records the outcome in the
+/// selector.
 async fn query_recursor(
     shared: &ForwarderInner,
     upstreams: &Upstreams,
@@ -236,7 +234,7 @@ async fn query_recursor(
             }
             Ok(answer)
         }
-        // It is about this name or this moment: the next question may be answered.
+        // The error may be specific to this name or transient, so do not demote the recursor.
         ReplyVerdict::Error(..) | ReplyVerdict::Nonsense => Err(UpstreamError::Useless),
         ReplyVerdict::Wrong(_) | ReplyVerdict::OtherCase | ReplyVerdict::Truncated => {
             tracing::debug!(recursor = %candidate.address, ?verdict, "a recursor said nothing useful");
@@ -247,7 +245,8 @@ async fn query_recursor(
     }
 }
 
-/// Asks one recursor until it has said its last word; that, and the form in which it was asked.
+/// Queries one recursor, falling back to TCP or dropping EDNS as needed. Returns the final format
+/// and verdict.
 async fn exchange_with_fallback(
     upstreams: &Upstreams,
     candidate: RecursorCandidate,
@@ -273,7 +272,8 @@ async fn exchange_with_fallback(
     }
 }
 
-/// What a forger would have to guess: from the generator that keys are made with.
+/// Generates a query's ID and case bits with a cryptographic generator, so that attackers cannot
+/// guess them.
 pub(in crate::forward) fn random_entropy() -> QueryEntropy {
     QueryEntropy { id: rand::random(), case_bits: rand::random() }
 }

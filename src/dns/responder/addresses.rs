@@ -1,24 +1,23 @@
-//! Addresses of one place, by family, and the label of `addr` names that spells them.
+//! Converts between IP addresses and the hexadecimal label of `addr` names.
 //!
-//! Consul's labels spell one address: 8 hexadecimal digits for IPv4, 32 for IPv6. A place that has one of each
-//! family is spelled by both with a hyphen between, so that one SRV record leads to all that A and AAAA tell.
+//! Consul's labels encode one address: 8 hex digits for IPv4, 32 for IPv6. For a dual-stack host,
+//! lictor joins both with a hyphen, so that one SRV target resolves to all addresses that A and
+//! AAAA queries return.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use smallvec::SmallVec;
 
-/// An address of each family, where there is one.
+/// At most one IPv4 address and one IPv6 address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct DualStackAddress {
-    /// At IPv4.
     pub(super) v4: Option<Ipv4Addr>,
-    /// At IPv6.
     pub(super) v6: Option<Ipv6Addr>,
 }
 
 impl DualStackAddress {
-    /// What a folded label spells.
+    /// Parses a lowercase `addr` label.
     pub(super) fn from_label(label: &str) -> Option<Self> {
         if let Some((v4, v6)) = label.split_once('-') {
             return Some(Self { v4: Some(parse_hex_v4(v4)?), v6: Some(parse_hex_v6(v6)?) });
@@ -27,7 +26,7 @@ impl DualStackAddress {
         (!found.is_empty()).then_some(found)
     }
 
-    /// The label that spells them; without any it is empty.
+    /// Encodes the addresses as an `addr` label, which is empty if there are no addresses.
     pub(super) fn to_label(self) -> SmallVec<[u8; LABEL_BYTES_MAX]> {
         let mut label = SmallVec::new();
         let mut push_hex = |octet: u8| label.extend([octet >> 4, octet & 0xF].map(hex_digit));
@@ -39,7 +38,7 @@ impl DualStackAddress {
         label
     }
 
-    /// These, and of families that have none the others.
+    /// Fills in each missing address family from `fallback`.
     pub(super) fn or(self, fallback: Self) -> Self {
         Self { v4: self.v4.or(fallback.v4), v6: self.v6.or(fallback.v6) }
     }
@@ -48,7 +47,7 @@ impl DualStackAddress {
         self.v4.is_none() && self.v6.is_none()
     }
 
-    /// All of them, IPv4 first.
+    /// Iterates over the addresses, IPv4 first.
     pub(super) fn iter(self) -> impl Iterator<Item = IpAddr> {
         [self.v4.map(IpAddr::V4), self.v6.map(IpAddr::V6)].into_iter().flatten()
     }
@@ -82,7 +81,7 @@ fn parse_hex_v6(digits: &str) -> Option<Ipv6Addr> {
 }
 
 fn is_hex(text: &str, digits: usize) -> bool {
-    // A sign would be read as part of a number.
+    // Check the digits, because `from_str_radix` also accepts a leading sign.
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -93,7 +92,7 @@ fn hex_digit(value: u8) -> u8 {
     }
 }
 
-/// The longest label: both families and the hyphen.
+/// An IPv4 address, a hyphen and an IPv6 address, in hex digits.
 const LABEL_BYTES_MAX: usize = 8 + 1 + 32;
 
 #[cfg(test)]

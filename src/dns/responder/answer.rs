@@ -1,5 +1,4 @@
-//! Outcome → Answer: the code and the sections, in the order in which they are told, before anybody asks
-//! whether they fit.
+//! Builds the rcode and the record sections for a lookup outcome, before any size limit is applied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,55 +25,52 @@ use crate::responder::upstream::PendingLookup;
 use crate::responder::wire_name::WireName;
 use crate::responder::{QueryContext, dns_sd, shuffle};
 
-/// A code with its sections, in which nothing is left out yet.
+/// The rcode and all record sections of a response, before truncation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) rcode: ResponseCode,
-    /// Whether we are the authority for it (AA).
+    /// The AA flag.
     pub(super) is_authoritative: bool,
-    /// Whether it is told from the catalog, and so as old as that.
+    /// Whether the data comes from the catalog, and is therefore stale if the catalog is.
     pub(super) is_from_catalog: bool,
-    /// What was asked for.
     pub(super) answers: Vec<AnswerRecord>,
-    /// In which order it is told.
     pub(super) order: AnswerOrder,
-    /// The chance of each answer in a shuffle; empty where all have the same.
+    /// The weight of each answer record in a shuffle; empty for a uniform shuffle.
     pub(super) weights: Vec<u32>,
-    /// How many answers are told at most, and nobody is told that there are more.
+    /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
     pub(super) answers_max: usize,
-    /// Whether these are as many answers as the largest message holds, drawn by chance or the nearest: there may be
-    /// more.
+    /// Whether `answers` is a subset (random or nearest first) that fills the largest possible
+    /// message, so that more records may exist.
     pub(super) is_sampled: bool,
     pub(super) authorities: Vec<AnswerRecord>,
-    /// Additional records that offers name as their help.
+    /// Additional records, which `Glue` and `additionals` refer to by index.
     pub(super) additional_sets: Vec<AdditionalSet>,
-    /// Those of the sets that are told whatever offers name.
+    /// Indexes of the `additional_sets` that are sent regardless of which answer records are sent.
     pub(super) additionals: Vec<usize>,
-    /// Whether these and the authorities have to be told, so that their lack sets TC: addresses of servers
-    /// (RFC 9471 §3), and proofs (RFC 4035 §3.1.1).
+    /// Whether omitting an authority record or one of `additionals` sets TC. True for referral glue
+    /// (RFC 9471 §3) and DNSSEC proofs (RFC 4035 §3.1.1).
     pub(super) requires_all_sections: bool,
-    /// What the name is an alias of, where that was not looked up yet.
+    /// The target of a CNAME that has not been followed yet.
     pub(super) cname_target: Option<Name>,
-    /// Whether clients at other addresses are told otherwise.
+    /// Whether the answer depends on the client's address.
     pub(super) is_client_specific: bool,
-    /// What others have to be asked before this is an answer.
+    /// Upstream lookups that must finish before the answer is complete.
     pub(super) pending: Vec<PendingLookup>,
-    /// Why it is so, for people.
+    /// The Extended DNS Error (RFC 8914) to send with the answer.
     pub(super) ede: Option<ExtendedErrorKind>,
 }
 
-/// The order of an answer section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnswerOrder {
-    /// Each answer's own random one, so that clients who take the first record spread (RFC 1794).
+    /// Shuffled for each response, to spread the load of clients that use the first record (RFC
+    /// 1794).
     Shuffled,
-    /// As it stands, since one is better than the next; each is told for itself.
+    /// Sorted by preference. Unlike with `Fixed`, the records are independent of each other.
     Ranked,
     Fixed,
 }
 
 impl Answer {
-    /// A code with nothing in its sections.
     pub(super) fn empty(rcode: ResponseCode) -> Self {
         Self {
             rcode,
@@ -96,7 +92,8 @@ impl Answer {
         }
     }
 
-    /// Decides now which answers are told and in which order, so that other records can stand among them.
+    /// Applies the shuffle and `answers_max` now, so that other records can be added to the answer
+    /// section.
     pub(super) fn fix_order(&mut self, rng: &mut fastrand::Rng) {
         let weights = std::mem::take(&mut self.weights);
         match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
@@ -114,22 +111,21 @@ impl Answer {
         self.answers.truncate(self.answers_max);
     }
 
-    /// What we know to be so.
     pub(super) fn authoritative(answers: Vec<AnswerRecord>) -> Self {
         Self { is_authoritative: true, answers, ..Self::empty(ResponseCode::NoError) }
     }
 }
 
-/// What an Answer is made for.
+/// The inputs for building an `Answer` for one name.
 #[derive(Clone, Copy)]
 pub(super) struct AnswerContext<'a> {
     pub(super) question: &'a QuestionSection<'a>,
     pub(super) target: &'a Target<'a>,
-    /// What answers are made of.
     pub(super) context: &'a QueryContext<'a>,
 }
 
-/// Makes the Answer. The generator decides which servers the apex names.
+/// Builds the answer for a lookup outcome. `rng` picks the name servers for the apex and samples
+/// instances.
 pub(super) fn build_answer(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -162,7 +158,8 @@ pub(super) fn build_answer(
             Answer::authoritative(Vec::new())
         }
         LookupOutcome::Apex(servers) => answer_context.apex_answer(servers, rng),
-        // No NS: a resolver that minimises names asks for them, and would take them for a delegation.
+        // Omit NS records: a resolver that minimizes query names would mistake them for a
+        // delegation.
         LookupOutcome::Network | LookupOutcome::NoData => {
             let soa = answer_context
                 .wants_type(RecordType::SOA)
@@ -195,7 +192,7 @@ pub(super) fn build_answer(
 }
 
 impl AnswerContext<'_> {
-    /// Where names that we make stand: in the domain that was asked.
+    /// Returns the domain for generated names: the queried domain, or else the main domain.
     pub(super) fn domain(&self) -> &CatalogDomain {
         match self.target.zone {
             MatchedZone::Domain(domain) => domain,
@@ -215,7 +212,7 @@ impl AnswerContext<'_> {
         self.question.qtype
     }
 
-    /// What the name is an alias of, if that is to be looked up.
+    /// Returns the target of the answer's CNAME, if it should be followed.
     fn cname_to_follow(&self, answer: &Answer) -> Option<Name> {
         answer
             .answers
@@ -227,19 +224,22 @@ impl AnswerContext<'_> {
             .cloned()
     }
 
-    /// Whether the name owns the SOA record of the names below it, as `service.consul` does.
+    /// Returns whether the query name is the apex of a subzone such as `service.consul`, and so
+    /// owns an SOA record.
     fn is_subzone_apex(&self) -> bool {
         self.target.kind == NameKind::Empty
             && self.target.soa_labels == self.question.name.label_count()
     }
 
-    /// Whether records of this type were asked for.
+    /// Returns whether the query type is `record_type` or ANY.
     fn wants_type(&self, record_type: RecordType) -> bool {
         self.qtype() == record_type || self.qtype() == RecordType::ANY
     }
 
-    /// How long "no address of this family" may be kept: as long as the addresses, unless an instance that is only
-    /// left out for now has one.
+    /// Returns the negative TTL for an A or AAAA query that finds no address of that family.
+    ///
+    /// This is the TTL of the address records, or 0 if a currently excluded instance may have such
+    /// an address.
     fn missing_family_ttl(&self, outcome: &LookupOutcome<'_>) -> Ttl {
         let (service, settings) = match outcome {
             _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),
@@ -260,7 +260,8 @@ impl AnswerContext<'_> {
         if settings.ttl == Ttl(0) || addresses.any(may_have) { Ttl(0) } else { settings.ttl }
     }
 
-    /// A "no" with the SOA that says how long it may be kept: for `ttl`, and for `min_ttl` at least.
+    /// Builds an NXDOMAIN or NODATA answer. Its SOA sets the negative TTL to `ttl`, or to `min_ttl`
+    /// if that is higher.
     pub(super) fn negative_answer(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
         // RFC 2308 §2.1, §2.2: both NXDOMAIN and NODATA carry the SOA.
         let authorities = vec![self.soa_record(ttl)];
@@ -281,7 +282,8 @@ impl AnswerContext<'_> {
             seconds(timers.expire),
             ttl.0,
         ));
-        // RFC 2308 §5: the lower of the record's own TTL and its last field; ours are the same.
+        // RFC 2308 §5: the negative TTL is the lower of the SOA's TTL and its MINIMUM field, so set
+        // both to `ttl`.
         AnswerRecord::new(self.soa_owner(), ttl, data)
     }
 
@@ -289,7 +291,7 @@ impl AnswerContext<'_> {
         OwnerName::Suffix(self.target.soa_labels)
     }
 
-    /// The suffix itself: its authority and its servers.
+    /// Builds the SOA and NS records of the zone apex.
     fn apex_answer(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Answer {
         let mut answer = Answer::authoritative(Vec::new());
         if self.wants_type(RecordType::SOA) {
@@ -305,7 +307,7 @@ impl AnswerContext<'_> {
         answer
     }
 
-    /// NS records, and the addresses of what they name.
+    /// Returns the NS records and their glue.
     fn ns_records(
         &self,
         servers: &[&Arc<Node>],
@@ -329,14 +331,14 @@ impl AnswerContext<'_> {
             records.push(record);
         }
         if records.is_empty() {
-            // A zone has a name server (RFC 1034 §4.2.1), even one whose address nobody knows.
+            // A zone must have an NS record (RFC 1034 §4.2.1), even if no server address is known.
             let data = RData::NS(NS(domain.name_server.clone()));
             records.push(AnswerRecord::new(self.soa_owner(), ttl, data));
         }
         (records, glue)
     }
 
-    /// The addresses behind the SOA's first name.
+    /// Returns the address records for `ns.DOMAIN`, the MNAME of the SOA record.
     fn name_server_addresses(
         &self,
         servers: &[&Arc<Node>],
@@ -347,7 +349,7 @@ impl AnswerContext<'_> {
         )
     }
 
-    /// Whether addresses of its family were asked for.
+    /// Returns whether the query type covers the address family of `ip`.
     pub(super) fn wants_address(&self, ip: IpAddr) -> bool {
         match ip {
             IpAddr::V4(_) => self.wants_type(RecordType::A),
@@ -355,7 +357,7 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// From where the client reaches what it is told.
+    /// Returns whether the client gets LAN or WAN addresses.
     pub(super) fn network_scope(&self) -> NetworkScope {
         let caller = self.context.upstream.remote_caller();
         if caller.is_some_and(|caller| caller.wants_wan) {
@@ -369,7 +371,7 @@ impl AnswerContext<'_> {
         let ttl = self.config().settings.node_ttl;
         let address = EffectiveAddress::for_node(node, self.network_scope());
         if let Some(host) = address.cname_target() {
-            // RFC 1034 §3.6.2: an alias stands alone.
+            // RFC 1034 §3.6.2: a name with a CNAME has no other records.
             let record =
                 cname_rdata(host).map(|data| AnswerRecord::new(OwnerName::Question, ttl, data));
             return Answer::authoritative(record.into_iter().collect());
@@ -390,7 +392,7 @@ impl AnswerContext<'_> {
         answer
     }
 
-    /// Those of a machine's addresses that were asked for.
+    /// Builds a record for each address that matches the query type.
     fn address_records(&self, ips: impl Iterator<Item = IpAddr>) -> Vec<AnswerRecord> {
         let ttl = self.config().settings.node_ttl;
         let ips = ips.filter(|ip| self.wants_address(*ip));
@@ -404,7 +406,7 @@ impl AnswerContext<'_> {
     }
 }
 
-/// A few servers, by chance.
+/// Picks up to `NAME_SERVERS_MAX` servers at random.
 fn choose_name_servers<'n>(
     servers: &[&'n Arc<Node>],
     rng: &mut fastrand::Rng,
@@ -415,5 +417,5 @@ fn choose_name_servers<'n>(
     servers
 }
 
-/// Name servers told of the apex.
+/// Maximum number of NS records returned for the apex.
 const NAME_SERVERS_MAX: usize = 3;

@@ -1,9 +1,9 @@
-//! Question → Sheet that was written before, if it still holds.
+//! Caches encoded answers by question.
 //!
-//! Each entry knows what it was made of and at which revision; a hit compares that with the View at hand, so
-//! that nothing has to be swept out when the catalog changes. Only names that the catalog holds get in, and
-//! each question's type with them only where it is a usual one: floods of made-up names find no place to
-//! take. What is asked often stays when room runs out.
+//! Each entry records the catalog data and the revision that it was built from. A lookup validates
+//! the entry against the current `View`, so catalog changes need no invalidation pass. Only names
+//! in the catalog and common query types get an entry, so a flood of random names cannot fill the
+//! cache. Eviction spares frequently used entries.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
@@ -30,16 +30,18 @@ use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::LookupOutcome;
 use crate::zone::ZoneSet;
 
-/// Sheets by question. Belongs to one thread: there is no lock.
+/// A cache of encoded answers. Each thread has its own, so it needs no lock.
 pub(super) struct AnswerCache {
     answers: QuickCache<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
-    /// The settings that they were made by, the zones beside them, of which one may stand above a name, and what
-    /// the agent's token may see. An idle thread keeps no old zone alive.
+    /// The configuration, zones and ACL that the entries were built with; a change clears the
+    /// cache. The zones are held weakly, so that an idle thread does not keep old ones alive.
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
-    /// NXDOMAIN answers for names of the domain, by [`DenialKey::domain_at`] and then by [`DenialKey::soa_owner_at`].
-    /// Everything else in them is the same for all names, so that a random name needs no entry of its own.
+    /// NXDOMAIN answers, indexed by [`DenialKey::domain_at`] and then by
+    /// [`DenialKey::soa_owner_at`]. The rest of the answer is the same for all names in the domain,
+    /// so a random name needs no entry of its own.
     denials: Vec<SmallVec<[(usize, EncodedAnswer); 1]>>,
-    /// The View that the denials are from: their SOA tells its serial.
+    /// The catalog revision for which the cached NXDOMAIN answers are valid, since their SOA
+    /// contains the serial.
     denials_revision: Revision,
 }
 
@@ -50,32 +52,28 @@ pub(super) struct DenialKey {
     pub(super) soa_owner_at: usize,
 }
 
-/// What a Sheet was made of.
+/// The catalog data that a cached answer depends on, with its revision.
 #[derive(Clone, Debug)]
 pub(super) enum CacheDependency {
-    /// A service with all its instances, at a revision.
+    /// A service and all its instances.
     Service(ServiceName, Revision),
-    /// Prepared queries at a revision, and a service with all its instances at one.
+    /// The prepared query table, and a service with all its instances.
     Prepared(Revision, ServiceName, Revision),
-    /// A node, at a revision.
     Node(NodeName, Revision),
-    /// Anything of the catalog: an SOA record tells its serial.
+    /// The whole catalog, for example because the answer contains the SOA serial.
     View(Revision),
 }
 
-/// A Sheet that is kept.
 struct AnswerCacheEntry {
     encoded: EncodedAnswer,
-    /// What it was made of.
     dependency: CacheDependency,
-    /// The newest View that it is known to hold for.
+    /// The latest catalog revision for which the entry is known to be valid.
     validated_at: Cell<Revision>,
-    /// When it was made.
     created_at: Now,
 }
 
 impl AnswerCacheEntry {
-    /// Whether others have their turn now: of a large service, chance draws a part.
+    /// Returns whether the entry is a sample of a large service that is due to be resampled.
     fn is_sample_expired(&self, now: Now) -> bool {
         self.encoded.is_sampled
             && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
@@ -95,7 +93,7 @@ impl AnswerCache {
         }
     }
 
-    /// The Sheet for a question, if there is one that holds for what is known.
+    /// Returns the cached answer for a question, if it is still valid.
     pub(super) fn get(
         &mut self,
         question: &QuestionSection<'_>,
@@ -129,7 +127,7 @@ impl AnswerCache {
         Some(&cached.encoded)
     }
 
-    /// Looks up the NXDOMAIN answer for a name of the domain.
+    /// Returns the cached NXDOMAIN answer for `key`, with `reason` as its extended error.
     pub(super) fn get_denial(
         &mut self,
         key: DenialKey,
@@ -178,15 +176,19 @@ impl AnswerCache {
 }
 
 impl CacheDependency {
-    /// What an Answer rests on; nothing where it is not to be kept, be it that there are as many such names as
-    /// anybody likes to make up, or that it tells more than the catalog.
+    /// Returns the catalog data that an answer depends on, or `None` if the answer must not be
+    /// cached.
+    ///
+    /// An answer is not cached if clients can make up any number of such names, or if it has data
+    /// from outside the catalog.
     pub(super) fn for_answer(
         outcome: &LookupOutcome<'_>,
         answer: &Answer,
         qtype: RecordType,
         context: &QueryContext<'_>,
     ) -> Option<Self> {
-        // Owners that are written in full are spelled as this client did.
+        // Without compression, owner names are written in this client's letter case, so the bytes
+        // cannot be shared.
         if !is_cacheable_qtype(qtype) || !context.config.is_compression_enabled() {
             return None;
         }
@@ -194,7 +196,7 @@ impl CacheDependency {
         let full_view = Self::View(view.revision());
         match outcome {
             LookupOutcome::Prepared(executed) => executed.cache_dependency(answer, view),
-            // The SOA of "no such record" tells the View's serial.
+            // A NODATA answer contains the SOA serial, which depends on the whole catalog.
             outcome if !answer.authorities.is_empty() => {
                 outcome.is_in_catalog().then_some(full_view)
             }
@@ -223,10 +225,11 @@ impl CacheDependency {
         }
     }
 
-    /// Whether it is the same in a View.
+    /// Returns whether the data is unchanged in `view`.
     fn is_valid_in(&self, view: &View) -> bool {
         match self {
-            // An agent that is no server may have let the service go, and still hold some of its instances.
+            // A client agent may have evicted the service while it still caches some of its
+            // instances.
             Self::Service(name, revision) => {
                 view.covers_service(name.folded())
                     && view.service_revision(name.folded()) == *revision
@@ -243,7 +246,8 @@ impl CacheDependency {
     }
 }
 
-/// Whether a type is asked for often enough: there are 65,536, and a name has a negative answer for most.
+/// Returns whether a query type is common enough to cache. Otherwise one name could have up to
+/// 65,536 entries, nearly all negative.
 fn is_cacheable_qtype(qtype: RecordType) -> bool {
     matches!(
         qtype,
@@ -257,17 +261,16 @@ fn is_cacheable_qtype(qtype: RecordType) -> bool {
     )
 }
 
-/// What a Sheet is kept under.
 #[derive(PartialEq, Eq)]
 struct CacheKey {
-    /// The name, folded, in wire form; most are short enough to stand here.
+    /// The lowercase name in wire format. Most names are short enough to be stored inline.
     name: SmallVec<[u8; 38]>,
     qtype: u16,
 }
 
-/// What a Sheet is looked for by.
+/// The borrowed form of `CacheKey`, for lookups.
 struct CacheKeyRef<'q> {
-    /// The name, folded, in wire form.
+    /// The lowercase name in wire format.
     name: &'q [u8],
     qtype: u16,
 }
@@ -291,7 +294,7 @@ impl Equivalent<CacheKey> for CacheKeyRef<'_> {
     }
 }
 
-/// Weighs entries by the memory that they take.
+/// Weighs cache entries by their size in bytes.
 #[derive(Clone)]
 struct EntryWeighter;
 
@@ -304,8 +307,8 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
     }
 }
 
-/// NXDOMAIN answers with the same [`DenialKey::domain_at`]: one for each length of a subzone that is in use.
+/// Limit on cached NXDOMAIN answers with the same [`DenialKey::domain_at`]. Each subzone name
+/// length in use needs one.
 const DENIALS_PER_OFFSET_MAX: usize = 8;
 
-/// Entries that room is made for at first.
 const INITIAL_ENTRIES: usize = 1_024;

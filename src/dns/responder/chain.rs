@@ -1,8 +1,8 @@
-//! Question → Answer, along aliases: what a name is an alias of is looked up like a question of its own, in the
-//! catalog, in zones, and outside.
+//! Follows CNAME chains through the catalog, zones and upstream servers.
 //!
-//! The answer section tells the aliases in their order and what the last one leads to; the code is that of the
-//! last name (RFC 6604 §2.1), and AA says who owns the first (RFC 1034 §4.1.1).
+//! Each CNAME target is resolved like a separate question. The answer section lists the CNAMEs in
+//! order, followed by the records of the last name. The rcode refers to the last name (RFC 6604 §2.1),
+//! and the AA flag to the first (RFC 1034 §4.1.1).
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{RData, RecordType};
@@ -20,8 +20,8 @@ use crate::responder::wire_name::WireName;
 use crate::responder::{QueryContext, glue};
 use crate::zone;
 
-/// Looks a question up, and what it leads to; with what the Answer rests on, if it may be kept. The witness sees
-/// each name on the way.
+/// Resolves a question and follows its CNAMEs, notifying `observer` of each name. Returns the
+/// answer and, if it is cacheable, its cache dependency.
 pub(super) fn resolve_chain(
     question: &Question<'_>,
     context: &QueryContext<'_>,
@@ -40,7 +40,7 @@ pub(super) fn resolve_chain(
     )
 }
 
-/// The same, where the name of the question was looked up already.
+/// Like `resolve_chain`, for a question whose first name has already been looked up.
 pub(super) fn resolve_chain_from(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -59,7 +59,7 @@ pub(super) fn resolve_chain_from(
     }
     for host in hosts_without_glue(&answer, &question.section) {
         dependency = None;
-        // Only an instance's host is worth a question to others.
+        // Only the targets of SRV records are worth a query to a recursor.
         let is_srv = question.section.qtype == RecordType::SRV;
         let client = DnsClient { recursion_desired: client.recursion_desired && is_srv, ..client };
         let lookups = resolve_host(&mut answer, &host, client, context, rng);
@@ -72,28 +72,29 @@ pub(super) fn resolve_chain_from(
     (answer, dependency)
 }
 
-/// An iterative resolver (RD clear) that minimizes query names asks for the A records of `_SERVICE._tcp` first
-/// (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV records at its target.
+/// Returns whether to answer NODATA instead of a CNAME.
+///
+/// An iterative resolver (RD clear) that minimizes query names first asks for the A records of
+/// `_SERVICE._tcp` (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV
+/// records at its target.
 fn should_hide_cname(answer_context: &AnswerContext<'_>, client: DnsClient) -> bool {
     !client.recursion_desired
         && matches!(answer_context.target.zone, MatchedZone::Domain(_))
         && target::is_srv_name(&answer_context.question.name)
 }
 
-/// Who looks on while names are looked up.
+/// Receives a callback for each name that is looked up.
 pub(super) trait LookupObserver {
-    /// A name was looked up.
     fn on_lookup(&mut self, answer_context: &AnswerContext<'_>, outcome: &LookupOutcome<'_>);
 }
 
-/// Nobody looks on.
 pub(super) struct NoObserver;
 
 impl LookupObserver for NoObserver {
     fn on_lookup(&mut self, _: &AnswerContext<'_>, _: &LookupOutcome<'_>) {}
 }
 
-/// Looks one name up.
+/// Resolves one name, without following CNAMEs.
 fn resolve_name(
     section: &QuestionSection<'_>,
     client: DnsClient,
@@ -111,7 +112,7 @@ fn resolve_name(
     )
 }
 
-/// The Answer about one name.
+/// Builds the answer for one looked-up name, and its cache dependency if it is cacheable.
 fn answer_name(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -135,7 +136,7 @@ fn answer_name(
     (answer, dependency)
 }
 
-/// Follows an alias to its end.
+/// Follows the CNAME chain in `answer` to its end.
 fn follow_cnames(
     answer: &mut Answer,
     section: &QuestionSection<'_>,
@@ -148,14 +149,15 @@ fn follow_cnames(
     pick_cname(answer, rng);
     while let Some(name) = answer.cname_target.take() {
         let name = WireName::from(&name);
-        // Where it leads back, or too far, what was found is all there is to say.
+        // On a loop or an overlong chain, return the records found so far.
         if DNS_CNAME_CHAIN_MAX <= names.len() || names.contains(&name) {
             return;
         }
         let Some(qname) = QName::parse(name.bytes()) else { return };
         let section = QuestionSection { name: qname, qtype: section.qtype, class: CLASS_IN };
         let (next, _) = resolve_name(&section, client, context, rng, observer);
-        // Where nobody is there to ask, the alias is told alone: the client may know more.
+        // If this agent cannot resolve the target, return only the CNAME; the client may be able to
+        // resolve it.
         if next.rcode != ResponseCode::Refused {
             append_cname_target(answer, next, &name, rng);
         }
@@ -163,7 +165,7 @@ fn follow_cnames(
     }
 }
 
-/// A name has one alias (RFC 2181 §10.1): of several, chance decides which is told and followed.
+/// Picks one of several candidate CNAMEs at random, since a name may have only one (RFC 2181 §10.1).
 fn pick_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
     if answer.order == AnswerOrder::Fixed {
         return;
@@ -175,7 +177,7 @@ fn pick_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
     }
 }
 
-/// Puts what an alias leads to behind the alias.
+/// Appends `next`, the answer for the CNAME target `name`, to `answer`.
 fn append_cname_target(
     answer: &mut Answer,
     mut next: Answer,
@@ -211,7 +213,8 @@ fn append_cname_target(
     answer.ede = next.ede.or(answer.ede);
 }
 
-/// An owner that is stated by the name that was looked up, in a message whose question is another.
+/// Makes a question-relative owner absolute using `name`, so that the record can be used in the
+/// response to a different question.
 fn qualify_owner(owner: &mut OwnerName, name: &WireName) {
     match owner {
         OwnerName::Question => *owner = OwnerName::Named(name.clone()),
@@ -220,7 +223,7 @@ fn qualify_owner(owner: &mut OwnerName, name: &WireName) {
     }
 }
 
-/// Hosts that our own answers point at and nothing is said of yet.
+/// Returns the target hosts of an authoritative answer that have no address records yet.
 fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<WireName> {
     let mut hosts: Vec<WireName> = Vec::new();
     if !answer.is_authoritative {
@@ -230,7 +233,7 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
         let Some((host, is_svcb)) = target_host(&record.record.data) else { continue };
         let host = match (host.is_root(), &record.record.owner) {
             (false, _) => host,
-            // RFC 9460 §2.5.2: the owner itself.
+            // RFC 9460 §2.5.2: a target of "." means the owner name.
             (true, OwnerName::Question) if is_svcb => WireName::from(&section.name.to_name()),
             (true, OwnerName::Named(owner)) if is_svcb => owner.clone(),
             (true, _) => continue,
@@ -245,7 +248,8 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
     hosts
 }
 
-/// Whether the answer of somebody else brought the addresses of a host along.
+/// Returns whether the additional section, such as that of an upstream answer, already has
+/// addresses for `host`.
 fn has_addresses(answer: &Answer, host: &WireName) -> bool {
     let is_address = |data: &RecordData| match data {
         RecordData::Address(_) => true,
@@ -258,7 +262,7 @@ fn has_addresses(answer: &Answer, host: &WireName) -> bool {
     sets.any(|set| set.records.iter().any(|(_, data)| is_address(data)))
 }
 
-/// The host that a record points at, and whether the record is a service binding.
+/// Returns the target host of a record, and whether the record is of type SVCB or HTTPS.
 fn target_host(data: &RecordData) -> Option<(WireName, bool)> {
     let data = match data {
         RecordData::Address(_) => return None,
@@ -276,7 +280,8 @@ fn target_host(data: &RecordData) -> Option<(WireName, bool)> {
     Some((host.into(), is_svcb))
 }
 
-/// Returns the answer sections for the A and AAAA records of a host, and adds pending lookups to `answer`.
+/// Returns the answer sections for the A and AAAA records of a host, and adds pending lookups to
+/// `answer`.
 fn resolve_host(
     answer: &mut Answer,
     host: &WireName,
@@ -304,14 +309,14 @@ fn resolve_host(
     lookups
 }
 
-/// Adds the addresses of a host, and the aliases that lead to them.
+/// Adds the addresses of `host`, and any CNAMEs leading to them, to the additional section.
 fn add_host_glue(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<AnswerRecord>>) {
     for records in lookups {
         for mut record in records.into_iter().take(DNS_GLUE_HOSTS_MAX) {
             qualify_owner(&mut record.record.owner, host);
             let set = AdditionalSet::from(record.record);
-            // Both families, and several hosts, may go along the same aliases; what is kept of each may have been
-            // fetched at another moment, and its TTL says so.
+            // The A and AAAA lookups, or several hosts, may share CNAMEs. Compare without the TTL,
+            // which differs if the copies were cached at different times.
             let data =
                 |set: &AdditionalSet| set.records.iter().map(|(_, data)| data.clone()).collect();
             let (owner, new_data): (_, Vec<RecordData>) = (&set.owner, data(&set));
@@ -325,14 +330,13 @@ fn add_host_glue(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<AnswerRe
     }
 }
 
-/// Whether a record says that a host is a name server.
 fn is_ns_for_host(data: &RecordData, host: &WireName) -> bool {
     let RecordData::Other(data) = data else { return false };
     matches!(&**data, RData::NS(server) if WireName::from(&server.0) == *host)
 }
 
-/// The addresses of a name server that a zone has below one of its cuts. They are no answer, since another zone knows
-/// them, but without them nobody would find that zone (RFC 9471 §2).
+/// Returns a zone's glue addresses for a name server below a zone cut. They are not authoritative,
+/// but resolvers need them to reach the child zone (RFC 9471 §2).
 fn delegation_glue(section: &QuestionSection<'_>, context: &QueryContext<'_>) -> Vec<AnswerRecord> {
     let MatchedZone::Static(zone) = target::classify_name(section, context).zone else {
         return Vec::new();

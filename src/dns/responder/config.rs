@@ -1,4 +1,4 @@
-//! DnsConfig → Setup: the settings with what follows from them, worked out once and not for every query.
+//! Precomputes the values that the responder derives from `DnsConfig`, so that queries need not.
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,42 +11,37 @@ use crate::responder::record::{parse_host_name, prepend_label};
 use crate::responder::wire_name::WireName;
 use crate::zone::{ApexIndex, parse_zone_name};
 
-/// Settings that answers are made by.
+/// The DNS configuration, with precomputed names and indexes.
 #[derive(Clone, Debug)]
 pub struct ResponderConfig {
-    /// What the operator set.
     config: DnsConfig,
-    /// `domain`.
     domain: CatalogDomain,
-    /// `alt_domain`.
     alt_domain: Option<CatalogDomain>,
-    /// The apexes of `dns_zones`, folded.
+    /// The lowercase apexes of the zones in `dns_zones`.
     dynamic_zones: Vec<WireName>,
-    /// Positions in `dynamic_zones`.
+    /// Maps an apex to its index in `dynamic_zones`.
     dynamic_index: ApexIndex,
 }
 
-/// A domain of ours, and the names below it that answers are full of.
+/// A domain that the catalog is served under, with precomputed names that are common in answers.
 #[derive(Clone)]
 pub(super) struct CatalogDomain {
-    /// Itself in wire form, folded.
+    /// The domain name, in lowercase.
     pub(super) apex: WireName,
-    /// How many labels it has.
     pub(super) label_count: usize,
-    /// `ns`: who serves it, where nobody else is known to.
+    /// `ns.DOMAIN`: the SOA's MNAME, and the fallback NS target if no server is known.
     pub(super) name_server: Name,
-    /// `hostmaster`: who looks after it.
+    /// `hostmaster.DOMAIN`: the SOA's RNAME.
     pub(super) hostmaster: Name,
-    /// `node.DC`: what machines are below.
+    /// `node.DC.DOMAIN`, the suffix of node names.
     pub(super) nodes: WireName,
-    /// `service.DC`: what services are below.
+    /// `service.DC.DOMAIN`, the suffix of service names.
     pub(super) services: WireName,
-    /// `addr.DC`: what spelled addresses are below.
+    /// `addr.DC.DOMAIN`, the suffix of names that encode an IP address.
     pub(super) addresses: WireName,
 }
 
 impl ResponderConfig {
-    /// Works out what follows from settings.
     #[must_use]
     pub fn new(config: DnsConfig) -> Self {
         let domain = CatalogDomain::new(&config.domain, &config);
@@ -59,12 +54,13 @@ impl ResponderConfig {
         Self { config, domain, alt_domain, dynamic_zones, dynamic_index }
     }
 
-    /// The domain that names stand in that are made for no other one.
+    /// Returns the configured `domain`, as opposed to `alt_domain`.
     pub(super) fn main_domain(&self) -> &CatalogDomain {
         &self.domain
     }
 
-    /// The longest domain of ours, of so many labels at most, that a name ends with.
+    /// Returns the longest catalog domain that is a suffix of `name` and has at most `labels`
+    /// labels.
     pub(super) fn find_domain(&self, name: &QName<'_>, labels: usize) -> Option<&CatalogDomain> {
         let is_above = |domain: &&CatalogDomain| {
             domain.label_count <= labels && name.ends_with(domain.apex.bytes())
@@ -72,7 +68,8 @@ impl ResponderConfig {
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
     }
 
-    /// The same among the apexes of `dns_zones`, be their zones loaded or not.
+    /// Returns the longest apex in `dns_zones`, loaded or not, that is a suffix of `name` and has
+    /// at most `labels` labels.
     pub(super) fn find_dynamic_zone(&self, name: &QName<'_>, labels: usize) -> Option<&WireName> {
         if self.dynamic_zones.is_empty() {
             return None;
@@ -80,7 +77,7 @@ impl ResponderConfig {
         self.dynamic_zones.get(self.dynamic_index.longest_suffix(&name.to_name(), labels)?)
     }
 
-    /// Whether a domain of ours, or a zone of `dns_zones`, is a name or stands below it.
+    /// Returns whether a catalog domain or a zone in `dns_zones` is at or below `name`.
     pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
         let mut domains = self.domains().filter_map(|domain| QName::parse(domain.apex.bytes()));
         domains.any(|domain| domain.ends_with(name.folded()))
@@ -91,7 +88,7 @@ impl ResponderConfig {
         std::iter::once(&self.domain).chain(&self.alt_domain)
     }
 
-    /// Whether names point at names (RFC 1035 §4.1.4).
+    /// Returns whether responses use name compression (RFC 1035 §4.1.4).
     pub(super) fn is_compression_enabled(&self) -> bool {
         !self.config.settings.disable_compression
     }
@@ -106,7 +103,7 @@ impl Deref for ResponderConfig {
 
 impl CatalogDomain {
     fn new(text: &str, config: &DnsConfig) -> Self {
-        // Configured domains are short and made of letters, so that all of these are names.
+        // The fallbacks are never used: configured domains are short and consist of valid labels.
         let apex = parse_host_name(&text.to_ascii_lowercase()).unwrap_or_else(WireName::root);
         let below = |label: &str, name| prepend_label(label, name).unwrap_or_else(WireName::root);
         let datacenter = below(config.datacenter.folded(), &apex);

@@ -1,12 +1,10 @@
-//! Reads a message from its beginning to its end, and never beyond.
+//! Provides a bounds-checked cursor for reading DNS messages.
 
 use hickory_proto::rr::Name;
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-/// A place in a message.
 pub(super) struct MessageCursor<'a> {
     pub(super) bytes: &'a [u8],
-    /// What was read of it, in bytes.
     pub(super) offset: usize,
 }
 
@@ -34,13 +32,13 @@ impl<'a> MessageCursor<'a> {
         Some(u32::from_be_bytes(self.read_bytes(4)?.try_into().ok()?))
     }
 
-    /// Bytes behind their number.
+    /// Reads a byte string with a 16-bit length prefix.
     pub(super) fn read_length_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = self.read_u16()?;
         self.read_bytes(length.into())
     }
 
-    /// A name that may be compressed.
+    /// Reads a name, following compression pointers.
     pub(super) fn read_name(&mut self) -> Option<Name> {
         let mut decoder = BinDecoder::new(self.bytes);
         decoder.read_slice(self.offset).ok()?;

@@ -1,9 +1,11 @@
-//! Services and their instances → the records by which DNS-SD lists them (RFC 6763).
+//! Builds the DNS-SD records that list services and their instances (RFC 6763).
 //!
 //! ```text
 //! _services._dns-sd._udp ─PTR─► _web._tcp ─PTR─► ID@NODE._web._tcp ─► SRV, TXT
 //! ```
-//! Every name that is pointed at ends as the question does, so browsing works below each spelling of the domain.
+//!
+//! Every PTR target uses the suffix of the query name, so browsing works under each form of the
+//! domain.
 
 use std::collections::HashMap;
 use std::hash::Hasher as _;
@@ -28,15 +30,15 @@ use crate::responder::record::{
 use crate::responder::target::NameKind;
 use crate::responder::wire_name::WireName;
 
-/// The domain of `b._dns-sd._udp.DOMAIN` and its like (§11).
+/// Returns the `DOMAIN` part of a name such as `b._dns-sd._udp.DOMAIN` (RFC 6763 §11).
 pub(super) fn browse_domain(name: &QName<'_>) -> Option<WireName> {
     WireName::root().prepend_labels(name.labels().skip(3))
 }
 
-/// The types of all services that have an instance to tell (§9).
+/// Returns the DNS-SD service type of each service that has an eligible instance (RFC 6763 §9).
 pub(super) fn service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec<WireName> {
     let Some(domain) = browse_domain(name) else { return Vec::new() };
-    // §7.2: Apple's programs refuse longer ones.
+    // RFC 6763 §7.2 limits the length of service names, and Apple's clients reject longer ones.
     let services =
         context.view.services().filter(|it| it.name.folded().len() <= SERVICE_TYPE_BYTES_MAX);
     let types =
@@ -56,15 +58,17 @@ pub(super) fn service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec
         .collect()
 }
 
-/// Whether this is the label of an instance.
+/// Returns whether `folded_label` is the DNS-SD label of `instance`.
 pub(super) fn has_instance_label(instance: &Instance, folded_label: &str) -> bool {
-    // Spares most instances the allocation: a label that was not cut ends with the node.
+    // Avoid the allocation for most instances: a label that was not truncated ends with the node
+    // name.
     let may_match = folded_label.ends_with(instance.node.name.folded())
         || LABEL_PREFIX_BYTES < folded_label.len();
     may_match && instance_label(instance) == folded_label
 }
 
-/// `ID@NODE`, since an id is unique only on its node. Where that is too long, a hash stands for its end.
+/// Returns the DNS-SD label `ID@NODE`, since a service id is only unique per node. The end of an
+/// overlong label is replaced by a hash.
 fn instance_label(instance: &Instance) -> String {
     let full =
         format!("{}@{}", instance.service.id.as_str().to_lowercase(), instance.node.name.folded());
@@ -84,12 +88,12 @@ fn instance_label(instance: &Instance) -> String {
 }
 
 impl AnswerContext<'_> {
-    /// Whether the name that was asked for is not that of another instance.
+    /// Returns `false` only if the query name is the DNS-SD name of a different instance.
     pub(super) fn matches_instance_label(&self, instance: &Instance) -> bool {
         !matches!(&self.target.kind, NameKind::Instance { label, .. } if !has_instance_label(instance, label))
     }
 
-    /// The type that a question for PTR browses: its name, without a subtype.
+    /// Returns the name of the service type that a DNS-SD PTR query browses, without any subtype.
     pub(super) fn browsed_service_type(&self) -> Option<WireName> {
         let is_service = matches!(self.target.kind, NameKind::Service { .. });
         if self.qtype() != RecordType::PTR || !is_service || !self.config().settings.enable_browsing
@@ -102,7 +106,8 @@ impl AnswerContext<'_> {
         WireName::root().prepend_labels(service_type.iter().copied()).filter(|_| is_type)
     }
 
-    /// A PTR record for each instance, with its SRV and TXT records as help (§4.1, §12.1).
+    /// Builds a PTR record for each instance, with its SRV and TXT records as additional data (RFC
+    /// 6763 §4.1, §12.1).
     pub(super) fn instance_ptr_answer<'i>(
         &self,
         service_type: &WireName,
@@ -123,7 +128,7 @@ impl AnswerContext<'_> {
                 observe(instance, InstanceOutcome::Unrepresentable);
                 continue;
             };
-            // Ids may differ in nothing but the case of letters.
+            // Ids that differ only in case have the same label.
             let first = *index_by_label.entry(label).or_insert(index);
             if first != index {
                 observe(instance, InstanceOutcome::Duplicate(first));
@@ -148,7 +153,8 @@ pub(super) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
     AnswerRecord::new(OwnerName::Question, ttl, RData::PTR(PTR(name.to_name())))
 }
 
-/// An instance's one TXT record: a string `KEY=VALUE` for each entry that may be shown and has room (§6).
+/// Builds the TXT record of an instance, with a `KEY=VALUE` string for each published metadata
+/// entry that fits (RFC 6763 §6).
 pub(super) fn instance_txt(instance: &Instance, config: &DnsConfig) -> RData {
     let is_published = |key: &str| {
         config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))
@@ -163,7 +169,7 @@ pub(super) fn instance_txt(instance: &Instance, config: &DnsConfig) -> RData {
             strings.push(string);
         }
     }
-    // §6.1: it is there even where it says nothing.
+    // RFC 6763 §6.1: a TXT record without data must contain one empty string.
     strings.extend(strings.is_empty().then(String::new));
     match TXT::try_new(strings.into_iter().map(String::into_bytes)) {
         Ok(text) => RData::TXT(text),
@@ -173,8 +179,9 @@ pub(super) fn instance_txt(instance: &Instance, config: &DnsConfig) -> RData {
 
 const SERVICE_TYPE_BYTES_MAX: usize = 15;
 
-/// What stays of a label that is too long; `@` and 16 digits follow.
+/// Length to which an overlong instance label is truncated, leaving space for `@` and a 16-digit
+/// hash.
 const LABEL_PREFIX_BYTES: usize = LABEL_BYTES_MAX - 17;
 
-/// The longest TXT record that fits into one Ethernet frame (§6.2).
+/// Size of the largest TXT record that fits into one Ethernet frame (RFC 6763 §6.2).
 const TXT_BYTES_MAX: usize = 1_300;

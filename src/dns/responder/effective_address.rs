@@ -1,7 +1,8 @@
-//! Address and tagged addresses → where a node or an instance is reached, by family.
+//! Selects the IPv4 and IPv6 address of a node or instance from its address and its tagged
+//! addresses.
 //!
-//! Consul's `lan_ipv4` and `lan_ipv6` say where something is reached besides its address, or instead of it:
-//! each stands for the addresses of its family. `wan`, `wan_ipv4` and `wan_ipv6` say the same to other datacenters.
+//! Consul's `lan_ipv4` and `lan_ipv6` tags each add or override the address of their family. `wan`,
+//! `wan_ipv4` and `wan_ipv6` do the same for clients in other datacenters.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +13,16 @@ use lictor_state::catalog::Instance;
 
 use crate::responder::addresses::DualStackAddress;
 
-/// Where something is reached.
+/// The addresses of a node or instance, after applying its tagged addresses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EffectiveAddress<'a> {
     address: &'a Address,
     pub(super) ips: DualStackAddress,
-    /// Whether all of this is the machine's, and nothing an instance's own.
+    /// Whether all addresses come from the node, and none from the service.
     pub(super) is_node_address: bool,
 }
 
 impl<'a> EffectiveAddress<'a> {
-    /// Where a machine is reached, from its datacenter or from others.
     pub(super) fn for_node(node: &'a Node, scope: NetworkScope) -> Self {
         if node.tagged_addresses.is_empty() {
             return Self {
@@ -34,7 +34,7 @@ impl<'a> EffectiveAddress<'a> {
         Self { is_node_address: true, ..Self::new(&node.address, scope.tagged_ips(tagged)) }
     }
 
-    /// Where an instance is reached: at its own addresses, else at its machine's.
+    /// Returns the addresses of an instance, falling back to those of its node.
     pub(super) fn for_instance(instance: &'a Instance, scope: NetworkScope) -> Self {
         let service = &instance.service;
         let tagged = |key| service.tagged_addresses.get(key).map(|tagged| &*tagged.address);
@@ -53,7 +53,7 @@ impl<'a> EffectiveAddress<'a> {
         Self { address, ips: tagged.or(own_ips), is_node_address: false }
     }
 
-    /// The host name that it is an alias of; nothing if it has an address.
+    /// Returns the host name to use as a CNAME target, or `None` if there is an IP address.
     pub(super) fn cname_target(&self) -> Option<&'a str> {
         match self.address {
             Address::Host(host) if self.ips.is_empty() => Some(host),
@@ -64,16 +64,15 @@ impl<'a> EffectiveAddress<'a> {
     }
 }
 
-/// From where something is to be reached.
+/// Whether the client is in the local datacenter (LAN) or in another one (WAN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NetworkScope {
-    /// From its own datacenter.
     Lan,
     Wan,
 }
 
 impl NetworkScope {
-    /// The port of a service's address for this side, if it has one of its own.
+    /// Returns the port of the service's tagged address for this scope, if one is set.
     pub(super) fn tagged_port(self, tagged: &BTreeMap<String, TaggedAddress>) -> Option<u16> {
         let tags = match self {
             Self::Lan => return None,
@@ -83,7 +82,8 @@ impl NetworkScope {
         ports.into_iter().find(|port| *port != 0)
     }
 
-    /// The address that each family's tag says, if it says one of that family.
+    /// Returns the tagged IPv4 and IPv6 addresses for this scope, ignoring values that are not of
+    /// the tag's family.
     fn tagged_ips<'t>(self, tagged: impl Fn(&'static str) -> Option<&'t str>) -> DualStackAddress {
         let parse_tags = |v4, v6| DualStackAddress {
             v4: tagged(v4).and_then(|text| text.parse().ok()),

@@ -1,25 +1,25 @@
-//! Instance → Verdict: the rule that keeps or drops it, for answers and for who asks why.
+//! Decides whether an instance may appear in DNS answers. `explain` uses the same rules.
 
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 
-/// Whether an instance may be told of.
+/// Whether an instance may appear in an answer, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Eligibility {
     Eligible,
-    /// The agent's token may not see it.
+    /// The agent's token may not read the instance.
     Hidden,
-    /// It lacks the tag that was asked for.
+    /// The instance lacks the requested tag.
     OtherTag,
-    /// One of its checks is critical.
+    /// One of the instance's checks is critical.
     Critical,
-    /// One of its checks warns, and `only_passing` is set.
+    /// A check has the status warning, and `only_passing` is set.
     Warning,
 }
 
-/// Judges an instance; the tag is folded.
+/// Applies the ACL, tag and health filters to an instance. `tag` must be case-folded.
 pub(super) fn evaluate_instance(
     instance: &Instance,
     tag: Option<&str>,
@@ -39,7 +39,7 @@ pub(super) fn evaluate_instance(
     }
 }
 
-/// Whether an instance may be seen: its node and its service.
+/// Returns whether `acl` may read both the node and the service of an instance.
 pub(super) fn is_visible(instance: &Instance, acl: &Authorizer) -> bool {
     acl.can_read_instance(&instance.node.name, &instance.service.name)
 }

@@ -1,9 +1,10 @@
-//! Answer → Sheet: records as bytes that can be copied into any message that asks the same.
+//! Serializes the records of an `Answer`, so that they can be copied into any response to the same
+//! question.
 //!
-//! A record's place in a message is not known here: which records are told, and in which order, is decided
-//! for each message anew. So names point at the question and at nothing else, since that stands in the same
-//! place of each message; where the records' order is fixed, they point at each other too. How the client
-//! spelled the question does not matter to the bytes, and one Sheet serves all spellings.
+//! Records are selected and ordered per response, so their offsets are not known here. Compression
+//! pointers therefore refer only to the question, whose offset is constant, unless the order of the
+//! records is fixed. The bytes of a catalog answer do not depend on the case of the query name, so
+//! one `EncodedAnswer` serves all case variants.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
@@ -15,82 +16,81 @@ use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AnswerRecord, Glue, RecordData};
 
-/// An Answer in bytes. What most answers lack is kept apart, so that one that is kept takes little room and is
-/// found in few places of it.
+/// An `Answer` in wire format. Rarely used sections are boxed separately, so that a cached answer
+/// is small and has good memory locality.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedAnswer {
     pub(super) rcode: ResponseCode,
-    /// Whether we are the authority for it (AA).
+    /// The AA flag.
     pub(super) is_authoritative: bool,
-    /// Whether it is told from the catalog, and so as old as that.
+    /// Whether the data comes from the catalog, and is therefore stale if the catalog is.
     pub(super) is_from_catalog: bool,
-    /// The number of answer records after which `udp_answer_limit` starts to count; `None` if it does not apply.
+    /// The number of answer records after which `udp_answer_limit` starts to count; `None` if it
+    /// does not apply.
     pub(super) limit_offset: Option<u8>,
-    /// Whether names may point at names.
+    /// Whether name compression is enabled.
     pub(super) is_compressed: bool,
-    /// Whether clients at other addresses are told otherwise.
+    /// Whether the answer depends on the client's address.
     pub(super) is_client_specific: bool,
-    /// In which order answers are told.
     pub(super) order: AnswerOrder,
-    /// How many answers are told at most, and nobody is told that there are more.
+    /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
     pub(super) answers_max: usize,
-    /// Whether the answers were drawn from more than a message holds.
+    /// Whether the answer records are a subset, because the full set would not fit into any
+    /// message.
     pub(super) is_sampled: bool,
-    /// Why it is so, for people.
+    /// The Extended DNS Error (RFC 8914) to send with the answer.
     pub(super) ede: Option<ExtendedErrorKind>,
     answers: AnswerSection,
-    /// What all spans point into.
+    /// The buffer that every `ByteSpan` refers to.
     bytes: Box<[u8]>,
-    /// The other sections, where there are any.
+    /// `None` if there are no weights, authority records or additional records.
     extra: Option<Box<ExtraSections>>,
 }
 
 #[derive(Clone, Debug)]
 enum AnswerSection {
-    /// Records of one length that need no help, one behind the other: addresses.
+    /// Contiguous records of equal length and without glue, typically addresses.
     Uniform {
         count: usize,
-        /// How long each is, in bytes.
+        /// Length of each record in bytes.
         length: usize,
     },
     Indexed(Box<[EncodedRecord]>),
 }
 
-/// Weights, and the authority and additional section.
+/// The shuffle weights, the authority section and the additional section.
 #[derive(Clone, Debug)]
 struct ExtraSections {
     weights: Vec<u32>,
     authorities: Box<[EncodedRecord]>,
-    /// Sets that are told whatever else is.
+    /// Indexes of the `sets` that are sent regardless of which answer records are sent.
     additionals: Vec<usize>,
-    /// Whether these have to be told.
+    /// Whether omitting an authority record or one of `additionals` sets TC.
     requires_all_sections: bool,
-    /// Additional records, each set a range of `set_lines`.
+    /// The start and end index in `set_records` of each set of additional records.
     sets: Vec<(u32, u32)>,
-    /// Records of all sets.
     set_records: Vec<EncodedAdditional>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EncodedRecord {
-    /// Its bytes.
     span: ByteSpan,
-    /// Where in them the name stands that it points at; 0 if there is none.
+    /// Offset of the target name within the record, or 0 if it has none.
     pub(super) target_at: u16,
-    /// Addresses of what it points at.
+    /// The address records of the record's target.
     pub(super) address_glue: Option<Glue>,
-    /// Texts about the machine behind it.
+    /// The TXT records with the metadata of the record's node.
     pub(super) txt_glue: Option<Glue>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct EncodedAdditional {
     owner: ByteSpan,
-    /// All behind the owner.
+    /// The rest of the record after the owner name.
     body: ByteSpan,
 }
 
-/// A part of a Sheet's bytes.
+/// A range of `EncodedAnswer::bytes`.
 #[derive(Clone, Copy, Debug)]
 struct ByteSpan {
     start: u32,
@@ -103,17 +103,17 @@ impl ByteSpan {
     }
 }
 
-/// Writes the records of an Answer.
+/// Serializes the records of `answer`.
 ///
 /// # Errors
-/// Data that DNS cannot write: a record of more than 65,535 bytes.
+/// Returns an error if a record cannot be encoded because it is longer than 65,535 bytes.
 pub(super) fn encode_answer(
     answer: &Answer,
     question: Option<&QuestionSection<'_>>,
     is_compressed: bool,
 ) -> Result<EncodedAnswer, ProtoError> {
     let mut encoder = RecordEncoder::new(question, is_compressed, answer.order);
-    // Only answers from the catalog are cached, and shared by all spellings of a question.
+    // Only catalog answers are cached, and so must not depend on the case of the query name.
     encoder.is_case_preserved = !answer.is_from_catalog;
     encoder
         .bytes
@@ -121,7 +121,8 @@ pub(super) fn encode_answer(
     let answers = encode_records(&mut encoder, &answer.answers)?;
     let authorities = encode_records(&mut encoder, &answer.authorities)?;
     let targets = srv_target_spans(answer, &answers);
-    // What follows may be left out, so that nothing may point into it.
+    // Additional records may be omitted from a response, so compression pointers must not refer to
+    // them.
     encoder.should_remember_names = false;
     let mut sets = Vec::with_capacity(answer.additional_sets.len());
     let mut set_records = Vec::with_capacity(answer.additional_sets.len());
@@ -166,8 +167,11 @@ pub(super) fn encode_answer(
     })
 }
 
-/// `udp_answer_limit` limits the instances of the catalog. It does not count the CNAME chain that leads to them, and it
-/// does not apply to DNS-SD, whose clients need either all instances or the TC flag.
+/// Returns the number of leading answer records that are exempt from `udp_answer_limit`, or `None`
+/// if the limit does not apply.
+///
+/// The limit applies to catalog instances. It does not count the CNAME chain that leads to them,
+/// and it does not apply to DNS-SD, whose clients need either all instances or the TC flag.
 fn limit_offset(answer: &Answer, question: Option<&QuestionSection<'_>>) -> Option<u8> {
     if !answer.is_from_catalog || question.is_some_and(|question| question.qtype == RecordType::PTR)
     {
@@ -182,7 +186,8 @@ fn limit_offset(answer: &Answer, question: Option<&QuestionSection<'_>>) -> Opti
     Some(last_cname.map_or(0, |at| u8::try_from(at + 1).unwrap_or(u8::MAX)))
 }
 
-/// Where the owner of each set stands already: as what a location points at, in full.
+/// Returns, for each additional set, the span of the uncompressed SRV target that can be reused as
+/// its owner name.
 fn srv_target_spans(answer: &Answer, records: &[EncodedRecord]) -> Vec<Option<ByteSpan>> {
     let mut targets = vec![None; answer.additional_sets.len()];
     for (entry, record) in answer.answers.iter().zip(records) {
@@ -197,7 +202,6 @@ fn srv_target_spans(answer: &Answer, records: &[EncodedRecord]) -> Vec<Option<By
     targets
 }
 
-/// Writes the records of a section.
 fn encode_records(
     encoder: &mut RecordEncoder<'_>,
     entries: &[AnswerRecord],
@@ -219,7 +223,7 @@ fn encode_records(
     Ok(records)
 }
 
-/// Writes something, and says where it stands.
+/// Calls `write` and returns the span of the bytes that it appended.
 fn encode_span<'a>(
     encoder: &mut RecordEncoder<'a>,
     write: impl FnOnce(&mut RecordEncoder<'a>) -> Result<(), ProtoError>,
@@ -247,7 +251,6 @@ impl AnswerSection {
 }
 
 impl EncodedAnswer {
-    /// How many answers there are.
     pub(super) fn answer_count(&self) -> usize {
         match &self.answers {
             AnswerSection::Uniform { count, .. } => *count,
@@ -255,7 +258,8 @@ impl EncodedAnswer {
         }
     }
 
-    /// An answer's bytes, and what helps with it if anything does.
+    /// Returns the bytes of the answer record at index `number` and, unless the section is uniform,
+    /// its glue information.
     pub(super) fn answer(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
         match &self.answers {
             AnswerSection::Uniform { length, .. } => {
@@ -269,29 +273,28 @@ impl EncodedAnswer {
         }
     }
 
-    /// The chance of each answer in a shuffle; empty where all have the same.
+    /// Returns the shuffle weight of each answer record; empty for a uniform shuffle.
     pub(super) fn weights(&self) -> &[u32] {
         self.extra.as_ref().map(|extra| &*extra.weights).unwrap_or_default()
     }
 
-    /// The records of the authority section.
     pub(super) fn authorities(&self) -> &[EncodedRecord] {
         self.extra.as_ref().map(|extra| &*extra.authorities).unwrap_or_default()
     }
 
-    /// Sets that are told whatever else is, and whether they have to be.
+    /// Returns the indexes of the additional sets that are always sent, and whether omitting one
+    /// sets TC.
     pub(super) fn additionals(&self) -> (&[usize], bool) {
         let extra =
             self.extra.as_ref().map(|extra| (&*extra.additionals, extra.requires_all_sections));
         extra.unwrap_or_default()
     }
 
-    /// The bytes of a record.
     pub(super) fn record_bytes(&self, record: &EncodedRecord) -> &[u8] {
         self.bytes(record.span)
     }
 
-    /// The records of a set: owner, and all behind it.
+    /// Returns the records of an additional set, each as its owner name and the remaining bytes.
     pub(super) fn additional_set(&self, number: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
         let records = self.extra.as_ref().and_then(|extra| {
             let (start, end) = *extra.sets.get(number)?;
@@ -301,12 +304,11 @@ impl EncodedAnswer {
         records.map(|record| (self.bytes(record.owner), self.bytes(record.body)))
     }
 
-    /// How many sets there are.
     pub(super) fn additional_set_count(&self) -> usize {
         self.extra.as_ref().map_or(0, |extra| extra.sets.len())
     }
 
-    /// Roughly what it occupies, in bytes.
+    /// Estimates the memory used, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let answers = match &self.answers {
             AnswerSection::Uniform { .. } => 0,
@@ -332,5 +334,5 @@ fn to_offset(number: usize) -> Result<u32, ProtoError> {
     u32::try_from(number).map_err(|_| ProtoError::Message("too many records"))
 }
 
-/// Room that most records need: a location with its name takes some 40 bytes.
+/// Estimated record size for preallocation. An SRV record with its target takes about 40 bytes.
 const TYPICAL_RECORD_BYTES: usize = 48;

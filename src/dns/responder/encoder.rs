@@ -1,4 +1,4 @@
-//! Names and records → bytes, as much of them as possible by pointing (RFC 1035 §4.1.4).
+//! Encodes names and records, with name compression (RFC 1035 §4.1.4).
 
 use std::net::IpAddr;
 
@@ -13,23 +13,24 @@ use crate::responder::question::{CLASS_CHAOS, CLASS_IN, QuestionSection};
 use crate::responder::record::{OwnerName, RecordData, ResourceRecord, SRV_PRIORITY};
 use crate::responder::wire_name::WireName;
 
-/// Writes records one behind the other.
+/// Appends records to a buffer in wire format.
 pub(super) struct RecordEncoder<'a> {
     pub(super) bytes: Vec<u8>,
-    /// The class of all records.
+    /// The DNS class written to every record.
     class: u16,
-    /// The question's name, unless there is none or names are written in full.
+    /// The query name, or `None` if there is no question or compression is disabled.
     compressible_qname: Option<&'a QName<'a>>,
-    /// The question's name, for owners that are written in full.
+    /// The query name, for writing uncompressed owner names.
     qname: Option<&'a QName<'a>>,
-    /// Names that stand in the message before, folded, and where. Only where the order is fixed.
+    /// Earlier names and their message offsets, for compression. Only used if the record order is
+    /// fixed.
     name_offsets: Vec<(Vec<u8>, u16)>,
-    /// Whether what is written may be pointed at.
+    /// Whether the names written from now on may be targets of compression pointers.
     pub(super) should_remember_names: bool,
-    /// Whether a name is compressed only against the same spelling (RFC 4343 §4.1). The bytes then depend on the case of
-    /// the question, so they must not be cached.
+    /// Whether name compression is case-sensitive (RFC 4343 §4.1). The bytes then depend on the
+    /// case of the query name, so they must not be cached.
     pub(super) is_case_preserved: bool,
-    /// Where in the message the first byte will stand, if the order is fixed.
+    /// Offset of `bytes` in the final message. Only meaningful if the record order is fixed.
     base_offset: usize,
 }
 
@@ -56,7 +57,8 @@ impl<'a> RecordEncoder<'a> {
         }
     }
 
-    /// Writes a record; says where in it the name stands that it points at.
+    /// Writes a record and returns the offset of its target name within the record, or 0 if it has
+    /// none.
     pub(super) fn write_record(&mut self, record: &ResourceRecord) -> Result<u16, ProtoError> {
         let start = self.bytes.len();
         self.write_owner(&record.owner)?;
@@ -78,7 +80,7 @@ impl<'a> RecordEncoder<'a> {
         }
     }
 
-    /// Writes the last labels of the question's name.
+    /// Writes the last `labels` labels of the query name.
     fn write_qname_suffix(&mut self, labels: usize) -> Result<(), ProtoError> {
         let Some(question) = self.qname else { return Err(ProtoError::Message("no question")) };
         let at = question.suffix_offset(labels);
@@ -95,7 +97,8 @@ impl<'a> RecordEncoder<'a> {
         self.bytes.extend_from_slice(&(POINTER_BITS | at).to_be_bytes());
     }
 
-    /// Writes type, class, TTL and data; says where the name in the data stands that the record points at.
+    /// Writes the type, class, TTL and RDATA of a record. Returns the buffer offset of the target
+    /// name, if any.
     pub(super) fn write_body(
         &mut self,
         ttl: Ttl,
@@ -126,7 +129,7 @@ impl<'a> RecordEncoder<'a> {
 
     fn write_address(&mut self, record_type: RecordType, ttl: Ttl, octets: &[u8]) {
         self.write_type_class_ttl(record_type, ttl);
-        // Four or sixteen.
+        // The length is 4 or 16, so the conversion cannot fail.
         self.write_u16(u16::try_from(octets.len()).unwrap_or_default());
         self.bytes.extend_from_slice(octets);
     }
@@ -137,7 +140,8 @@ impl<'a> RecordEncoder<'a> {
         self.bytes.extend_from_slice(&ttl.0.to_be_bytes());
     }
 
-    /// Writes data with its length before it.
+    /// Writes the type, class and TTL, then the RDATA that `write` produces, preceded by its
+    /// length.
     fn write_length_prefixed(
         &mut self,
         record_type: RecordType,
@@ -156,7 +160,8 @@ impl<'a> RecordEncoder<'a> {
         Ok(target_at)
     }
 
-    /// Writes the data of an SRV record; says where its target stands, which is not compressed (RFC 2782).
+    /// Writes SRV RDATA and returns the buffer offset of the target, which must not be compressed
+    /// (RFC 2782).
     fn write_srv_data(&mut self, numbers: [u16; 3], target: &[u8]) -> usize {
         for number in numbers {
             self.write_u16(number);
@@ -190,7 +195,7 @@ impl<'a> RecordEncoder<'a> {
                 }
                 self.bytes.extend_from_slice(&soa.minimum.to_be_bytes());
             }
-            // RFC 3597 §4: names in data of later types are not compressed.
+            // RFC 3597 §4: names in the RDATA of newer types must not be compressed.
             other => {
                 let mut bytes = Vec::new();
                 let mut encoder = BinEncoder::new(&mut bytes);
@@ -207,7 +212,7 @@ impl<'a> RecordEncoder<'a> {
         self.write_wire_name(&WireName::from(name))
     }
 
-    /// Writes a name, as much of it as possible by pointing; says where it stands.
+    /// Writes a name, compressed if possible, and returns its buffer offset.
     fn write_wire_name(&mut self, name: &WireName) -> usize {
         let at = self.bytes.len();
         let folded = if self.is_case_preserved { name.bytes().into() } else { name.folded() };
@@ -228,7 +233,7 @@ impl<'a> RecordEncoder<'a> {
         at
     }
 
-    /// Where a folded name stands in the message already.
+    /// Returns the message offset of an earlier occurrence of the name.
     fn find_name_offset(&self, folded: &[u8]) -> Option<usize> {
         let question = self.compressible_qname?;
         let is_suffix = if self.is_case_preserved {
@@ -246,7 +251,8 @@ impl<'a> RecordEncoder<'a> {
         entry.map(|(_, at)| usize::from(*at))
     }
 
-    /// Remembers the names that begin with each of the labels that were just written in full.
+    /// Records each suffix that starts in the first `written` bytes of the name as a compression
+    /// target.
     fn remember_suffixes(&mut self, folded: &[u8], written: usize, at: usize) {
         let mut skipped = 0;
         while self.should_remember_names
@@ -268,17 +274,17 @@ impl<'a> RecordEncoder<'a> {
     }
 }
 
-/// The header of a message (RFC 1035 §4.1.1).
+/// Size of the DNS message header (RFC 1035 §4.1.1).
 pub(super) const HEADER_BYTES: usize = 12;
 
-/// Type and class behind the question's name.
+/// Size of the QTYPE and QCLASS fields that follow the query name.
 const QUESTION_TAIL_BYTES: usize = 4;
 
-/// The two bits that make a pointer (RFC 1035 §4.1.4).
+/// The two high bits that mark a compression pointer (RFC 1035 §4.1.4).
 pub(super) const POINTER_BITS: u16 = 0xC000;
 
-/// The farthest place that a pointer reaches.
+/// The highest offset that a compression pointer can refer to.
 pub(super) const POINTER_OFFSET_MAX: usize = 0x3FFF;
 
-/// Names that later ones may point at; more would make long answers slow to write.
+/// Maximum number of compression targets. More would make long answers slow to encode.
 const NAME_OFFSETS_MAX: usize = 64;

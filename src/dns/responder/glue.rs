@@ -1,8 +1,9 @@
-//! Links the addresses in the additional section of an SRV answer to the records whose targets they belong to.
+//! Links the addresses in the additional section of an SRV answer to their SRV records.
 //!
-//! Linked addresses are sent before any TXT record, and only together with their SRV record. HAProxy does not skip the
-//! data of other types, but parses it as the start of the next record, and rejects the whole answer if that fails. The
-//! section therefore has no CNAME, and only TXT records that can be read as a label.
+//! Linked addresses are sent before any TXT record, and only together with their SRV record.
+//! HAProxy does not skip the RDATA of other types: it parses it as the start of the next record,
+//! and rejects the whole answer if that fails. The section therefore has no CNAMEs, and only TXT
+//! records that can be parsed as a label.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +18,11 @@ use crate::responder::record::{
 };
 use crate::responder::wire_name::WireName;
 
-/// Adds the addresses of a target. `lookups` are the answer sections for its A and AAAA records.
+/// Adds the addresses of an SRV target. `lookups` holds the answer sections of its A and AAAA
+/// lookups.
 ///
-/// If the target is a CNAME, which RFC 2782 forbids but cloud providers require, the addresses at the end of the chain
-/// get the target's name, and the lowest TTL of the chain.
+/// If the target is a CNAME, which RFC 2782 forbids but cloud providers require, the addresses at
+/// the end of the chain get the target's name and the lowest TTL in the chain.
 pub(super) fn add_target_addresses(
     answer: &mut Answer,
     target: &WireName,
@@ -46,8 +48,8 @@ pub(super) fn add_target_addresses(
     }
 }
 
-/// Restores the links in an SRV answer that a server sent, so that it is truncated like one from the local catalog.
-/// Any other answer is left as it is.
+/// Restores the glue links in an SRV answer from a server, so that it is truncated like an answer
+/// from the local catalog. Other answers are left unchanged.
 pub(super) fn relink(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
@@ -55,7 +57,7 @@ pub(super) fn relink(answer: &mut Answer) {
     if answer.answers.is_empty() || !answer.answers.iter().all(is_srv) {
         return;
     }
-    // RRset numbers by folded owner.
+    // These map a lowercase owner name to the index of its RRset in `sets`.
     let (mut addresses, mut txt_sets) = (BTreeMap::new(), BTreeMap::new());
     let mut sets: Vec<AdditionalSet> = Vec::new();
     for set in std::mem::take(&mut answer.additional_sets) {
@@ -73,7 +75,8 @@ pub(super) fn relink(answer: &mut Answer) {
             None => sets.push(set),
         }
     }
-    // The metadata of a node is also sent if the instance has an address of its own, and so another target.
+    // Node metadata is sent even if no SRV record targets the node, as happens when the service has
+    // its own address.
     let mut unlinked_txt_sets = txt_sets.clone();
     for record in &mut answer.answers {
         let Some(target) = srv_target(record).map(|target| target.folded()) else { continue };
@@ -87,9 +90,10 @@ pub(super) fn relink(answer: &mut Answer) {
     answer.order = AnswerOrder::Ranked;
 }
 
-/// Whether a node's metadata is added to SRV answers. An RRset is sent whole or not at all (RFC 2181 §5).
+/// Returns whether a node's metadata is added to SRV answers. Every entry must be short enough,
+/// because an RRset is sent completely or not at all (RFC 2181 §5).
 pub(super) fn should_add_meta_txt(meta: &Meta) -> bool {
-    // Quoting at most doubles the length, so that most entries need not be formatted.
+    // Quoting at most doubles the length, so most entries can be accepted without formatting them.
     let is_short = |(key, value): (&String, &String)| {
         2 * (key.len() + value.len()) < TXT_BYTES_MAX
             || format_meta_entry(key, value).len() <= TXT_BYTES_MAX
@@ -112,5 +116,5 @@ fn is_address(data: &RecordData) -> bool {
     matches!(data, RecordData::Address(_))
 }
 
-/// The length byte of a longer TXT string has the two bits that mark a compression pointer (RFC 1035 §4.1.4).
+/// The length byte of a longer TXT string would look like a compression pointer (RFC 1035 §4.1.4).
 const TXT_BYTES_MAX: usize = 191;

@@ -1,4 +1,5 @@
-//! CHAOS questions → who answers: `version.bind`, `id.server` and their like (RFC 4892 §2).
+//! Answers CHAOS queries for the server's identity, such as `version.bind` and `id.server` (RFC
+//! 4892 §2).
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::TXT;
@@ -11,7 +12,7 @@ use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AnswerRecord, OwnerName};
 
-/// Answers a question of class CHAOS.
+/// Answers a query of class CHAOS.
 pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -> Answer {
     let text = config
         .settings
@@ -25,10 +26,10 @@ pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -
         };
     };
     let is_wanted = matches!(question.qtype, RecordType::TXT | RecordType::ANY);
-    // A string of a TXT record has at most 255 bytes, as names have.
+    // A TXT string holds up to 255 bytes, which is also the limit for names.
     let data =
         TXT::try_new([text.as_bytes()].into_iter()).ok().filter(|_| is_wanted).map(RData::TXT);
-    // RFC 4892 §3: a TTL of 0, since the next answer may be another server's.
+    // RFC 4892 §3: the TTL is 0, because the next query may reach a different server.
     let records = data.map(|data| AnswerRecord::new(OwnerName::Question, Ttl(0), data));
     Answer::authoritative(records.into_iter().collect())
 }

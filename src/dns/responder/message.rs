@@ -1,12 +1,14 @@
-//! Sheet → bytes ≤ budget: what is told and what is left out, and whether that is said.
+//! Assembles a response from an `EncodedAnswer`, truncating it to the size limit.
 //!
-//! Order of sacrifice: additional texts, additional addresses, then answers from the last. Additional
-//! records vanish silently (RFC 2181 §9: only required data sets TC), a whole set at a time; answers set
-//! TC. Where answers are missing over UDP, those that are told keep the addresses of what they point at, as in
-//! Consul: some clients take them from there and nowhere else. Room for the OPT record is kept free from the
-//! start, so that it is never lost (RFC 6891 §7).
+//! Additional TXT records are dropped first, then additional addresses, then answer records from
+//! the end. Additional records are dropped a whole RRset at a time and without setting TC (RFC 2181 §9).
+//! Dropping answer records sets TC.
 //!
-//! Nothing is allocated once the [`ScratchBuffers`] has grown: a message is made of copies.
+//! In a truncated UDP response, the remaining answer records keep their address glue, as in Consul,
+//! because some clients read addresses only from there. Space for the OPT record is reserved first,
+//! so it is never dropped (RFC 6891 §7).
+//!
+//! Assembly only copies bytes, and does not allocate once the [`ScratchBuffers`] have grown.
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::dns_config::TruncationPolicy;
@@ -21,19 +23,18 @@ use crate::responder::record::Glue;
 use crate::responder::{AnswerStats, DnsTransport, IncomingQuery, QueryContext};
 use crate::responder::{opt, shuffle};
 
-/// What an answer repeats of its query, and whom it is for.
+/// The parts of a query that its response echoes or depends on.
 pub(super) struct ResponseEnvelope<'a> {
     pub(super) header: QueryHeader,
     pub(super) question: Option<&'a QuestionSection<'a>>,
     /// The client's OPT record, if it sent one.
     pub(super) edns: Option<&'a ClientEdns<'a>>,
     pub(super) incoming: &'a IncomingQuery<'a>,
-    /// What answers are made of.
     pub(super) context: &'a QueryContext<'a>,
 }
 
 impl ResponseEnvelope<'_> {
-    /// What there is to say of the age of what is told.
+    /// Returns the "stale answer" extended error if the answer comes from a stale catalog.
     pub(super) fn stale_ede(
         &self,
         is_from_catalog: bool,
@@ -43,7 +44,7 @@ impl ResponseEnvelope<'_> {
         (is_from_catalog && self.context.is_stale()).then(|| ExtendedErrorKind::stale(age, rcode))
     }
 
-    /// What there is to count of a message that was made anew.
+    /// Returns the statistics for a response, with `is_cached` set to `false`.
     pub(super) fn stats(&self, encoded: &EncodedAnswer, is_truncated: bool) -> AnswerStats {
         AnswerStats {
             qtype: self.question.map(|question| question.qtype),
@@ -55,30 +56,29 @@ impl ResponseEnvelope<'_> {
     }
 }
 
-/// Room that each message needs while it is made, kept for the next one.
+/// Buffers that are reused across responses to avoid allocation.
 #[derive(Debug, Default)]
 pub(super) struct ScratchBuffers {
-    /// Answers by number, those that are told first.
+    /// A permutation of the answer record indexes, for shuffling.
     order: Vec<u32>,
-    /// Answers that were written, and where.
+    /// The records written so far, with their message offsets.
     written: Vec<(EncodedRecord, usize)>,
-    /// Which sets were dealt with.
+    /// Indexes of the additional sets that have already been handled.
     sets_seen: BitSet,
     opt: Vec<u8>,
 }
 
-/// Numbers of sets, a bit each.
 #[derive(Debug, Default)]
 struct BitSet(Vec<u64>);
 
 impl BitSet {
-    /// Forgets all, and makes room for so many.
+    /// Clears the set and resizes it to hold `count` bits.
     fn reset(&mut self, count: usize) {
         self.0.clear();
         self.0.resize(count.div_ceil(64), 0);
     }
 
-    /// Notes a set; says whether it is new.
+    /// Sets a bit, and returns whether it was previously clear.
     fn insert(&mut self, set: usize) -> bool {
         let Some(word) = self.0.get_mut(set / 64) else { return false };
         let bit = 1 << (set % 64);
@@ -88,7 +88,7 @@ impl BitSet {
     }
 }
 
-/// Writes the message; says whether it lacks answers (TC).
+/// Writes the response to `out`, and returns whether the TC flag was set.
 pub(super) fn write_message(
     envelope: &ResponseEnvelope<'_>,
     encoded: &EncodedAnswer,
@@ -113,14 +113,16 @@ pub(super) fn write_message(
     let limit = wanted.min(budget.records);
     let mut answers = writer.write_answers(limit, scratch, rng);
     let mut is_truncated = answers < limit;
-    // Over TCP nobody can ask for the rest, so that more answers are worth more than their addresses.
+    // Only UDP clients can retry for the full answer. On other transports, prefer more answer
+    // records to their glue.
     let can_retry_over_tcp = envelope.incoming.transport == DnsTransport::Udp;
     if is_truncated && can_retry_over_tcp && encoded.order != AnswerOrder::Fixed {
         answers = writer.truncate_to_fit_glue(answers, scratch);
     }
     let mut authorities = 0;
     let mut additionals = 0;
-    // Where the order is fixed, what follows may point at what is missing.
+    // With a fixed order, the later sections may contain compression pointers into omitted answer
+    // records.
     let may_follow = answers == wanted || encoded.order != AnswerOrder::Fixed;
     if may_follow {
         authorities = writer.write_authorities(scratch);
@@ -156,29 +158,31 @@ pub(super) fn write_message(
     is_truncated
 }
 
-/// What may be sent.
+/// The size limits for one response.
 pub(super) struct MessageBudget {
     pub(super) bytes: usize,
-    /// Records in the answer section.
+    /// Maximum number of records in the answer section.
     pub(super) records: usize,
 }
 
 impl MessageBudget {
-    /// `limit_offset` is [`EncodedAnswer::limit_offset`].
+    /// Computes the limits for a query's transport. `limit_offset` is
+    /// [`EncodedAnswer::limit_offset`].
     pub(super) fn new(envelope: &ResponseEnvelope<'_>, limit_offset: Option<u8>) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.context.config.settings;
         match envelope.incoming.transport {
             DnsTransport::Tcp | DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => {
-                // The query may have been signed, and its client cannot ask again for more room.
+                // Reserve space for a TSIG signature: the query may have been signed, and the
+                // client cannot retry with a larger limit.
                 let may_sign = !envelope.context.config.primary.keys.is_empty();
                 let bytes = usize::from(u16::MAX) - if may_sign { SIGNATURE_BYTES_MAX } else { 0 };
                 Self { bytes, records: TCP_ANSWER_RECORDS_MAX }
             }
-            // RFC 6891 §6.2.3: less than 512 is taken for 512.
+            // RFC 6891 §6.2.3: sizes below 512 are treated as 512.
             DnsTransport::Udp => {
                 match (envelope.edns.map_or(plain, |it| it.udp_size.max(plain)), limit_offset) {
-                    // For clients that know nothing newer.
+                    // `udp_answer_limit` only applies to clients that are limited to 512 bytes.
                     (size, Some(offset)) if size <= plain => Self {
                         bytes: usize::from(plain),
                         records: usize::from(settings.udp_answer_limit.clamp(1, 8))
@@ -193,16 +197,14 @@ impl MessageBudget {
     }
 }
 
-/// A message that is being written.
 struct MessageWriter<'a> {
     out: &'a mut Vec<u8>,
-    /// How long it may become.
     bytes_max: usize,
     encoded: &'a EncodedAnswer,
 }
 
 impl MessageWriter<'_> {
-    /// Appends bytes, unless they do not fit; says where they stand.
+    /// Appends `bytes` and returns their offset, or `None` if they do not fit.
     fn push(&mut self, bytes: &[u8]) -> Option<usize> {
         let at = self.out.len();
         if self.bytes_max < at + bytes.len() {
@@ -212,7 +214,7 @@ impl MessageWriter<'_> {
         Some(at)
     }
 
-    /// Writes so many answers, or as many as fit.
+    /// Writes up to `limit` answer records, and returns how many fit.
     fn write_answers(
         &mut self,
         limit: usize,
@@ -241,8 +243,8 @@ impl MessageWriter<'_> {
         limit
     }
 
-    /// Takes back the last answers until there is room for the addresses of what the others point at; says how
-    /// many stay.
+    /// Removes answer records from the end until the address glue of the others fits. Returns the
+    /// number of remaining records.
     fn truncate_to_fit_glue(&mut self, answers: usize, scratch: &mut ScratchBuffers) -> usize {
         let mut length = 0;
         scratch.sets_seen.reset(self.encoded.additional_set_count());
@@ -255,7 +257,7 @@ impl MessageWriter<'_> {
             end + length <= self.bytes_max
         };
         let retained = scratch.written.iter().take_while(|written| fits(written)).count();
-        // One answer without its address is still one.
+        // Always keep one answer record, even if its glue does not fit.
         let Some((_, at)) = scratch.written.get(retained.max(1)) else { return answers };
         self.out.truncate(*at);
         scratch.written.truncate(retained.max(1));
@@ -270,7 +272,8 @@ impl MessageWriter<'_> {
         self.encoded.authorities().len()
     }
 
-    /// Writes the sets that help with what was written, each whole if it fits; says how many records.
+    /// Writes each glue set of the written records that fits completely. Returns the number of
+    /// records written.
     fn write_glue(
         &mut self,
         scratch: &mut ScratchBuffers,
@@ -288,8 +291,8 @@ impl MessageWriter<'_> {
         count
     }
 
-    /// Writes the sets that help with nothing in particular, each whole if it fits; says how many records, and
-    /// whether all did.
+    /// Writes each of the given additional sets that fits completely. Returns the number of records
+    /// written, and whether all sets fit.
     fn write_additionals(&mut self, sets: &[usize]) -> (usize, bool) {
         let (mut count, mut is_complete) = (0, true);
         for set in sets {
@@ -301,7 +304,7 @@ impl MessageWriter<'_> {
         (count, is_complete)
     }
 
-    /// How long a set becomes, in bytes.
+    /// Returns the size that an additional set will have in the message.
     fn additional_set_bytes(&self, glue: Glue, target_at: usize) -> usize {
         let is_compressible =
             glue.is_for_target && self.encoded.is_compressed && target_at <= POINTER_OFFSET_MAX;
@@ -311,10 +314,10 @@ impl MessageWriter<'_> {
         records.map(|(owner, body)| owner_length(owner) + body.len()).sum()
     }
 
-    /// Writes a set, or nothing of it; says how many records.
+    /// Writes an additional set if it fits completely. Returns the number of records written.
     fn write_additional_set(&mut self, glue: Glue, target_at: usize) -> usize {
         let start = self.out.len();
-        // Names that stand in the message already, as far as a pointer reaches them.
+        // A compression pointer can only refer to offsets up to `POINTER_OFFSET_MAX`.
         let is_in_pointer_range =
             |at: &usize| self.encoded.is_compressed && *at <= POINTER_OFFSET_MAX;
         let mut owner_at =
@@ -339,8 +342,8 @@ impl MessageWriter<'_> {
     }
 }
 
-/// Writes the header. Bits that have no meaning yet stay 0, and AD and CD are clear, since we do not
-/// validate (RFC 4035 §3.1.6).
+/// Writes the message header. Reserved bits are 0, and AD and CD are clear because lictor does not
+/// validate DNSSEC (RFC 4035 §3.1.6).
 fn write_header(
     envelope: &ResponseEnvelope<'_>,
     encoded: &EncodedAnswer,
@@ -350,7 +353,7 @@ fn write_header(
 ) {
     let header = envelope.header;
     let bit = |is_set: bool, bit: u16| if is_set { bit } else { 0 };
-    // Other opcodes give flags other meanings (RFC 8906 §8.1.4).
+    // RA is only set for queries, because other opcodes interpret the flags differently (RFC 8906 §8.1.4).
     let is_query = header.opcode == hickory_proto::op::OpCode::Query;
     let flags = FLAG_QR
         | u16::from(u8::from(header.opcode)) << 11
@@ -366,26 +369,22 @@ fn write_header(
     }
 }
 
-/// What is sent where even the code could not be written: SERVFAIL, in twelve bytes.
+/// Writes a SERVFAIL response that consists of only the 12-byte header.
 pub(super) fn write_servfail_header(header: QueryHeader, out: &mut Vec<u8>) {
     let flags = (FLAG_QR | u16::from(ResponseCode::ServFail)).to_be_bytes();
     out.clear();
     out.extend(header.id.to_be_bytes().into_iter().chain(flags).chain([0; 8]));
 }
 
-/// A TSIG record with the longest name and MAC.
+/// Size of a TSIG record with the longest key name and MAC.
 const SIGNATURE_BYTES_MAX: usize = 360;
 
-/// This is an answer.
 pub(super) const FLAG_QR: u16 = 0x8000;
 
-/// We are the authority.
 pub(super) const FLAG_AA: u16 = 0x0400;
 
-/// Answers were left out.
 pub(super) const FLAG_TC: u16 = 0x0200;
 
-/// The client wanted us to ask others.
 pub(super) const FLAG_RD: u16 = 0x0100;
 
 const FLAG_RA: u16 = 0x0080;

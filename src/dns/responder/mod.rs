@@ -1,30 +1,36 @@
-//! Bytes of a query → bytes of its answer: DNS without sockets, clock or randomness of its own.
+//! Answers DNS queries, without doing any I/O and without a clock or a source of randomness of its
+//! own.
 //!
-//! Five stations, each a module and a value that can be looked at: bytes → `Question` ([`question`]) → `Target`
-//! ([`target`]) → `LookupOutcome` ([`resolve`]) → `Answer` ([`answer`]) → bytes. An alias sends its target through the stations
-//! in the middle once more ([`chain`]). The last station has two halves: a [`encoded_answer::EncodedAnswer`] is the Answer in bytes, and
-//! [`fit::fit`] copies what is told of it into a message; a Sheet may be kept ([`cache`]). [`respond`] is the only maker
-//! of DNS answers, and [`explain`] shows what it came by. Transfers, updates and signatures are [`primary`]'s.
+//! A query passes through five stages, each in its own module:
 //!
-//! Invariants
-//! - An answer (QR=1) is never answered, the id always comes back, and nothing that a client sends ends in
-//!   a panic.
-//! - A question that can be read is echoed as it was spelled, and the records that answer it point at that
-//!   echo, so that resolvers that scramble the case of letters find it again.
-//! - What the agent's token may not see is answered as if it were not there.
-//! - Nothing is said about our names while the View is unready: SERVFAIL is asked again soon, NXDOMAIN
-//!   would be kept. Nor does an agent that holds only parts of the catalog deny what it does not hold.
-//! - An OPT record in the query is answered by one in the answer, whatever else had to be left out.
-//! - A cached answer and one that is made anew are the same bytes: both are a [`encoded_answer::EncodedAnswer`] that goes
-//!   through [`fit::fit`], which alone asks the generator.
+//! 1. [`question`] parses the bytes into a `Question`.
+//! 2. [`target`] classifies its name as a `Target`.
+//! 3. [`resolve`] looks the target up and returns a `LookupOutcome`.
+//! 4. [`answer`] builds the records of an `Answer`.
+//! 5. `encoded_answer` serializes the records, and `message` copies those that fit into the
+//!    response.
 //!
-//! Words: a `WireName` is a name as messages hold it, a `QName` that of a question. A `ResponderConfig` is the operator's
-//! `DnsConfig` with everything that follows from it. An `Ask` is a question to another DNS server, and `UpstreamResult` its
-//! result. An `ExplainRequest` asks why DNS answers as it does, and gets an `DnsExplanation`. A `Verdict` says whether an instance
-//! may appear in an answer, a `FilterVerdict` whether a prepared query means it.
+//! For the target of a CNAME, [`chain`] repeats stages 2 to 4. The [`cache`] stores the serialized
+//! records. [`respond`] builds every DNS answer, and [`explain`] reports how it was built.
+//! [`primary`] handles zone transfers, dynamic updates and TSIG.
 //!
-//! Deliberately absent: sockets, the clock, waiting. What only others know is stated as an
-//! [`upstream::PendingLookup`], and the query answered once somebody fetched it.
+//! # Invariants
+//!
+//! - A response (QR=1) is never answered, the message id is always echoed, and no client input
+//!   causes a panic.
+//! - A parsable question is echoed in its original case, and the owners of the answer records point
+//!   to it. Resolvers that randomize the case of names rely on this.
+//! - Data that the agent's token may not read is treated as nonexistent.
+//! - While the `View` is not ready, catalog names get SERVFAIL, which clients retry soon, and not
+//!   NXDOMAIN, which they would cache. Likewise, a client agent never returns NXDOMAIN just because
+//!   it has not cached a name.
+//! - If the query has an OPT record, so does the response, however much else is truncated.
+//! - Cached and uncached answers yield the same bytes: both are an
+//!   [`encoded_answer::EncodedAnswer`] passed to `message::write_message`, which does the
+//!   shuffling.
+//!
+//! The responder never waits. If it needs data from a recursor or a server, it returns an
+//! [`upstream::PendingLookup`]. The caller performs the lookup and submits the query again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -123,42 +129,42 @@ use self::resolve::{DnsClient, LookupOutcome};
 use self::target::{MatchedZone, Target};
 use self::upstream::{PendingLookup, UpstreamSource};
 
-/// A query as it came from a socket.
+/// A query as received from a socket.
 #[derive(Clone, Copy, Debug)]
 pub struct IncomingQuery<'a> {
-    /// The message, without the length that precedes it on a stream.
+    /// The DNS message, without the length prefix that stream transports use.
     pub bytes: &'a [u8],
     pub transport: DnsTransport,
     pub source: SocketAddr,
 }
 
-/// What answers are made of, as it is at one moment.
+/// A snapshot of the catalog, configuration and other state needed to answer a query.
 #[derive(Clone, Copy)]
 pub struct QueryContext<'a> {
     pub view: &'a View,
-    /// What the agent's token may see of it: the rest is told to nobody.
+    /// The permissions of the agent's token. Answers only contain data that it may read.
     pub acl: &'a Authorizer,
-    /// Who knows what the tokens open that prepared queries bring themselves.
+    /// Resolves the ACL tokens stored in prepared queries.
     pub tokens: &'a dyn TokenResolver,
     pub config: &'a Arc<ResponderConfig>,
     pub now: Now,
-    /// How long ago the catalog was last known to be current.
+    /// Time since the catalog was last known to be current.
     pub age: Duration,
-    /// What cookies are made with.
     pub cookie_secret: CookieSecret,
     pub zones: &'a Arc<ZoneSet>,
     pub upstream: &'a dyn UpstreamSource,
 }
 
 impl QueryContext<'_> {
-    /// Whether the catalog is older than what may be told.
+    /// Returns whether the catalog is too stale to answer from.
     fn is_too_old(&self) -> bool {
         self.config.settings.stale_age_max < self.age
     }
 
-    /// Whether answers from the catalog are marked as stale (RFC 8914 §4.4).
+    /// Returns whether answers from the catalog are marked as stale (RFC 8914 §4.4).
     fn is_stale(&self) -> bool {
-        // Only a client agent's View is partial, and its age is zero while it has a server.
+        // Only a client agent has an incomplete view, and its age is zero while it is connected to
+        // a server.
         STALE_AGE_MIN <= self.age
             || (!self.view.is_complete()
                 && !self.age.is_zero()
@@ -166,57 +172,55 @@ impl QueryContext<'_> {
     }
 }
 
-/// What one thread keeps between two queries.
+/// Per-thread state that is reused across queries.
 pub struct DnsWorker {
-    /// Decides the order of records, and with it which ones a short answer leaves out.
+    /// Shuffles records, which also decides which ones a truncated answer omits.
     pub rng: fastrand::Rng,
     cache: Option<AnswerCache>,
-    /// Room to write in.
     scratch: ScratchBuffers,
 }
 
 impl DnsWorker {
-    /// A worker that remembers answers.
+    /// Creates a worker with an answer cache.
     #[must_use]
     pub fn new(rng: fastrand::Rng) -> Self {
         Self { rng, cache: Some(AnswerCache::new()), scratch: ScratchBuffers::default() }
     }
 
-    /// A worker that makes each answer anew. It says the same.
+    /// Creates a worker without an answer cache. It produces the same responses.
     #[must_use]
     pub fn without_cache(rng: fastrand::Rng) -> Self {
         Self { rng, cache: None, scratch: ScratchBuffers::default() }
     }
 }
 
-/// What is to be done about a query.
+/// The action that the caller must take for a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryDisposition {
-    /// Send back what was written.
+    /// Send the response in the output buffer.
     Reply(AnswerStats),
-    /// Ask others, and answer the query once [`QueryContext::upstream`] knows what came of it.
+    /// Perform these lookups, and submit the query again once [`QueryContext::upstream`] has the
+    /// results.
     Fetch(Vec<PendingLookup>),
-    /// Hand it to [`primary`]: it is signed, an update, or a request for a transfer.
+    /// Pass the message to [`primary`]: it is signed, a dynamic update, or a zone transfer request.
     ForPrimary,
-    /// Say nothing: it was no query, or nobody could receive the answer.
+    /// Send no response: the message is not a query, or its sender cannot receive a reply.
     Ignore,
 }
 
-/// What an answer was, for who counts them.
+/// Properties of a response, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerStats {
-    /// The type that was asked for, if a question could be read.
+    /// `None` if the question could not be parsed.
     pub qtype: Option<RecordType>,
     pub rcode: ResponseCode,
-    /// Whether answers were left out.
     pub is_truncated: bool,
-    /// Whether it was made before.
     pub is_cached: bool,
-    /// Whether what it is made of may not be true any more.
+    /// Whether the response was built from data that may be out of date.
     pub is_stale: bool,
 }
 
-/// Answers one query, into `out`.
+/// Handles one query and writes the response, if any, to `out`.
 #[must_use]
 pub fn respond(
     context: &QueryContext<'_>,
@@ -229,7 +233,7 @@ pub fn respond(
         Ok(question) if is_primary && question.is_for_primary() => {
             return QueryDisposition::ForPrimary;
         }
-        // An agent that is no server has no keys, and passes it on.
+        // A client agent has no TSIG keys, so it forwards signed updates to a server.
         Err(_) if !context.view.is_complete() && primary::is_signed_update(incoming) => {
             return QueryDisposition::ForPrimary;
         }
@@ -256,7 +260,7 @@ pub fn respond(
     respond_with_lookup(&envelope, &question, worker, out)
 }
 
-/// Answers that need no name to be looked up.
+/// Answers queries that need no name lookup: those from denied clients and those of class CHAOS.
 fn answer_without_catalog(
     question: &Question<'_>,
     context: &QueryContext<'_>,
@@ -273,7 +277,7 @@ fn answer_without_catalog(
     None
 }
 
-/// The five stations, or the Sheet that they led to before.
+/// Answers a query from the cache, or else by looking up its name.
 fn respond_with_lookup(
     envelope: &ResponseEnvelope<'_>,
     question: &Question<'_>,
@@ -316,7 +320,8 @@ fn respond_with_lookup(
     QueryDisposition::Reply(stats)
 }
 
-/// Returns the cache key and the reason of an NXDOMAIN answer that other names of the domain can share.
+/// Returns the cache key and the reason of an NXDOMAIN answer, if other names in the domain can
+/// share the answer.
 fn denial_key(
     target: &Target<'_>,
     outcome: &LookupOutcome<'_>,
@@ -328,7 +333,8 @@ fn denial_key(
             if std::ptr::eq(domain, context.config.main_domain())
                 && context.config.is_compression_enabled() =>
         {
-            // The names in the SOA's data would be compressed to pointers that are only valid for this query name.
+            // The names in the SOA's data would be compressed to pointers that are only valid for
+            // this query name.
             let below_domain = section.name.label_count().checked_sub(domain.label_count + 1)?;
             if matches!(section.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
                 return None;
@@ -341,7 +347,7 @@ fn denial_key(
     }
 }
 
-/// Writes an answer that is not kept.
+/// Encodes and writes an answer, bypassing the cache.
 fn write_uncached(
     envelope: &ResponseEnvelope<'_>,
     answer: &Answer,
@@ -358,7 +364,7 @@ fn write_uncached(
     envelope.stats(&encoded, is_truncated)
 }
 
-/// What is left where an answer cannot be written.
+/// Writes a header-only SERVFAIL response, the fallback if an answer cannot be encoded.
 fn write_servfail(envelope: &ResponseEnvelope<'_>, out: &mut Vec<u8>) -> AnswerStats {
     message::write_servfail_header(envelope.header, out);
     AnswerStats {

@@ -1,4 +1,4 @@
-//! What zones and recursors say → Answer.
+//! Builds answers from zone lookups and from the responses of recursors and servers.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -15,7 +15,6 @@ use crate::responder::wire_name::WireName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 
 impl AnswerContext<'_> {
-    /// The Answer of a zone.
     pub(super) fn zone_answer(&self, zone: &StaticZone, found: &ZoneAnswer<'_>) -> Answer {
         let steps = found.cname_chain.iter().map(|step| {
             let data = step.data.clone().into_owned();
@@ -50,7 +49,7 @@ impl AnswerContext<'_> {
         answer
     }
 
-    /// RFC 2308 §3: the SOA of a "no" has the TTL for which that may be kept.
+    /// Returns the SOA record for a negative answer, with the zone's negative TTL (RFC 2308 §3).
     fn zone_soa(&self, zone: &StaticZone) -> Vec<AnswerRecord> {
         let (set, ttl) = (zone.soa(), zone.negative_ttl());
         set.data()
@@ -59,11 +58,12 @@ impl AnswerContext<'_> {
             .collect()
     }
 
-    /// Others know more: their names, and how they are reached.
+    /// Adds the NS records and the glue of a delegation.
     fn add_referral(&self, answer: &mut Answer, referral: &Referral<'_>) {
-        // RFC 1034 §4.3.2 step 3b: what is delegated is not ours to vouch for.
+        // RFC 1034 §4.3.2 step 3b: a referral is not authoritative, unless CNAMEs from this zone
+        // precede it.
         answer.is_authoritative = !answer.answers.is_empty();
-        // RFC 4035 §3.1.4: DS is for who asks for proofs.
+        // RFC 4035 §3.1.4: DS records are only added for clients that request DNSSEC proofs.
         answer.authorities.extend(self.rrset_records(&referral.cut, referral.ns));
         for glue in &referral.glue {
             let records = glue.set.data().iter().map(|data| (glue.set.ttl(), data.clone().into()));
@@ -82,7 +82,7 @@ impl AnswerContext<'_> {
         set.data().iter().map(entry).collect()
     }
 
-    /// A name as an owner: the question's is told as it was spelled.
+    /// Converts a name to an owner name. The query name keeps the letter case that the client used.
     fn owner_name(&self, name: &Name) -> OwnerName {
         if *name == self.question.name.to_name() {
             return OwnerName::Question;
@@ -90,7 +90,6 @@ impl AnswerContext<'_> {
         OwnerName::Named(name.into())
     }
 
-    /// The Answer of a recursor.
     pub(super) fn recursor_answer(&self, result: &UpstreamResult) -> Answer {
         let upstream = match result {
             UpstreamResult::Answered(upstream) => upstream,
@@ -113,7 +112,8 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// The Answer of a server, which is ours: it has the whole catalog, and this agent only parts of it.
+    /// Converts a server's response to this client agent's answer. It is authoritative, because the
+    /// server has the full catalog.
     pub(super) fn server_answer(&self, result: &UpstreamResult) -> Answer {
         let UpstreamResult::Answered(upstream) = result else {
             return Answer {
@@ -127,12 +127,14 @@ impl AnswerContext<'_> {
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
-        // One from before says its own age.
+        // A stale cached response already has an extended error with its own age.
         Answer { is_from_catalog: upstream.stale_for.is_none(), ..answer }
     }
 
-    /// What a server says of a dynamic zone. This agent follows an alias into the catalog by itself, so that the service
-    /// is answered by this agent's rights, and from what it holds while no server is there.
+    /// Adapts a server's answer for a dynamic zone.
+    ///
+    /// A CNAME into the catalog is followed locally, so that this agent's ACL token applies and its
+    /// cache can answer while no server is reachable.
     fn dynamic_zone_answer(&self, mut upstream: Answer) -> Answer {
         let catalog_cname = upstream.answers.iter().enumerate().find_map(|(at, entry)| {
             let name = entry.record.data.cname_target().filter(|name| self.is_in_catalog(name))?;
@@ -161,7 +163,8 @@ impl AnswerContext<'_> {
         })
     }
 
-    /// Where a server's aliases lead that it has not followed: it asks no recursor on behalf of others.
+    /// Returns the target of a final CNAME that the server did not follow. Servers do not query
+    /// recursors on behalf of other agents.
     fn unresolved_cname(
         &self,
         UpstreamAnswer { rcode, answers, authorities, .. }: &UpstreamAnswer,

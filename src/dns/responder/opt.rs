@@ -1,6 +1,7 @@
-//! The OPT record of an answer: what the client's own one asked for, and nothing else (RFC 6891 §6.1.1).
+//! Writes the OPT record of a response (RFC 6891 §6.1.1).
 //!
-//! Options that we do not know are not echoed (§6.1.2).
+//! Options are only sent to clients whose query has an OPT record, and unknown options are not
+//! echoed (§6.1.2).
 
 use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, EDNS_UDP_SIZE};
 
@@ -12,14 +13,15 @@ use crate::responder::question::{
     OPTION_COOKIE, OPTION_KEEPALIVE, OPTION_PADDING, OPTION_SERVER_ID, OPTION_SUBNET,
 };
 
-/// Writes it; nothing where the query has none.
+/// Writes the response's OPT record, if the query has one.
 pub(super) fn write_opt(
     envelope: &ResponseEnvelope<'_>,
     encoded: &EncodedAnswer,
     out: &mut Vec<u8>,
 ) {
     let Some(edns) = envelope.edns else { return };
-    // The root as owner, then type, our size, the code's higher bits, version 0; RFC 3225 §3: DO is copied.
+    // The fields are: root owner, type, UDP payload size, extended rcode, version 0, flags. DO is
+    // copied from the query (RFC 3225 §3).
     let [size_high, size_low] = EDNS_UDP_SIZE.to_be_bytes();
     let rcode_high = u8::try_from(u16::from(encoded.rcode) >> 4).unwrap_or_default();
     let flags = if edns.dnssec_ok { FLAG_DO } else { 0 };
@@ -29,7 +31,7 @@ pub(super) fn write_opt(
     for ede in [encoded.ede, stale_ede].into_iter().flatten() {
         write_option(out, OPTION_EXTENDED_ERROR, |out| {
             out.extend_from_slice(&ede.code().to_be_bytes());
-            // Writing into memory does not fail.
+            // Writing to a `Vec` cannot fail.
             let _ = std::io::Write::write_fmt(out, format_args!("{ede}"));
         });
     }
@@ -49,12 +51,13 @@ pub(super) fn write_opt(
     if options.wants_keepalive
         && matches!(envelope.incoming.transport, DnsTransport::Tcp | DnsTransport::Tls)
     {
-        // RFC 7828 §3.1: in units of 100 ms.
+        // RFC 7828 §3.1: the idle timeout is in units of 100 ms.
         let units = u16::try_from(DNS_TCP_IDLE_TIMEOUT.as_millis() / 100).unwrap_or(u16::MAX);
         write_option(out, OPTION_KEEPALIVE, |out| out.extend_from_slice(&units.to_be_bytes()));
     }
     if let Some(subnet) = options.subnet {
-        // RFC 7871 §7.2.1: echoed, with a scope of 0 where the answer is the same for everybody.
+        // RFC 7871 §7.2.1: echo the client subnet. Its scope stays 0 unless the answer depends on
+        // the client.
         write_option(out, OPTION_SUBNET, |out| {
             let scope_at = out.len() + SUBNET_SCOPE_AT;
             out.extend_from_slice(subnet);
@@ -70,18 +73,20 @@ pub(super) fn write_opt(
     patch_u16(out, length_at, length);
 }
 
-/// Whether the answer's length is to be hidden. In clear text that would hide nothing (RFC 7830 §6).
+/// Returns whether to pad the response to hide its length. Padding is useless on unencrypted
+/// transports (RFC 7830 §6).
 pub(super) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
     envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
         DnsTransport::Udp | DnsTransport::Tcp => false,
         DnsTransport::Tls | DnsTransport::Https => edns.options.is_padded,
-        // RFC 9250 §5.4: padded whether the client has asked for it or not.
+        // RFC 9250 §5.4: always pad, even if the client did not.
         DnsTransport::Quic => true,
     })
 }
 
-/// Fills a message up to whole blocks (RFC 8467 §4.1). It ends with its OPT record, of so many bytes. The last block
-/// of the largest message stays free for a signature.
+/// Pads a message to a multiple of the block size (RFC 8467 §4.1). The message must end with an OPT
+/// record of `opt_bytes` bytes. The last block below the maximum message size is left free for a
+/// signature.
 pub(super) fn pad_message(message: &mut Vec<u8>, opt_bytes: usize) {
     let padded = (message.len() + OPTION_HEADER_BYTES).next_multiple_of(PADDING_BLOCK_BYTES);
     if usize::from(u16::MAX) < padded + PADDING_BLOCK_BYTES {
@@ -107,26 +112,26 @@ fn patch_u16(out: &mut [u8], at: usize, number: u16) {
     }
 }
 
-/// The type of OPT records (RFC 6891 §6.1.1).
 const TYPE_OPT: u8 = 41;
 
-/// The bit that says that DNSSEC records are understood (RFC 3225 §3), in the first byte of the flags.
+/// The DNSSEC OK bit in the first byte of the EDNS flags (RFC 3225 §3).
 const FLAG_DO: u8 = 0x80;
 
-/// Where a client subnet tells its scope; its prefix stands before that (RFC 7871 §6).
+/// Offset of the scope prefix length in a client subnet option. The source prefix length precedes
+/// it (RFC 7871 §6).
 const SUBNET_SCOPE_AT: usize = 3;
 
-/// Where in an OPT record the length of its options stands.
+/// Offset of the RDLENGTH field in an OPT record.
 const OPT_LENGTH_AT: usize = 9;
 
-/// The code and the length of an option.
+/// Size of the code and length fields of an EDNS option.
 const OPTION_HEADER_BYTES: usize = 4;
 
-/// What padded answers are multiples of.
 const PADDING_BLOCK_BYTES: usize = 468;
 
-/// Extended errors (RFC 8914 §2).
+/// EDNS option code of Extended DNS Errors (RFC 8914 §2).
 const OPTION_EXTENDED_ERROR: u16 = 15;
 
-/// Bytes of our name at most: beside all other options it has to fit into 512 bytes.
+/// Maximum length of the NSID, which must fit into a 512-byte response together with all other
+/// options.
 const SERVER_ID_BYTES_MAX: usize = 64;

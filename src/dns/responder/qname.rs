@@ -1,23 +1,24 @@
-//! Bytes of a question's name → its labels, as they were spelled and as they are compared.
+//! Parses the query name, and provides it in both its original case and lowercase.
 //!
-//! Nothing is allocated: the spelling stays in the query, and the folded form has at most 255 bytes.
+//! Parsing does not allocate: the original name is borrowed from the query, and the lowercase copy
+//! fits into a 255-byte array.
 
 use hickory_proto::rr::Name;
 
 /// The name of a question (RFC 1035 §3.1).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QName<'q> {
-    /// As the client spelled it, in wire form with the root's empty label.
+    /// The name in wire format and in the client's letter case, including the root label.
     original: &'q [u8],
-    /// The same with ASCII letters folded; the rest of the buffer is zero.
+    /// A copy of `original` in ASCII lowercase, padded with zeros.
     folded: [u8; NAME_BYTES_MAX],
-    /// How many labels there are, the root not counted.
+    /// Number of labels, excluding the root.
     labels: u8,
 }
 
 impl<'q> QName<'q> {
-    /// Reads the name at the beginning of `bytes`; nothing if it is none. The first name of a message has
-    /// nothing before it that a compression pointer could point at, so that pointers are no names here.
+    /// Parses the name at the start of `bytes`, or returns `None` if it is invalid. Compression
+    /// pointers are rejected, since the first name in a message has no earlier name to point to.
     pub(super) fn parse(bytes: &'q [u8]) -> Option<Self> {
         let mut labels: u8 = 0;
         let mut end: usize = 0;
@@ -26,7 +27,7 @@ impl<'q> QName<'q> {
             if length == 0 {
                 break;
             }
-            // A pointer has its two highest bits set.
+            // This also rejects compression pointers, whose two high bits are set.
             if LABEL_BYTES_MAX < length {
                 return None;
             }
@@ -40,32 +41,32 @@ impl<'q> QName<'q> {
         let mut folded = [0; NAME_BYTES_MAX];
         let copied = folded.get_mut(..original.len())?;
         copied.copy_from_slice(original);
-        // Lengths are below 64 and so no letters.
+        // Length bytes are below 64, so lowercasing does not change them.
         copied.make_ascii_lowercase();
         Some(Self { original, folded, labels })
     }
 
-    /// The wire form as it was spelled.
+    /// Returns the name in wire format, in the client's letter case.
     pub(super) fn original(&self) -> &'q [u8] {
         self.original
     }
 
-    /// The wire form as names are compared (RFC 4343).
+    /// Returns the name in lowercase wire format, for comparisons (RFC 4343).
     pub(super) fn folded(&self) -> &[u8] {
         self.folded.get(..self.original.len()).unwrap_or_default()
     }
 
-    /// How many labels there are, the root not counted.
+    /// Returns the number of labels, excluding the root.
     pub(super) fn label_count(&self) -> usize {
         usize::from(self.labels)
     }
 
-    /// The folded labels from the left.
+    /// Iterates over the lowercase labels from left to right.
     pub(super) fn labels(&self) -> LabelIter<'_> {
         LabelIter::new(self.folded())
     }
 
-    /// Where the last `count` labels begin, in bytes from the name's beginning.
+    /// Returns the byte offset at which the last `count` labels start.
     pub(super) fn suffix_offset(&self, count: usize) -> usize {
         let skipped = self.label_count().saturating_sub(count);
         if skipped == 0 {
@@ -74,14 +75,14 @@ impl<'q> QName<'q> {
         self.labels().take(skipped).map(|label| 1 + label.len()).sum()
     }
 
-    /// Whether a folded name, in wire form, is its end.
+    /// Returns whether `folded`, a lowercase name in wire format, is a suffix of this name.
     pub(super) fn ends_with(&self, folded: &[u8]) -> bool {
         let Some(at) = self.original.len().checked_sub(folded.len()) else { return false };
-        // The same bytes are the same labels only where a label begins.
+        // Equal trailing bytes only count if they start at a label boundary.
         self.folded().ends_with(folded) && self.is_label_start(at)
     }
 
-    /// Whether a label begins so many bytes from the name's beginning.
+    /// Returns whether a label starts at byte offset `at`.
     pub(super) fn is_label_start(&self, at: usize) -> bool {
         let mut start = 0;
         for label in self.labels() {
@@ -93,7 +94,7 @@ impl<'q> QName<'q> {
         start == at
     }
 
-    /// The name as other code knows it, spelled as the client did.
+    /// Converts to hickory's `Name`, preserving the client's letter case.
     pub(super) fn to_name(self) -> Name {
         let mut name = Name::from_labels(LabelIter::new(self.original)).unwrap_or_default();
         name.set_fqdn(true);
@@ -101,15 +102,13 @@ impl<'q> QName<'q> {
     }
 }
 
-/// Labels of a name in wire form, from the left.
+/// Iterates over the labels of a name in wire format, from left to right.
 #[derive(Clone, Debug)]
 pub(super) struct LabelIter<'n> {
-    /// What was not read yet.
     rest: &'n [u8],
 }
 
 impl<'n> LabelIter<'n> {
-    /// The labels of a name in wire form.
     pub(super) fn new(name: &'n [u8]) -> Self {
         Self { rest: name }
     }
@@ -129,8 +128,8 @@ impl<'n> Iterator for LabelIter<'n> {
     }
 }
 
-/// Longest label, in bytes (RFC 1035 §2.3.4).
+/// Maximum length of a label (RFC 1035 §2.3.4).
 pub(super) const LABEL_BYTES_MAX: usize = 63;
 
-/// Longest name on the wire, in bytes (RFC 1035 §2.3.4).
+/// Maximum length of a name in wire format (RFC 1035 §2.3.4).
 pub(super) const NAME_BYTES_MAX: usize = 255;

@@ -1,4 +1,4 @@
-//! A name, a type and options → the bytes of a query: for `lictor dig` and the conformance files.
+//! Builds DNS queries for `lictor dig` and the conformance tests.
 
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RecordType};
@@ -7,37 +7,36 @@ use lictor_base::model::limits::EDNS_UDP_SIZE;
 
 use crate::zone;
 
-/// What a query says beside name and type. The transport is the sender's affair.
+/// The header flags, class and EDNS settings of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryOptions {
-    /// RD: please ask others.
     pub recursion_desired: bool,
-    /// AD: please say whether it is validated (RFC 6840 §5.7).
+    /// The AD flag, which asks whether the answer was validated (RFC 6840 §5.7).
     pub authentic_data: bool,
-    /// CD: please do not validate.
+    /// The CD flag, which disables DNSSEC validation.
     pub checking_disabled: bool,
-    /// The header's bit without a meaning, for tests.
+    /// The reserved header bit (Z), for tests.
     pub reserved: bool,
-    /// What kind of message it is, 0 to 15; 0 is a query.
+    /// The opcode, from 0 to 15; 0 is a standard query.
     pub opcode: u8,
-    /// The class; 1 is IN.
+    /// The query class; 1 is IN.
     pub class: u16,
-    /// The OPT record, if there is to be one.
+    /// `None` omits the OPT record.
     pub edns: Option<EdnsOptions>,
 }
 
-/// What a query's OPT record says.
+/// The contents of a query's OPT record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdnsOptions {
-    /// Bytes that can be received in one datagram.
+    /// The largest UDP response that the client accepts, in bytes.
     pub udp_size: u16,
-    /// 0 is the only version there is.
+    /// The EDNS version; only 0 is defined.
     pub version: u8,
-    /// DO: please send DNSSEC records too.
+    /// The DO flag, which requests DNSSEC records.
     pub dnssec_ok: bool,
-    /// The other flags, which have no meaning.
+    /// The remaining EDNS flags, which are reserved.
     pub flags: u16,
-    /// Options: number and data.
+    /// The code and data of each EDNS option.
     pub options: Vec<(u16, Vec<u8>)>,
 }
 
@@ -67,17 +66,10 @@ impl Default for EdnsOptions {
     }
 }
 
-/// Why there is no query.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildQueryError {
-    /// The name cannot be written.
     #[error("`{name}` is no DNS name: labels have 1 to 63 bytes, and all together 255 at most")]
-    Name {
-        name: String,
-        /// What is wrong with it.
-        source: ProtoError,
-    },
-    /// There is no such type.
+    Name { name: String, source: ProtoError },
     #[error(
         "`{0}` is no record type; write a mnemonic such as A, SRV or CAA, ANY, or a number as in TYPE65280"
     )]
@@ -87,11 +79,13 @@ pub enum BuildQueryError {
     Options(#[source] ProtoError),
 }
 
-/// Writes a query. A name needs no dot at its end; `\.` and `\DDD` stand for bytes in a label. A type is a
-/// word in any case, or `TYPE` and its number (RFC 3597 §5).
+/// Builds a query message.
+///
+/// The trailing dot of `name` is optional, and labels may contain the escapes `\.` and `\DDD`.
+/// `rtype` is a case-insensitive mnemonic, or `TYPE` followed by a number (RFC 3597 §5).
 ///
 /// # Errors
-/// [`BuildQueryError`], where name, type or options cannot be written.
+/// Returns a [`BuildQueryError`] if the name, type or options are invalid.
 pub fn build_query(
     name: &str,
     rtype: &str,
@@ -105,14 +99,14 @@ pub fn build_query(
     encode_query(&qname, qtype, options, id).map_err(BuildQueryError::Options)
 }
 
-/// Reads a name as it stands in zone files (RFC 1035 §5.1). Not hickory's reader, which refuses labels that
-/// are no host names, and questions may hold any bytes.
+/// Parses a name in zone file syntax (RFC 1035 §5.1). hickory's parser rejects labels that are not
+/// valid in host names, but a query name may contain any bytes.
 fn parse_name(text: &str) -> Result<Name, ProtoError> {
     if text == "." {
         return Ok(Name::root());
     }
     let mut labels = vec![Vec::new()];
-    // A dot behind an odd number of backslashes is a part of the last label.
+    // A final dot after an odd number of backslashes is escaped, and so belongs to the last label.
     let is_end = |rest: &&str| (rest.len() - rest.trim_end_matches('\\').len()).is_multiple_of(2);
     let mut bytes = text.strip_suffix('.').filter(is_end).unwrap_or(text).bytes();
     while let Some(byte) = bytes.next() {
@@ -134,7 +128,7 @@ fn parse_name(text: &str) -> Result<Name, ProtoError> {
     Ok(name)
 }
 
-/// What stands behind a backslash: three digits, or the byte itself.
+/// Decodes the escape sequence after a backslash: three decimal digits, or a literal byte.
 fn unescape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
     let first = bytes.next()?;
     if !first.is_ascii_digit() {
@@ -183,16 +177,14 @@ fn encode_query(
     Ok(bytes)
 }
 
-/// The number of a type's word.
+/// Parses a record type mnemonic into its number.
 fn parse_record_type(mnemonic: &str) -> Option<u16> {
-    // Those that only questions have are hickory's to know.
+    // Fall back to hickory for the types that only occur in queries.
     let other = || mnemonic.to_ascii_uppercase().parse::<RecordType>().ok().map(u16::from);
     zone::parse_type_mnemonic(mnemonic).or_else(other)
 }
 
-/// What is wrong behind a backslash.
 const BAD_ESCAPE: ProtoError =
     ProtoError::Message("a backslash needs a letter or three digits up to 255");
 
-/// What does not fit into its 16 bits.
 const OPTION_TOO_LONG: ProtoError = ProtoError::Message("an option is longer than 65535 bytes");

@@ -1,7 +1,7 @@
-//! bytes → Question: what was asked, or why it cannot be answered.
+//! Parses a query message into a `Question`, or determines how to reject it.
 //!
-//! Query bytes are walked by hand: a query's only name is its first, so that no compression pointer has a
-//! place to point at, and nothing here allocates but the name.
+//! The parser is handwritten. It only needs the first name of the message, which cannot be
+//! compressed, and it does not allocate for a valid query.
 
 use std::net::IpAddr;
 
@@ -14,25 +14,20 @@ use crate::responder::qname::{LABEL_BYTES_MAX, QName};
 use crate::responder::subnet::{client_subnet_address, is_valid_client_subnet};
 use crate::responder::{DnsTransport, IncomingQuery};
 
-/// What the header of every answer repeats.
+/// The header fields of a query that the response echoes or depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueryHeader {
-    /// The client's number for the query.
     pub(super) id: u16,
-    /// What kind of message it is.
     pub(super) opcode: OpCode,
-    /// Whether the client wants us to ask others (RD).
     pub(super) recursion_desired: bool,
-    /// Whether it wants what does not validate all the same (CD).
     pub(super) checking_disabled: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QuestionSection<'q> {
     pub(super) name: QName<'q>,
-    /// The type of record.
     pub(super) qtype: RecordType,
-    /// The class; IN, or ANY which is taken for it.
+    /// The query class. ANY is treated as IN.
     pub(super) class: u16,
 }
 
@@ -41,70 +36,67 @@ impl QuestionSection<'_> {
         matches!(self.qtype, RecordType::AXFR | RecordType::IXFR)
     }
 
-    /// Whether the client asks for something else than an alias itself.
+    /// Returns whether CNAMEs are followed, which is the case unless the query type is CNAME or
+    /// ANY.
     pub(super) fn should_follow_cnames(&self) -> bool {
         !matches!(self.qtype, RecordType::CNAME | RecordType::ANY)
     }
 }
 
-/// What the client's OPT record says (RFC 6891 §6.1.2).
+/// The contents of the client's OPT record (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ClientEdns<'q> {
-    /// Bytes that the client can receive in one datagram.
+    /// The largest UDP response that the client accepts, in bytes.
     pub(super) udp_size: u16,
-    /// Whether it wants DNSSEC records (DO).
+    /// The DO flag, which requests DNSSEC records.
     pub(super) dnssec_ok: bool,
-    /// The options that we know.
     pub(super) options: ClientEdnsOptions<'q>,
 }
 
-/// Options of a query that the answer depends on; others are passed over (RFC 6891 §6.1.2).
+/// The EDNS options that affect the response. Other options are ignored (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ClientEdnsOptions<'q> {
-    /// A cookie: 8 bytes of the client's, and perhaps some of ours (RFC 7873 §4).
+    /// The 8-byte client cookie, optionally followed by a server cookie (RFC 7873 §4).
     pub(super) cookie: Option<&'q [u8]>,
-    /// Whether the client wants to know who answers (NSID, RFC 5001 §2.1).
+    /// Whether the client requested the server's identifier (NSID, RFC 5001 §2.1).
     pub(super) wants_server_id: bool,
-    /// Whether it wants to know how long a connection may be idle (RFC 7828 §3.1).
+    /// Whether the client requested the connection's idle timeout (RFC 7828 §3.1).
     pub(super) wants_keepalive: bool,
-    /// Whether it has padded its query (RFC 7830 §3).
+    /// Whether the query has a padding option (RFC 7830 §3).
     pub(super) is_padded: bool,
-    /// Whom the client asks for (ECS, RFC 7871 §6).
+    /// The raw EDNS Client Subnet option (RFC 7871 §6).
     pub(super) subnet: Option<&'q [u8]>,
 }
 
-/// A query that can be answered.
+/// A successfully parsed query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Question<'q> {
-    /// What the header repeats.
     pub(super) header: QueryHeader,
     pub(super) section: QuestionSection<'q>,
-    /// What the client's OPT record says, if it sent one.
+    /// `None` if the query has no OPT record.
     pub(super) edns: Option<ClientEdns<'q>>,
-    /// Whom the answer is for: the client that a resolver names (RFC 7871), else who asked.
+    /// The address from the EDNS Client Subnet option (RFC 7871), or else the source address.
     pub(super) client: IpAddr,
-    /// Where in the message its TSIG record begins.
+    /// Offset of the TSIG record in the message, if it is signed.
     pub(super) signature_at: Option<usize>,
 }
 
-/// A query that gets nothing but a code.
+/// A query that is answered with an rcode and no records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BadQuery<'q> {
-    /// What the header repeats.
     pub(super) header: QueryHeader,
-    /// The question, where it could be read.
+    /// `None` if the question section was not parsed.
     pub(super) question: Option<QuestionSection<'q>>,
-    /// The OPT record, where there was one.
+    /// `None` if no OPT record was found.
     pub(super) edns: Option<ClientEdns<'q>>,
     pub(super) rcode: ResponseCode,
 }
 
-/// Why there is no Question.
 #[derive(Clone, Debug)]
 pub(super) enum QueryParseError<'q> {
-    /// Nothing may be sent back.
+    /// The message must not be answered.
     Ignored,
-    /// Only a code is sent back.
+    /// The message is answered with an rcode and no records.
     Bad(Box<BadQuery<'q>>),
 }
 
@@ -116,14 +108,15 @@ impl Question<'_> {
     }
 }
 
-/// Only a primary reads updates and requests for transfers. The zone of an update stands where the question does.
+/// Parses a query. Updates and zone transfer requests are only accepted if `is_primary` is set. For
+/// an update, the zone section is returned as the question.
 pub(super) fn parse_query<'q>(
     incoming: &IncomingQuery<'q>,
     is_primary: bool,
 ) -> Result<Question<'q>, QueryParseError<'q>> {
     let mut cursor = MessageCursor { bytes: incoming.bytes, offset: 0 };
     let (header, counts) = read_header(&mut cursor).ok_or(QueryParseError::Ignored)?;
-    // Nobody listens on port 0; a datagram that claims it was forged.
+    // Port 0 cannot receive a reply, so a datagram with that source port is forged.
     if incoming.transport == DnsTransport::Udp && incoming.source.port() == 0 {
         return Err(QueryParseError::Ignored);
     }
@@ -133,7 +126,8 @@ pub(super) fn parse_query<'q>(
         QueryParseError::Bad(Box::new(BadQuery { header, question: section, edns, rcode }))
     };
     if header.opcode != OpCode::Query && !(is_primary && header.opcode == OpCode::Update) {
-        // RFC 8906 §8.1.4: NOTIMP, and nothing but the header, since the rest may have another shape.
+        // RFC 8906 §8.1.4: reply with NOTIMP and only a header, since other opcodes may use a
+        // different message format.
         return Err(bad(None, None, ResponseCode::NotImp));
     }
     if counts.questions == 0
@@ -142,10 +136,10 @@ pub(super) fn parse_query<'q>(
         && opt.version == 0
         && opt.edns.options.cookie.is_some()
     {
-        // RFC 7873 §5.4: a query without a question asks for a cookie.
+        // RFC 7873 §5.4: a query without a question requests a server cookie.
         return Err(bad(None, Some(opt.edns), ResponseCode::NoError));
     }
-    // RFC 9619 §4: exactly one question.
+    // RFC 9619 §4: a query must have exactly one question.
     if counts.questions != 1 {
         return Err(bad(None, None, ResponseCode::FormErr));
     }
@@ -154,7 +148,8 @@ pub(super) fn parse_query<'q>(
     };
     let (opt, body) = read_records(&mut cursor, counts);
     let edns = opt.as_ref().map(|opt| opt.edns);
-    // RFC 9250 §4.3.3: both are errors of the protocol, which end the connection.
+    // RFC 9250 §4.3.3: over QUIC, a nonzero id or a keepalive option is a protocol error that
+    // closes the connection.
     if incoming.transport == DnsTransport::Quic
         && (header.id != 0 || edns.is_some_and(|edns| edns.options.wants_keepalive))
     {
@@ -163,7 +158,7 @@ pub(super) fn parse_query<'q>(
     let BodyStatus::Complete { signature_at } = body else {
         return Err(bad(Some(section), edns, ResponseCode::FormErr));
     };
-    // RFC 6891 §6.1.3.
+    // RFC 6891 §6.1.3: an unsupported EDNS version gets BADVERS.
     if opt.is_some_and(|opt| opt.version != 0) {
         return Err(bad(Some(section), edns, ResponseCode::BADVERS));
     }
@@ -174,7 +169,7 @@ pub(super) fn parse_query<'q>(
         return Err(bad(Some(section), edns, ResponseCode::NotImp));
     }
     if section.qtype == RecordType::OPT {
-        // RFC 6891 §6.1.1: a part of messages, not data that could be asked for.
+        // RFC 6891 §6.1.1: OPT is a pseudo-record and cannot be queried.
         return Err(bad(Some(section), edns, ResponseCode::FormErr));
     }
     let subnet_ip = edns.and_then(|edns| client_subnet_address(edns.options.subnet?));
@@ -187,23 +182,23 @@ pub(super) fn parse_query<'q>(
     })
 }
 
-/// How many entries each section says that it has.
+/// The record counts from the message header.
 #[derive(Clone, Copy)]
 struct SectionCounts {
     questions: u16,
-    /// ANCOUNT and NSCOUNT together: nothing is read from these sections.
+    /// The sum of ANCOUNT and NSCOUNT. Both sections are skipped.
     answers_and_authorities: u32,
     additionals: u16,
 }
 
-/// Reads the header; nothing if it is no query's.
+/// Parses the header. Returns `None` if it is truncated or the message is a response.
 fn read_header(cursor: &mut MessageCursor<'_>) -> Option<(QueryHeader, SectionCounts)> {
     let id = cursor.read_u16()?;
     let flags = cursor.read_u16()?;
     let questions = cursor.read_u16()?;
     let answers_and_authorities = u32::from(cursor.read_u16()?) + u32::from(cursor.read_u16()?);
     let additionals = cursor.read_u16()?;
-    // An answer to an answer could be answered for ever.
+    // Never answer a response, because that could start an endless loop.
     if flags & FLAG_QR != 0 {
         return None;
     }
@@ -226,22 +221,23 @@ fn read_question_section<'q>(cursor: &mut MessageCursor<'q>) -> Option<QuestionS
 
 #[derive(Clone, Copy)]
 struct OptRecord<'q> {
-    /// The version of EDNS that the client speaks.
+    /// The client's EDNS version.
     version: u8,
-    /// What we take from it.
     edns: ClientEdns<'q>,
 }
 
-/// Whether the sections behind the question can be read.
+/// The result of parsing the sections after the question.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BodyStatus {
-    /// Yes, to the last byte.
-    Complete { signature_at: Option<usize> },
-    /// No.
+    /// All records were parsed, and there are no trailing bytes.
+    Complete {
+        signature_at: Option<usize>,
+    },
     Malformed,
 }
 
-/// Reads the sections behind the question; the OPT record is found even where a later one is broken.
+/// Parses the sections after the question. The OPT record is returned even if a later record is
+/// malformed.
 fn read_records<'q>(
     cursor: &mut MessageCursor<'q>,
     counts: SectionCounts,
@@ -273,7 +269,8 @@ fn read_records<'q>(
                 options: options.unwrap_or_default(),
             },
         };
-        // RFC 6891 §6.1.1: at most one; §6.1.2: its owner is the root.
+        // RFC 6891: there must be at most one OPT record (§6.1.1), and its owner must be the root
+        // (§6.1.2).
         let is_first = opt.is_none();
         opt.get_or_insert(found);
         if !is_first || !record.is_root || options.is_none() {
@@ -284,14 +281,14 @@ fn read_records<'q>(
     (opt, if is_complete { BodyStatus::Complete { signature_at } } else { BodyStatus::Malformed })
 }
 
-/// A record of a query, unread but for its frame.
+/// A record whose RDATA has not been parsed.
 struct RawRecord<'a> {
-    /// Whether it is about the root.
+    /// Whether the owner name is the root.
     is_root: bool,
     record_type: RecordType,
-    /// Its class; in an OPT record the size.
+    /// In an OPT record, this is the UDP payload size.
     class: u16,
-    /// Its TTL; in an OPT record version and flags.
+    /// In an OPT record, this holds the EDNS version and flags.
     ttl: u32,
     data: &'a [u8],
 }
@@ -305,7 +302,8 @@ fn read_record<'a>(cursor: &mut MessageCursor<'a>) -> Option<RawRecord<'a>> {
         }
         is_root = false;
         if POINTER_BYTE_MIN <= length {
-            // Not followed: nobody needs the name, and chains of pointers would cost time.
+            // Skip the compression pointer: the name is not needed, and following chains of
+            // pointers would be slow.
             cursor.read_u8()?;
             break;
         }
@@ -320,8 +318,8 @@ fn read_record<'a>(cursor: &mut MessageCursor<'a>) -> Option<RawRecord<'a>> {
     Some(RawRecord { is_root, record_type, class, ttl, data: cursor.read_length_prefixed()? })
 }
 
-/// An OPT record's data as a list of options (RFC 6891 §6.1.2); nothing if it is none, or one of the options
-/// that we know is malformed.
+/// Parses the options of an OPT record (RFC 6891 §6.1.2). Returns `None` if the list or a known
+/// option is malformed.
 fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
     let mut cursor = MessageCursor { bytes: data, offset: 0 };
     let mut options = ClientEdnsOptions::default();
@@ -330,16 +328,17 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
         let value = cursor.read_bytes(usize::from(length))?;
         match code {
             OPTION_COOKIE if cookie::is_well_formed(value) => {
-                // RFC 7873 §5.2: only the first counts.
+                // RFC 7873 §5.2: only the first cookie is used.
                 options.cookie.get_or_insert(value);
             }
             OPTION_SUBNET if is_valid_client_subnet(value) => {
                 options.subnet.get_or_insert(value);
             }
-            // What `+subnet=0` sends: no family and no address. There is nothing to be echoed.
+            // `dig +subnet=0` sends an option without a family or address. It is accepted but not
+            // echoed.
             OPTION_SUBNET if value == [0; 4] => {}
             OPTION_COOKIE | OPTION_SUBNET => return None,
-            // RFC 5001 §2.1: what a query says there has no meaning.
+            // RFC 5001 §2.1: the NSID payload of a query is ignored.
             OPTION_SERVER_ID => options.wants_server_id = true,
             OPTION_KEEPALIVE => options.wants_keepalive = true,
             OPTION_PADDING => options.is_padded = true,
@@ -351,38 +350,34 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
 
 pub(super) const CLASS_IN: u16 = 1;
 
-/// CHAOS: who the server is.
+/// The class of server identity queries such as `version.bind`.
 pub(super) const CLASS_CHAOS: u16 = 3;
 
-/// Any class; we hold only one.
 pub(super) const CLASS_ANY: u16 = 255;
 
-/// The bit that tells answers from queries.
 const FLAG_QR: u16 = 0x8000;
 
-/// The bit that asks for recursion.
 const FLAG_RD: u16 = 0x0100;
 
-/// The bit that asks for what does not validate.
 const FLAG_CD: u16 = 0x0010;
 
-/// The bit that asks for DNSSEC records (RFC 3225 §3).
+/// The DNSSEC OK bit (RFC 3225 §3).
 const EDNS_FLAG_DO: u32 = 0x8000;
 
-/// Who answers (RFC 5001).
+/// EDNS option code of NSID (RFC 5001).
 pub(super) const OPTION_SERVER_ID: u16 = 3;
 
-/// Whom the client asks for (RFC 7871).
+/// EDNS option code of Client Subnet (RFC 7871).
 pub(super) const OPTION_SUBNET: u16 = 8;
 
-/// Cookies (RFC 7873).
+/// EDNS option code of DNS cookies (RFC 7873).
 pub(super) const OPTION_COOKIE: u16 = 10;
 
-/// How long a connection may be idle (RFC 7828).
+/// EDNS option code of TCP keepalive (RFC 7828).
 pub(super) const OPTION_KEEPALIVE: u16 = 11;
 
-/// Bytes that hide a message's length (RFC 7830).
+/// EDNS option code of padding (RFC 7830).
 pub(super) const OPTION_PADDING: u16 = 12;
 
-/// The first byte of a compression pointer is at least this (RFC 1035 §4.1.4).
+/// The lowest value of the first byte of a compression pointer (RFC 1035 §4.1.4).
 const POINTER_BYTE_MIN: u8 = 0xC0;

@@ -1,4 +1,4 @@
-//! Why an answer is what it is, in numbers and words: extended errors (RFC 8914), and what `explain` shows.
+//! Defines the codes and texts of Extended DNS Errors (RFC 8914), which `explain` also shows.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,42 +8,41 @@ use hickory_proto::op::ResponseCode;
 use crate::responder::target::InvalidNameReason;
 use crate::responder::upstream::UpstreamError;
 
-/// What an answer says about itself.
+/// An Extended DNS Error (RFC 8914) attached to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExtendedErrorKind {
-    /// The catalog is not known yet.
+    /// The catalog has not been loaded yet.
     NotReady,
-    /// The name is in no domain of ours, and nobody is there to ask.
+    /// The name is outside the served domains and cannot be forwarded to a recursor.
     NotAuthoritative,
-    /// The name is in no domain of ours, and the client did not want others to be asked (RD).
+    /// The name is outside the served domains, and the query does not have the RD flag.
     RecursionNotDesired,
-    /// The client may not ask.
+    /// The access lists deny the client's address.
     Prohibited,
-    /// Nobody of those who were asked answered.
+    /// No recursor returned a usable answer.
     UpstreamFailed(UpstreamError),
-    /// The name does not exist.
     NxDomain(NxDomainReason),
-    /// It was last known to be true so long ago (RFC 8767).
+    /// The answer is stale (RFC 8767); the value is its age.
     Stale(Duration),
-    /// That the name does not exist was last known to be true so long ago.
+    /// The NXDOMAIN answer is stale; the value is its age.
     StaleNxDomain(Duration),
-    /// The template that answers the name cannot be rendered with it.
+    /// The prepared query template cannot be rendered for the query name.
     TemplateFailed,
-    /// The token that the prepared query brings itself opens nothing.
+    /// The ACL token stored in the prepared query was rejected.
     TokenRejected,
-    /// What is known was last known to be true so long ago that it is not told.
+    /// The catalog is too stale to answer from; the value is its age.
     TooOld(Duration),
-    /// This agent does not hold what was asked for, and no server says it.
+    /// This agent has not cached the data, and no server answered.
     NoServer,
 }
 
 impl ExtendedErrorKind {
-    /// What was last known to be true so long ago, by the code of the answer that tells it.
+    /// Returns the variant for a stale answer with the given rcode.
     pub(super) fn stale(age: Duration, rcode: ResponseCode) -> Self {
         if rcode == ResponseCode::NXDomain { Self::StaleNxDomain(age) } else { Self::Stale(age) }
     }
 
-    /// The registered number (RFC 8914 §4).
+    /// Returns the INFO-CODE (RFC 8914 §4).
     pub(super) fn code(self) -> u16 {
         match self {
             Self::NxDomain(NxDomainReason::Hidden) => 17,
@@ -84,38 +83,38 @@ impl fmt::Display for ExtendedErrorKind {
     }
 }
 
-/// Why a name does not exist: told to the client as an extended error (RFC 8914). Holds no text of the
-/// client's, so that its length is known.
+/// The reason for an NXDOMAIN answer, sent as an Extended DNS Error (RFC 8914). It contains no
+/// client-supplied text, so its length is bounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NxDomainReason {
-    /// The name cannot exist.
     InvalidName(InvalidNameReason),
-    /// No such service is registered.
     UnknownService,
-    /// The service has no instance with the tag.
-    UnknownTag { instances: usize },
-    /// All instances are left out because of their checks.
+    /// No instance of the service has the requested tag.
+    UnknownTag {
+        instances: usize,
+    },
+    /// All instances are excluded by their health checks.
     Unhealthy(UnhealthyCounts),
-    /// No healthy instance has the label that was asked for.
+    /// No healthy instance has the requested DNS-SD label.
     UnknownInstance,
-    /// There is no such prepared query.
     UnknownQuery,
-    /// The prepared query means none of the service's instances.
-    NoMatchingInstance { instances: usize },
-    /// No such machine is registered.
+    /// None of the service's instances matches the prepared query.
+    NoMatchingInstance {
+        instances: usize,
+    },
     UnknownNode,
-    /// Nobody is registered at the address.
+    /// No node or service has the address of a reverse lookup.
     UnknownAddress,
-    /// The agent's token may not see such a name, whether it is there or not.
+    /// The agent's token may not read the name. This does not reveal whether the name exists.
     Hidden,
 }
 
-/// A service of which nobody may be told, by its checks.
+/// Instance counts for a service that has no healthy instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UnhealthyCounts {
-    /// Instances that were asked for.
+    /// Number of instances that match the query, apart from their health.
     pub(super) instances: usize,
-    /// Those that warn, which `only_passing` leaves out.
+    /// Number of instances with the status warning, which `only_passing` excludes.
     pub(super) warning: usize,
 }
 

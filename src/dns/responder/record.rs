@@ -1,4 +1,4 @@
-//! Catalog data → records: names, addresses and texts, and owners that may be a part of the question.
+//! Defines the responder's record types, and builds names and TXT data from catalog entries.
 
 use std::net::IpAddr;
 
@@ -13,34 +13,27 @@ use crate::responder::addresses::DualStackAddress;
 use crate::responder::config::CatalogDomain;
 use crate::responder::wire_name::WireName;
 
-/// Whom a record is about.
+/// The owner name of a record, which may be given relative to the query name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum OwnerName {
-    /// The name that was asked, as it was spelled.
+    /// The query name, in the client's letter case.
     Question,
-    /// So many labels at the end of the name that was asked, as they were spelled.
+    /// The given number of trailing labels of the query name, in the client's letter case.
     Suffix(usize),
     Named(WireName),
 }
 
-/// What a record says. Answers of the catalog are made of the first two by the thousand, so that these are small.
+/// The RDATA of a record. Catalog answers can have thousands of address and SRV records, so those
+/// have compact variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RecordData {
-    /// An address (A, AAAA).
     Address(IpAddr),
-    /// Where an instance is (SRV).
-    Srv {
-        /// Its share of the traffic.
-        weight: u16,
-        port: u16,
-        /// What it is reached by.
-        target: WireName,
-    },
+    Srv { weight: u16, port: u16, target: WireName },
     Other(Box<RData>),
 }
 
 impl RecordData {
-    /// The same as other code knows it.
+    /// Converts to hickory's `RData`.
     pub(super) fn to_rdata(&self) -> RData {
         match self {
             Self::Address(IpAddr::V4(ip)) => RData::A(A(*ip)),
@@ -52,7 +45,6 @@ impl RecordData {
         }
     }
 
-    /// What it says that the owner is an alias of.
     pub(super) fn cname_target(&self) -> Option<&Name> {
         match self {
             Self::Other(data) => match &**data {
@@ -77,47 +69,44 @@ impl From<RData> for RecordData {
 /// A record of class IN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResourceRecord {
-    /// Whom it is about.
     pub(super) owner: OwnerName,
-    /// How long it may be kept.
     pub(super) ttl: Ttl,
     pub(super) data: RecordData,
 }
 
-/// A record with what helps to use it. Where the record is left out, so is its help.
+/// A record with links to its additional records. If the record is omitted from a response, so are
+/// they.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AnswerRecord {
     pub(super) record: ResourceRecord,
-    /// Addresses of what it points at.
+    /// The address records of the record's target.
     pub(super) address_glue: Option<Glue>,
-    /// Texts about the machine behind it.
+    /// The TXT records with the metadata of the record's node.
     pub(super) txt_glue: Option<Glue>,
 }
 
 impl AnswerRecord {
-    /// A record that needs no help.
+    /// Creates a record without glue.
     pub(super) fn new(owner: OwnerName, ttl: Ttl, data: impl Into<RecordData>) -> Self {
         let data = data.into();
         Self { record: ResourceRecord { owner, ttl, data }, address_glue: None, txt_glue: None }
     }
 }
 
-/// Which additional records help to use a record.
+/// A link from a record to a set of additional records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Glue {
-    /// The place of the set among the Answer's sets.
+    /// Index into `Answer::additional_sets`.
     pub(super) set_index: usize,
-    /// Whether its owner is the name that the record points at.
+    /// Whether the set's owner is the target name of the linking record.
     pub(super) is_for_target: bool,
 }
 
-/// Additional records of one owner; told whole or not at all (RFC 2181 §5), and once, however many records
-/// they help with.
+/// Additional records with the same owner. They are sent completely or not at all (RFC 2181 §5),
+/// and only once, however many records link to them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AdditionalSet {
-    /// Whom they are about.
     pub(super) owner: OwnerName,
-    /// How long they may be kept, and what they say.
     pub(super) records: SmallVec<[(Ttl, RecordData); 1]>,
 }
 
@@ -127,7 +116,7 @@ impl From<ResourceRecord> for AdditionalSet {
     }
 }
 
-/// A host name as an alias' data; nothing if DNS cannot spell it.
+/// Builds CNAME data for `host`, or returns `None` if it is not a valid DNS name.
 pub(super) fn cname_rdata(host: &str) -> Option<RData> {
     parse_host_name(host).map(|name| RData::CNAME(CNAME(name.to_name())))
 }
@@ -137,17 +126,17 @@ pub(super) fn parse_host_name(host: &str) -> Option<WireName> {
     WireName::root().prepend_labels(labels)
 }
 
-/// `NODE.node.DC.DOMAIN`, the labels of a dotted node name one by one.
+/// Builds `NODE.node.DC.DOMAIN`. Dots in the node name separate labels.
 pub(super) fn node_name(node: &NodeName, domain: &CatalogDomain) -> Option<WireName> {
     domain.nodes.prepend_labels(node.as_str().split('.').map(str::as_bytes))
 }
 
-/// `SERVICE.service.DC.DOMAIN`.
+/// Builds `SERVICE.service.DC.DOMAIN`.
 pub(super) fn service_name(service: &ServiceName, domain: &CatalogDomain) -> Option<WireName> {
     prepend_label(service.as_str(), &domain.services)
 }
 
-/// `HEX.addr.DC.DOMAIN`.
+/// Builds `HEX.addr.DC.DOMAIN`.
 pub(super) fn address_name(
     addresses: DualStackAddress,
     domain: &CatalogDomain,
@@ -155,17 +144,16 @@ pub(super) fn address_name(
     domain.addresses.prepend_labels(std::iter::once(&*addresses.to_label()))
 }
 
-/// `WORD.SUFFIX`.
 pub(super) fn prepend_label(label: &str, suffix: &WireName) -> Option<WireName> {
     suffix.prepend_labels(std::iter::once(label.as_bytes()))
 }
 
-/// Metadata as TXT data, one each: `KEY=VALUE` (RFC 1464), or the value alone where the key begins
-/// with `rfc1035-`.
+/// Converts each metadata entry to a TXT record of the form `KEY=VALUE` (RFC 1464). If the key
+/// starts with `rfc1035-`, the record has only the value.
 pub(super) fn meta_to_txt(meta: &Meta) -> impl Iterator<Item = RData> {
     meta.iter().filter_map(|(key, value)| {
         let text = format_meta_entry(key, value);
-        // RFC 1035 §3.3.14: several strings, since one holds 255 bytes.
+        // RFC 1035 §3.3.14: split long text, since one TXT string holds at most 255 bytes.
         let strings = match text.as_bytes() {
             [] => vec![&b""[..]],
             bytes => bytes.chunks(TXT_STRING_BYTES_MAX).collect(),
@@ -184,7 +172,7 @@ pub(super) fn format_meta_entry(key: &str, value: &str) -> String {
     }
 }
 
-/// RFC 1464 §2: backquotes before what would end the key or be trimmed from it.
+/// Escapes backquotes, `=`, and leading and trailing spaces in a key with a backquote (RFC 1464 §2).
 fn quote_key(key: &str) -> String {
     let leading = key.len() - key.trim_start_matches(' ').len();
     let trailing = key.trim_end_matches(' ').len();
@@ -199,11 +187,11 @@ fn quote_key(key: &str) -> String {
     quoted
 }
 
-/// Consul's priority of every instance.
+/// The priority of every SRV record, as in Consul.
 pub(super) const SRV_PRIORITY: u16 = 1;
 
-/// Longest string of a TXT record, in bytes.
+/// Maximum length of one string in a TXT record.
 pub(super) const TXT_STRING_BYTES_MAX: usize = 255;
 
-/// What the keys of metadata begin with whose value is the whole text.
+/// A metadata key with this prefix is left out of the TXT record, which then has only the value.
 const BARE_KEY_PREFIX: &str = "rfc1035-";

@@ -1,8 +1,7 @@
-//! Target × a View that does not have it → what somebody else is asked, and what they say: servers, at an agent that is
-//! none, and the servers of other datacenters.
+//! Resolves names that the local `View` does not cover, by querying a server or another datacenter.
 //!
-//! An agent that is no server holds the services and nodes that it was asked for (`remote`). It never denies a name because it does
-//! not hold it.
+//! A client agent caches only the services and nodes that it has been queried for. It never returns
+//! NXDOMAIN just because a name is missing from its cache.
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
@@ -17,7 +16,8 @@ use crate::responder::resolve::{self, DnsClient, LookupOutcome};
 use crate::responder::target::{InvalidNameReason, NameKind, Target};
 use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
 
-/// What stands against an answer from the View; nothing where the View has all that it takes.
+/// Resolves a name that the client agent has not cached. Returns `None` if the local view is
+/// sufficient to answer.
 pub(super) fn resolve_uncached<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
@@ -48,7 +48,7 @@ pub(super) fn resolve_uncached<'k>(
     if is_covered {
         return None;
     }
-    // Nobody can register another name, so that the View's "no" is right.
+    // An invalid name cannot be registered, so the local NXDOMAIN is correct.
     let key = excerpt_key(target)?;
     match context.upstream.excerpt_miss(&key) {
         None => Some(LookupOutcome::Pending(PendingLookup::Excerpt(key))),
@@ -58,7 +58,8 @@ pub(super) fn resolve_uncached<'k>(
     }
 }
 
-/// The part of the catalog that a name is about.
+/// Returns the key of the catalog excerpt needed to answer for `target`, or `None` if the name is
+/// invalid.
 fn excerpt_key(target: &Target<'_>) -> Option<ExcerptKey> {
     match &target.kind {
         NameKind::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
@@ -69,7 +70,8 @@ fn excerpt_key(target: &Target<'_>) -> Option<ExcerptKey> {
     }
 }
 
-/// Looks up who has an address: a server says it, or else recursors, since most addresses are somebody else's.
+/// Resolves a reverse name through a server, and falls back to recursors, since most addresses are
+/// not in the catalog.
 pub(super) fn resolve_reverse<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
@@ -87,7 +89,8 @@ pub(super) fn resolve_reverse<'k>(
         return from_server;
     }
     match resolve::resolve_via_recursors(question, client, context) {
-        // The address may be one of ours, which others do not know.
+        // No server answered, so the address may be in the catalog even though the recursor does
+        // not know it.
         LookupOutcome::FromRecursor(UpstreamResult::Answered(answer))
             if is_failed && answer.answers.is_empty() =>
         {
@@ -97,8 +100,8 @@ pub(super) fn resolve_reverse<'k>(
     }
 }
 
-/// Looks up a name of a dynamic zone. Where no server says it, recursors may have it from a secondary; their "no" does
-/// not count.
+/// Resolves a name in a dynamic zone through a server. If no server answers, falls back to
+/// recursors, which may reach a secondary, but only accepts NOERROR from them.
 pub(super) fn resolve_in_dynamic_zone<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
@@ -120,7 +123,7 @@ pub(super) fn resolve_in_dynamic_zone<'k>(
     }
 }
 
-/// Whether another datacenter is to be asked about a name of its own.
+/// Returns whether the name belongs to another datacenter that can be queried.
 pub(super) fn is_in_remote_datacenter(target: &Target<'_>, context: &QueryContext<'_>) -> bool {
     match &target.kind {
         NameKind::InDatacenter { name, otherwise: fallback } => {
@@ -135,14 +138,15 @@ fn is_datacenter_reachable(
     fallback: InvalidNameReason,
     context: &QueryContext<'_>,
 ) -> bool {
-    // `host.consul` is hardly ever a datacenter, but what resolvers make of `host`. While no server can be asked, they
-    // must not wait for that.
+    // A name such as `host.consul` usually comes from a resolver's search list and is rarely a
+    // datacenter. Do not make the resolver wait for it while no server is reachable.
     let is_cut_off = !context.view.is_complete() && STALE_AGE_MIN <= context.age;
     context.upstream.can_reach_datacenter(datacenter)
         && !(fallback == InvalidNameReason::Form && is_cut_off)
 }
 
-/// What a datacenter says of its own name. If there is no such datacenter, the name cannot exist.
+/// Resolves a name through the datacenter that it belongs to. Returns NXDOMAIN if that datacenter
+/// is unknown.
 pub(super) fn resolve_in_datacenter<'k>(
     question: &QuestionSection<'_>,
     (datacenter, fallback): (&str, InvalidNameReason),

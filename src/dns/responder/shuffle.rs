@@ -1,6 +1,7 @@
-//! Numbers of records → a random order, as far as it is looked at: Fisher and Yates' shuffle, with weights or without.
+//! Implements an incremental Fisher-Yates shuffle of record indexes, with optional weights.
 
-/// Draws one of the numbers from `place` on, moves it there, and returns it. Without `weights`, all have the same chance.
+/// Picks a random element of `order[position..]`, swaps it to `position` and returns it. The choice
+/// is uniform if `weights` is empty.
 #[inline]
 pub(super) fn pick_next(
     order: &mut [u32],
@@ -17,7 +18,8 @@ pub(super) fn pick_next(
     remaining.first().map_or(0, |chosen| *chosen as usize)
 }
 
-/// A position in `left`, each as likely as its weight says; nothing where only weights of 0 are left.
+/// Picks a position in `remaining` with a probability proportional to its weight. Returns `None` if
+/// all remaining weights are 0.
 fn pick_weighted(remaining: &[u32], weights: &[u32], rng: &mut fastrand::Rng) -> Option<usize> {
     let weight = |index: &u32| u64::from(weights.get(*index as usize).copied().unwrap_or(0));
     let total: u64 = remaining.iter().map(weight).sum();

@@ -1,4 +1,5 @@
-//! Keys → their numbers: a table that hashes nothing while it is small, as it is for nearly every answer.
+//! Provides a map from keys to indexes that avoids hashing while it is small, as it is for nearly
+//! every answer.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -6,9 +7,8 @@ use std::hash::Hash;
 use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
-/// What was seen, and the number that each was given.
 pub(super) struct SmallIndexMap<K> {
-    /// The first of them; searched from the start.
+    /// The first `INLINE_MAX` entries, which are searched linearly.
     inline: SmallVec<[(K, usize); INLINE_MAX]>,
     spilled: HashMap<K, usize, FixedState>,
 }
@@ -18,7 +18,6 @@ impl<K: Copy + Eq + Hash> SmallIndexMap<K> {
         Self { inline: SmallVec::new(), spilled: HashMap::with_hasher(FixedState::default()) }
     }
 
-    /// The number of a key, if it was seen.
     pub(super) fn get(&self, key: K) -> Option<usize> {
         let inline = self.inline.iter().find(|(seen, _)| *seen == key).map(|(_, index)| *index);
         if inline.is_some() || self.spilled.is_empty() {
@@ -27,7 +26,7 @@ impl<K: Copy + Eq + Hash> SmallIndexMap<K> {
         self.spilled.get(&key).copied()
     }
 
-    /// Gives a key a number that was not seen before.
+    /// Inserts a key, which must not be in the map yet.
     pub(super) fn insert(&mut self, key: K, index: usize) {
         if self.inline.len() < INLINE_MAX {
             self.inline.push((key, index));
@@ -37,7 +36,7 @@ impl<K: Copy + Eq + Hash> SmallIndexMap<K> {
     }
 }
 
-/// Keys that are compared one by one faster than they are hashed.
+/// Up to this many keys, a linear search is faster than hashing.
 const INLINE_MAX: usize = 16;
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
-//! Bytes of a client subnet (RFC 7871) → whether they are one, and whom it names.
+//! Validates and parses the EDNS Client Subnet option (RFC 7871).
 
 use std::net::IpAddr;
 
-/// Whether a client subnet is one (RFC 7871 §6): a known family, no scope, and an address that has just the
-/// bytes that its prefix needs, with nothing set behind the prefix.
+/// Returns whether a client subnet option is valid (RFC 7871 §6). It must have a known family, a
+/// scope of 0, exactly the address bytes that the prefix needs, and no bits set after the prefix.
 pub(super) fn is_valid_client_subnet(value: &[u8]) -> bool {
     let Some((&[family_high, family, prefix, scope], address)) = value.split_first_chunk::<4>()
     else {
         return false;
     };
     let bits_max = match (family_high, family) {
-        // RFC 7871 §6 knows these two families.
+        // Family 1 is IPv4, and family 2 is IPv6 (RFC 7871 §6).
         (0, 1) => 32,
         (0, 2) => 128,
         _ => return false,
@@ -20,7 +20,7 @@ pub(super) fn is_valid_client_subnet(value: &[u8]) -> bool {
     prefix <= bits_max && scope == 0 && address.len() == usize::from(prefix.div_ceil(8)) && is_clear
 }
 
-/// The address of a client subnet, those of its bits that the client tells.
+/// Returns the address in a client subnet option, with the omitted bits set to zero.
 pub(super) fn client_subnet_address(subnet: &[u8]) -> Option<IpAddr> {
     let (&[_, family, ..], address) = subnet.split_first_chunk::<4>()?;
     let mut bytes = [0; 16];

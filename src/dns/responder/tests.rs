@@ -22,7 +22,7 @@ pub(super) fn test_config() -> DnsConfig {
     DnsConfig::new(Datacenter::new("dc1").unwrap(), NodeName::new("agent").unwrap())
 }
 
-/// A service of an id and a name that are the same.
+/// Creates a service whose id and name are both `name`.
 pub(super) fn test_service(name: &str) -> Service {
     Service {
         id: ServiceId::new(name).unwrap(),
@@ -40,7 +40,7 @@ pub(super) fn test_service(name: &str) -> Service {
     }
 }
 
-/// Registers one machine with one instance of `web`.
+/// Registers one node with one instance of `web`.
 fn register(catalog: &mut Catalog, revision: u64, at: u32, meta: Meta) {
     let address = Address::Ip(Ipv4Addr::from(0x0a00_0000 + at).into());
     let node_input =
@@ -85,8 +85,8 @@ pub(super) fn query_context<'a>(
     }
 }
 
-/// What is sent back; nothing if the query is ignored. A worker that remembers says the same, whether it
-/// makes the answer or finds it.
+/// Returns the response to a query, or `None` if it is ignored. Also checks that a caching worker
+/// returns the same bytes as an uncached one, on both a cache miss and a hit.
 fn respond_and_compare(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
@@ -203,7 +203,7 @@ fn udp_query_from_port_zero_is_ignored() {
     };
     assert!(!check(DnsTransport::Udp, 0));
     assert!(check(DnsTransport::Tcp, 0));
-    // Echo, and resolvers that ask from their own port.
+    // The echo port and port 53, which some resolvers send from, are valid source ports.
     assert!(check(DnsTransport::Udp, 7));
     assert!(check(DnsTransport::Udp, 53));
 }
@@ -255,7 +255,8 @@ fn additional_rrsets_are_complete_or_absent() {
         let texts = formatted.lines().filter(|line| line.contains(" TXT ")).count();
         (texts, formatted.contains(" IN A 10.0.0.1"), formatted.contains(" tc "))
     };
-    // Five of the nine texts would fit; the address stays, and nothing is said.
+    // Five of the nine TXT records would fit over UDP, but all are dropped. The address remains,
+    // and TC is not set.
     assert_eq!(formatted(DnsTransport::Udp), (0, true, false));
     assert_eq!(formatted(DnsTransport::Tcp), (9, true, false));
 }
@@ -269,7 +270,7 @@ fn special_characters_in_meta_keys_are_quoted() {
     assert_eq!(data, ["` edge` =x", "bare=1", "a`=b=c", "tick``=t``", "ä=ö"]);
 }
 
-/// Queries of all shapes, to be mangled.
+/// Returns a variety of valid queries for the fuzz test to mutate.
 fn seed_queries() -> Vec<Vec<u8>> {
     let names =
         ["web.service.consul", "_web._tcp.service.dc1.consul", "n1.node.consul", "consul", "x"];
@@ -335,7 +336,7 @@ fn mangled_packets_are_answered_or_ignored() {
         let formatted = text::format_message(&reply);
         assert!(formatted.starts_with("status"), "{packet:02x?} {formatted}");
         assert_eq!(respond_to_bytes(&view, &reply, transport, 1), None);
-        // What is shown may come from anywhere.
+        // The formatter must also handle arbitrary input.
         let mut mangled = reply;
         mangle(&mut mangled, &mut rng);
         assert!(text::format_message(&mangled).ends_with('\n'));
@@ -392,7 +393,7 @@ fn normalize_sorts_sections_and_hides_serials() {
     assert_eq!(text::normalize(expected), expected);
 }
 
-/// Allocations that an answer takes: the first, and the second to the same question.
+/// Counts the allocations for answering the same question twice, and returns both counts.
 fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
     let config = Arc::new(ResponderConfig::new(test_config()));
     let bytes = build_query(name, qtype, &QueryOptions::default(), 7).unwrap();
@@ -400,7 +401,7 @@ fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
         IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let mut out = Vec::with_capacity(1_232);
-    // What is made once, room that is kept included.
+    // Warm up the worker, so that one-time allocations and buffer growth are not counted.
     let other = build_query("n1.node.consul", "A", &QueryOptions::default(), 7).unwrap();
     let _ = respond(
         &query_context(view, &config),
@@ -431,12 +432,12 @@ fn cached_answer_does_not_allocate() {
         assert_eq!(second, 0, "{name} {qtype}");
         assert!(first <= FIRST_ALLOCATIONS_MAX, "{name} {qtype}: {first}");
     }
-    // Its name is another each time, so that it is looked up, but what is said of it is not made anew.
+    // An unknown name is looked up on every query, but its NXDOMAIN answer comes from the cache.
     let (_, second) = count_allocations(&view, "nobody.node.consul", "A");
     assert!(second <= 2, "{second}");
 }
 
-/// Allocations of an answer that is made anew, of three instances: names, records, and their lists.
+/// Allocation limit for an uncached answer with three instances: names, records and their vectors.
 const FIRST_ALLOCATIONS_MAX: u64 = 64;
 
 #[test]

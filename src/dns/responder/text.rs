@@ -1,4 +1,4 @@
-//! bytes of a message → text: the form of the conformance files and of `lictor dig`.
+//! Formats DNS messages as text, for `lictor dig` and the conformance tests.
 //!
 //! ```text
 //! status NOERROR, flags qr aa rd, 71 bytes
@@ -9,8 +9,9 @@
 //! authority consul. 0 IN SOA ns.consul. hostmaster.consul. 7 3600 600 86400 0
 //! additional n1.node.dc1.consul. 0 IN A 192.0.2.1
 //! ```
-//! Only what is there has a line; there is no empty line, and the message's id is not shown. Bytes that
-//! are no letters stand as in zone files (RFC 1035 §5.1), data of unknown types as in RFC 3597 §5.
+//!
+//! Empty sections and the message id are omitted, and there are no blank lines. Special bytes are
+//! escaped as in zone files (RFC 1035 §5.1), and the data of unknown types is shown as in RFC 3597 §5.
 
 use std::cmp::Ordering;
 use std::fmt::Write;
@@ -22,10 +23,11 @@ use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
 
 use crate::zone;
 
-/// The whole message. What does not parse is shown as bytes, with the reason.
+/// Formats a message. An unparsable message is shown as a hex dump, with the parse error.
 #[must_use]
 pub fn format_message(message: &[u8]) -> String {
-    // hickory reports why it rejects a message, but it also rejects some valid records.
+    // Try hickory first, because it reports why a message is invalid. Fall back to
+    // `decode_message`, because hickory also rejects some valid records.
     let decoded =
         Message::from_vec(message).or_else(|error| zone::decode_message(message).ok_or(error));
     let parsed = match (message.get(2..4), decoded) {
@@ -39,15 +41,16 @@ pub fn format_message(message: &[u8]) -> String {
     }
 }
 
-/// The text of a message in an order that does not depend on chance: the lines of each section sorted, but for
-/// aliases, which stand first in their own order; and the serial of SOA records, which counts the catalog's
-/// changes, replaced by a word.
+/// Makes a formatted message deterministic, for comparisons.
+///
+/// Each section is sorted, except that CNAME and DNAME records come first, in their original order.
+/// SOA serials, which count catalog changes, are replaced with `SERIAL`.
 #[must_use]
 pub fn normalize(formatted: &str) -> String {
     let mut lines: Vec<String> = formatted.lines().map(hide_serial).collect();
     lines.sort_by(|left, right| {
         let (left_section, right_section) = (line_section(left), line_section(right));
-        // Lines that belong to no section keep their order, as aliases do: the sort is stable.
+        // The sort is stable, so header lines and CNAME chains keep their order.
         left_section.cmp(&right_section).then_with(|| {
             let keeps_order = left_section == TextSection::Head
                 || is_cname_or_dname(left) && is_cname_or_dname(right);
@@ -58,21 +61,17 @@ pub fn normalize(formatted: &str) -> String {
     lines.into_iter().fold(String::new(), |text, line| text + &line + "\n")
 }
 
-/// Whether a line is a record that leads to another name.
 fn is_cname_or_dname(line: &str) -> bool {
     matches!(line.split(' ').nth(4), Some("CNAME" | "DNAME"))
 }
 
-/// Where a line of the text form stands.
+/// The message section that a formatted line belongs to.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum TextSection {
-    /// Before the sections.
+    /// The status, EDNS and question lines.
     Head,
-    /// In the answer section.
     Answer,
-    /// In the authority section.
     Authority,
-    /// In the additional section.
     Additional,
 }
 
@@ -160,7 +159,7 @@ fn format_edns(text: &mut String, edns: &Edns) {
             }
             other => {
                 let mut data = Vec::new();
-                // A list of bytes cannot be too long for itself: it was read from a message.
+                // Encoding cannot fail, since the option was parsed from a message.
                 let _ = other.emit(&mut BinEncoder::new(&mut data));
                 writeln!(text, "option {} {}", u16::from(*code), or_none(&to_hex(&data)))
             }
@@ -173,7 +172,7 @@ fn format_question(query: &Query) -> String {
     format!("{} {class} {record_type}", zone::format_name(query.name()))
 }
 
-/// An extended error (RFC 8914 §2): a number and words.
+/// Formats an Extended DNS Error option (RFC 8914 §2) as its code, name and text.
 fn format_ede(data: &[u8]) -> String {
     let Some((code, words)) = data.split_first_chunk::<2>() else {
         return format!("option {OPTION_EXTENDED_ERROR} {}", or_none(&to_hex(data)));
@@ -191,20 +190,21 @@ pub(super) fn format_record(record: &Record) -> String {
     format!("{name} {ttl} {class} {mnemonic} {}", format_rdata(&record.data)).trim_end().to_owned()
 }
 
-/// Not hickory's writer, which knows few types, and numbers in octal.
+/// Formats RDATA in zone file syntax. hickory's formatter is avoided because it supports few types
+/// and uses octal escapes.
 pub(super) fn format_rdata(data: &RData) -> String {
     let mut wire = Vec::new();
     let mut encoder = BinEncoder::new(&mut wire);
     encoder.set_name_encoding(NameEncoding::Uncompressed);
     match data.emit(&mut encoder) {
         Ok(()) => zone::format_rdata(data.record_type().into(), &wire),
-        // What was read can be written, but for what only hickory's own encoder could have put there.
+        // RDATA that was parsed from a message can always be encoded again, so this is only a
+        // fallback.
         Err(_) => escape(data.to_string().as_bytes()),
     }
 }
 
-/// Text as in a zone file: a backslash before quotes and backslashes, numbers for what cannot be printed
-/// (RFC 1035 §5.1).
+/// Escapes bytes as in a zone file: `\"`, `\\`, and `\DDD` for unprintable bytes (RFC 1035 §5.1).
 fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {
@@ -235,7 +235,7 @@ fn format_hex_dump(message: &[u8], reason: &str) -> String {
     text
 }
 
-/// A type's word, or its number where it has none (RFC 3597 §5).
+/// Returns the mnemonic of a record type, or `TYPE` and its number if it has none (RFC 3597 §5).
 pub(super) fn type_mnemonic(record_type: RecordType) -> String {
     match record_type {
         RecordType::Unknown(_) | RecordType::ZERO => zone::type_mnemonic(record_type.into()),
@@ -243,7 +243,7 @@ pub(super) fn type_mnemonic(record_type: RecordType) -> String {
     }
 }
 
-/// The registry's word for a code.
+/// Returns the IANA mnemonic of an rcode.
 pub(super) fn rcode_mnemonic(rcode: u16) -> String {
     let mnemonic = match rcode {
         0 => "NOERROR",
@@ -264,7 +264,7 @@ pub(super) fn rcode_mnemonic(rcode: u16) -> String {
     mnemonic.to_owned()
 }
 
-/// The registry's words for an extended error.
+/// Returns the IANA name of an Extended DNS Error code.
 fn ede_name(code: u16) -> &'static str {
     match code {
         0 => "Other",
@@ -285,8 +285,8 @@ fn ede_name(code: u16) -> &'static str {
     }
 }
 
-/// The option of extended errors (RFC 8914 §2).
+/// EDNS option code of Extended DNS Errors (RFC 8914 §2).
 const OPTION_EXTENDED_ERROR: u16 = 15;
 
-/// Bytes in one line of a message that cannot be read.
+/// Number of bytes per line in the hex dump of an unparsable message.
 const HEX_LINE_BYTES: usize = 32;

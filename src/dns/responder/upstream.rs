@@ -1,6 +1,7 @@
-//! What others know: questions that recursors and servers are asked, and what they said, as answers need them.
+//! Defines the upstream lookups that an answer may need, and their results.
 //!
-//! `dns` states what it [lacks](PendingLookup); whoever runs it fetches that and calls it again.
+//! The responder returns a [`PendingLookup`]. Its caller performs the lookup and calls the
+//! responder again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,95 +14,97 @@ use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::prepared::ResolvedQuery;
 
-/// A question for somebody else, of class IN. Two are equal if one answer serves both: the case of letters
-/// does not matter.
+/// A class IN query for a recursor or server. Names compare case-insensitively.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UpstreamQuery {
     pub name: Name,
-    /// The type of record.
     pub qtype: RecordType,
-    /// Whether DNSSEC records are wanted too (DO, RFC 3225).
+    /// The DO flag, which requests DNSSEC records (RFC 3225).
     pub dnssec_ok: bool,
-    /// Whether what does not validate is wanted all the same (CD, RFC 4035 §3.2.2).
+    /// The CD flag, which requests data even if it fails DNSSEC validation (RFC 4035 §3.2.2).
     pub checking_disabled: bool,
 }
 
-/// What an answer lacks.
+/// A lookup that the caller must perform before a query can be answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PendingLookup {
     Recursor(UpstreamQuery),
-    /// A part of the catalog, which this agent does not hold yet: it is no server.
+    /// Fetch a service or node that this client agent has not cached yet.
     Excerpt(ExcerptKey),
-    /// What a server says, since it takes the whole catalog to answer.
+    /// Forward a query that needs the full catalog to a server.
     Server(UpstreamQuery),
-    /// What a datacenter says of its own names, by its folded name.
+    /// Forward a query to the datacenter with this lowercase name.
     Datacenter(String, UpstreamQuery),
-    /// What the first of these datacenters says that has instances for a prepared query.
+    /// Run a prepared query in each of these datacenters in turn, until one has instances.
     Failover(Arc<PreparedQuery>, Vec<Datacenter>, UpstreamQuery),
 }
 
-/// A server of another datacenter, which asks for a client of its own.
+/// A server in another datacenter that forwards a query on behalf of its client.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteCaller {
-    /// Whether it wants the addresses that are meant for other datacenters.
+    /// Whether the answer should use WAN addresses.
     pub wants_wan: bool,
-    /// The prepared query that the question's name means there.
+    /// The prepared query that the query name resolved to in the calling datacenter.
     pub query: Option<ResolvedQuery>,
 }
 
-/// Where `dns` looks for what others said.
+/// Gives the responder access to the results of upstream lookups.
 pub trait UpstreamSource {
-    /// What came of a question to recursors, if that is known; it is not waited for.
+    /// Returns the result of a recursor query if it is already available. Does not block.
     fn recursor_result(&self, query: &UpstreamQuery) -> Option<UpstreamResult>;
 
-    /// What came of [`PendingLookup::Excerpt`], where the View still does not have it.
+    /// Returns why a [`PendingLookup::Excerpt`] did not add the excerpt to the view, or `None` if
+    /// the lookup has yet to be performed.
     fn excerpt_miss(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
         None
     }
 
-    /// What came of [`PendingLookup::Server`], [`PendingLookup::Datacenter`] or [`PendingLookup::Failover`].
+    /// Returns the result of a [`PendingLookup::Server`], [`PendingLookup::Datacenter`] or
+    /// [`PendingLookup::Failover`], if it is available.
     fn server_result(&self, _: &UpstreamQuery) -> Option<UpstreamResult> {
         None
     }
 
-    /// Whether somebody can be asked about the names of another datacenter.
+    /// Returns whether queries can be forwarded to the given datacenter.
     fn can_reach_datacenter(&self, _folded_datacenter: &str) -> bool {
         false
     }
 
-    /// Which datacenters can be asked for instances that are missing here, in this order.
+    /// Returns the datacenters that a prepared query fails over to, in the order in which to try
+    /// them.
     fn failover_datacenters(&self, _: &QueryFailover) -> Vec<Datacenter> {
         Vec::new()
     }
 
-    /// Who asks, if it is another datacenter.
+    /// Returns the caller if the query was forwarded from another datacenter.
     fn remote_caller(&self) -> Option<&RemoteCaller> {
         None
     }
 
-    /// Whether this is a client agent that has failed to reach each of its servers.
+    /// Returns whether this is a client agent that has failed to reach all of its servers.
     fn has_lost_all_servers(&self) -> bool {
         false
     }
 
-    /// Whether the query comes from another agent, which has checked the client against its own access lists.
+    /// Returns whether the query comes from another agent, which has already checked the client
+    /// against its own access lists.
     fn is_client_admitted(&self) -> bool {
         false
     }
 }
 
-/// Why an agent that is no server does not hold a service or node.
+/// The reason why a client agent could not cache a service or node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExcerptMiss {
-    /// A server says that it does not exist.
+    /// A server reported that the service or node does not exist.
     NotFound,
-    /// It is too large: a server has to answer questions about it.
+    /// The excerpt is too large to cache, so queries for it are forwarded to a server.
     TooLarge,
     /// No server answered.
     Failed,
 }
 
-/// Nobody outside was asked anything.
+/// An `UpstreamSource` that has no results.
 #[derive(Clone, Copy, Debug)]
 pub struct NoUpstream;
 
@@ -111,38 +114,38 @@ impl UpstreamSource for NoUpstream {
     }
 }
 
-/// What came of an [`Ask`].
+/// The result of an [`UpstreamQuery`].
 #[derive(Clone, Debug)]
 pub enum UpstreamResult {
     Answered(Arc<UpstreamAnswer>),
-    /// Nobody did.
     Failed(UpstreamError),
 }
 
-/// An answer of somebody else's.
+/// A response from a recursor or server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpstreamAnswer {
-    /// NOERROR or NXDOMAIN: any other code is no answer.
+    /// Either NOERROR or NXDOMAIN; other rcodes are treated as failures.
     pub rcode: ResponseCode,
-    /// The answer section; TTLs are what is left of them now. Names that are the question's, or end as it does,
-    /// may be in lower case, whatever the question's letters.
+    /// The answer section, with the remaining TTLs. Names that equal the query name or share its
+    /// suffix may be lowercase, regardless of the case of the query.
     pub answers: Vec<Record>,
     pub authorities: Vec<Record>,
-    /// The additional section, without OPT and signatures of the message.
+    /// The additional section, without the OPT record and message signatures.
     pub additionals: Vec<Record>,
-    /// For how long it should not be told any more, where nobody could be asked again (RFC 8767).
+    /// Time since the answer expired, if it is served stale because it could not be refreshed (RFC
+    /// 8767).
     pub stale_for: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpstreamError {
-    /// Each recursor was silent or unreachable.
+    /// Every recursor timed out or was unreachable.
     Unreachable,
-    /// Recursors answered, but with errors or nonsense.
+    /// The recursors returned only errors or invalid responses.
     Useless,
-    /// The question came back to us: a recursor forwards to this agent.
+    /// A recursor forwarded the query back to this agent.
     Loop,
-    /// Too many questions are under way.
+    /// Too many upstream queries are in flight.
     Overloaded,
 }
 

@@ -1,7 +1,7 @@
-//! Names in wire form: kept, compared and written without being taken apart.
+//! Stores, compares and writes DNS names in wire format, without splitting them into labels.
 //!
-//! hickory's `Name` costs several allocations to make and more than a hundred bytes to keep; answers are full of
-//! names that are one label before a suffix that never changes.
+//! hickory's `Name` takes several allocations to build and over a hundred bytes to store. That is
+//! costly for answers, where most names are a single label before a constant suffix.
 
 use std::fmt;
 
@@ -10,10 +10,12 @@ use smallvec::SmallVec;
 
 use crate::responder::qname::{LABEL_BYTES_MAX, LabelIter, NAME_BYTES_MAX};
 
-/// A name in wire form (RFC 1035 §3.1), as it was spelled; names are the same in any case of letters (RFC 4343).
+/// A name in wire format (RFC 1035 §3.1). It preserves case, but compares case-insensitively (RFC
+/// 4343).
 #[derive(Clone)]
 pub(super) struct WireName {
-    /// Its labels, each behind its length, and the root's empty label; most are short enough to stand here.
+    /// The length-prefixed labels, including the empty root label. Most names are short enough to
+    /// be stored inline.
     bytes: SmallVec<[u8; INLINE_BYTES]>,
 }
 
@@ -22,7 +24,8 @@ impl WireName {
         Self { bytes: SmallVec::from_slice(&[0]) }
     }
 
-    /// The name behind these labels; nothing if one is empty or too long, or the name is.
+    /// Returns this name with `labels` prepended, or `None` if a label is empty or too long, or if
+    /// the result is too long.
     pub(super) fn prepend_labels<'l>(
         &self,
         labels: impl Iterator<Item = &'l [u8]>,
@@ -39,20 +42,18 @@ impl WireName {
         (bytes.len() <= NAME_BYTES_MAX).then_some(Self { bytes })
     }
 
-    /// Its bytes.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Its bytes as names are compared.
+    /// Returns the name in lowercase wire format, for comparisons.
     pub(super) fn folded(&self) -> SmallVec<[u8; INLINE_BYTES]> {
         let mut folded = self.bytes.clone();
-        // Lengths are below 64 and so no letters.
+        // Length bytes are below 64, so lowercasing does not change them.
         folded.make_ascii_lowercase();
         folded
     }
 
-    /// Its labels from the left.
     pub(super) fn labels(&self) -> LabelIter<'_> {
         LabelIter::new(&self.bytes)
     }
@@ -67,9 +68,9 @@ impl WireName {
         self.bytes.len() == 1
     }
 
-    /// The name as other code knows it.
+    /// Converts to hickory's `Name`.
     pub(super) fn to_name(&self) -> Name {
-        // Each label is one, and together they are not too long.
+        // This cannot fail: the lengths of the labels and of the name were checked on construction.
         let mut name = Name::from_labels(self.labels()).unwrap_or_default();
         name.set_fqdn(true);
         name
@@ -90,14 +91,14 @@ impl From<&Name> for WireName {
 
 impl PartialEq for WireName {
     fn eq(&self, other: &Self) -> bool {
-        // Lengths are below 64 and so no letters.
+        // Length bytes are below 64, so ignoring ASCII case does not affect them.
         self.bytes.eq_ignore_ascii_case(&other.bytes)
     }
 }
 
 impl Eq for WireName {}
 
-/// Bytes of a name that stand in it itself: most names of machines and addresses are shorter.
+/// Inline capacity of a `WireName`. Most node and `addr` names are shorter.
 const INLINE_BYTES: usize = 40;
 
 impl fmt::Debug for WireName {

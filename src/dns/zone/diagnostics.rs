@@ -1,5 +1,7 @@
-//! What reading a zone found: faults and warnings one by one, and records that are odd in the same way as one
-//! warning with their number, for a file or for a whole folder.
+//! Collects the errors and warnings found while parsing a zone.
+//!
+//! Records with the same kind of problem are aggregated into one warning with a count, per file or
+//! per directory.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +10,23 @@ use lictor_base::model::limits::WARNING_RECORDS_LISTED_MAX;
 
 use crate::zone::source::{Diagnostic, DiagnosticList, SourceMap, SourceMark};
 
-/// What is odd about records that cost their zone nothing.
+/// A problem with a record that causes a warning but does not invalidate the zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordAnomaly {
-    /// They stand at or below a delegation, mostly since before it was made.
+    /// The record is at or below a delegation, usually because it predates the delegation.
     Occluded,
-    /// They are not in the zone.
     OutOfZone,
-    /// They have no TTL.
     MissingTtl,
-    /// They have another TTL than others of their name and type.
+    /// The TTL differs from that of other records in the same RRset.
     MixedTtl,
-    /// Their TTL is beyond what RFC 2181 §8 allows.
+    /// The TTL exceeds the maximum of RFC 2181 §8.
     TtlTooLarge,
-    /// They give an address to a name that is not ASCII.
+    /// An A or AAAA record has a non-ASCII owner name.
     NonAsciiOwner,
 }
 
 impl RecordAnomaly {
-    /// What is said of one such record, and of several.
+    /// Returns the warning text in singular and plural form.
     fn descriptions(self) -> [&'static str; 2] {
         match self {
             Self::Occluded => [
@@ -70,30 +70,28 @@ impl RecordAnomaly {
     }
 }
 
-/// Odd records, of a zone or of several, by what is odd about them.
+/// Record anomalies of one or more zones, grouped by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AnomalyReport(BTreeMap<RecordAnomaly, AnomalySummary>);
 
-/// Records with one oddity.
+/// Counts and examples for one kind of anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AnomalySummary {
-    /// How many there are.
     record_count: usize,
-    /// In how many zones.
     zone_count: usize,
-    /// The first few; their text names the record.
+    /// The first few affected records. Each message identifies one record.
     examples: Vec<ConfigError>,
 }
 
 impl AnomalyReport {
-    /// Adds those of another zone.
+    /// Merges in the anomalies of another zone.
     pub fn merge(&mut self, other: Self) {
         for (anomaly, more) in other.0 {
             let Some(summary) = self.0.get_mut(&anomaly) else {
                 self.0.insert(anomaly, more);
                 continue;
             };
-            // One record of each zone says more than several of the first.
+            // One example per zone is more useful than several from the first zone.
             summary.examples.truncate(summary.zone_count);
             summary.examples.extend(more.examples.into_iter().take(1));
             summary.examples.truncate(WARNING_RECORDS_LISTED_MAX);
@@ -102,7 +100,7 @@ impl AnomalyReport {
         }
     }
 
-    /// A warning for each oddity, at the place of the first such record.
+    /// Returns one warning per kind of anomaly, located at the first affected record.
     pub fn warnings(&self) -> impl Iterator<Item = ConfigError> {
         self.0.iter().filter_map(|(anomaly, summary)| summary.to_warning(*anomaly))
     }
@@ -133,28 +131,28 @@ impl AnomalySummary {
     }
 }
 
-/// All that was found so far.
+/// The diagnostics collected so far for one zone.
 #[derive(Default)]
 pub(super) struct ZoneDiagnostics {
-    /// What makes the zone unfit.
+    /// Any error causes the zone to be rejected.
     pub(super) errors: DiagnosticList,
-    /// What is odd, one by one.
+    /// Warnings that are reported individually.
     pub(super) warnings: DiagnosticList,
-    /// What is odd in the same way.
+    /// Warnings that are aggregated by kind.
     anomalies: BTreeMap<RecordAnomaly, AnomalyMarks>,
 }
 
-/// Records of one oddity in the zone's texts.
+/// Occurrences of one kind of anomaly in a zone's source files.
 #[derive(Default)]
 struct AnomalyMarks {
-    /// How many there are.
     record_count: usize,
-    /// The first few in the order of the texts.
+    /// The first few affected records, in source order.
     examples: BTreeMap<SourceMark, String>,
 }
 
 impl ZoneDiagnostics {
-    /// Counts an odd record; `name` says which it is, and is asked only for the first few.
+    /// Counts an anomalous record. `name` describes the record and is called only for the first
+    /// few.
     pub(super) fn record_anomaly(
         &mut self,
         anomaly: RecordAnomaly,
@@ -173,7 +171,7 @@ impl ZoneDiagnostics {
         }
     }
 
-    /// The odd records with their lines and columns.
+    /// Builds the anomaly report, resolving source offsets to lines and columns.
     pub(super) fn anomaly_report(&self, sources: &SourceMap) -> AnomalyReport {
         let summary = self.anomalies.iter().map(|(anomaly, marks)| {
             let mut diagnostics = DiagnosticList::default();

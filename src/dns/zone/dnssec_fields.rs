@@ -1,4 +1,4 @@
-//! Words ⇄ bytes of fields that DNSSEC's signatures and denials brought (RFC 4034 §3.2, RFC 5155 §3.3).
+//! Parses and formats the fields of RRSIG, NSEC and NSEC3 records (RFC 4034 §3.2, RFC 5155 §3.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::zone::field::TokenCursor;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, rare_fields, token};
 
-/// Adds the number of a type that is written as a word.
+/// Parses a record type mnemonic and appends its 16-bit code.
 pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let invalid = || {
         ZoneSyntaxError::new(token.offset, format!("`{}` is no type", token::abbreviate(token.raw)))
@@ -18,7 +18,7 @@ pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
     Ok(())
 }
 
-/// Adds types as bits, in windows of 256 (RFC 4034 §4.1.2).
+/// Appends the remaining tokens as a type bitmap, in windows of 256 types (RFC 4034 §4.1.2).
 pub(super) fn put_type_bitmap(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
@@ -43,7 +43,7 @@ pub(super) fn put_type_bitmap(
     Ok(())
 }
 
-/// Adds a moment: `YYYYMMDDHHmmSS`, or seconds since 1970.
+/// Parses and appends a timestamp, given as `YYYYMMDDHHmmSS` or as seconds since 1970.
 pub(super) fn put_timestamp(
     token: ZoneToken<'_>,
     wire: &mut Vec<u8>,
@@ -70,11 +70,11 @@ fn parse_timestamp(text: &str) -> Option<u32> {
     let date = Date::from_calendar_date(part(0, 4)?.into(), month, two_digits(6)?).ok()?;
     let time = Time::from_hms(two_digits(8)?, two_digits(10)?, two_digits(12)?).ok()?;
     let seconds = PrimitiveDateTime::new(date, time).assume_utc().unix_timestamp();
-    // RFC 4034 §3.1.5: beyond 2106 the numbers begin anew.
+    // RFC 4034 §3.1.5: the 32-bit timestamp wraps around in 2106.
     u32::try_from(seconds.rem_euclid(1 << 32)).ok()
 }
 
-/// What [`put_timestamp`] wrote, as `YYYYMMDDHHmmSS`.
+/// Formats seconds since 1970 as `YYYYMMDDHHmmSS`.
 pub(super) fn format_timestamp(seconds: u32) -> String {
     let Ok(at) = OffsetDateTime::from_unix_timestamp(seconds.into()) else {
         return seconds.to_string();
@@ -84,7 +84,7 @@ pub(super) fn format_timestamp(seconds: u32) -> String {
     format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}")
 }
 
-/// Adds a salt in hexadecimal digits with its length before it; `-` is none.
+/// Parses a hexadecimal NSEC3 salt and appends it with a length prefix. `-` means an empty salt.
 pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let salt = match token.raw {
         "-" => Some(Vec::new()),
@@ -100,13 +100,13 @@ pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
     Ok(())
 }
 
-/// What [`put_salt`] wrote.
+/// Formats a length-prefixed salt in hexadecimal, or as `-` if it is empty.
 pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
     let (_, salt) = wire.split_first()?;
     Some(if salt.is_empty() { "-".to_owned() } else { presentation::encode_hex(salt) })
 }
 
-/// Adds a hash in base 32 with its length before it.
+/// Parses a base32 hash and appends it with a length prefix.
 pub(super) fn put_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
     let invalid = || {
@@ -119,7 +119,7 @@ pub(super) fn put_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
     Ok(())
 }
 
-/// What [`put_hash`] wrote.
+/// Formats a length-prefixed hash in base32.
 pub(super) fn format_hash(wire: &[u8]) -> Option<String> {
     wire.split_first().map(|(_, hash)| BASE32_DNSSEC.encode(hash))
 }

@@ -1,5 +1,7 @@
-//! Found → what proves it to who asks for that (DO): signatures, and denials of names and types (RFC 4035 §3.1,
-//! RFC 5155 §7.2). The zone was signed by another program; nothing is signed here.
+//! Selects the DNSSEC records that authenticate an answer, for queries with the DO bit.
+//!
+//! These are signatures and denial-of-existence records (RFC 4035 §3.1, RFC 5155 §7.2). The zone
+//! must have been signed by another program.
 
 use std::borrow::Cow;
 
@@ -12,39 +14,37 @@ use crate::zone::nsec_chain::{NsecChain, NsecLink};
 use crate::zone::rrset::{NodeRrsets, Rrset};
 use crate::zone::tree::labels_from_root;
 
-/// Records that prove what a zone says; none where the zone is not signed.
+/// The DNSSEC records that authenticate an answer. Empty if the zone is unsigned.
 #[derive(Clone, Debug, Default)]
 pub struct DnssecProof<'z> {
-    /// For the answer section.
     pub answers: Vec<ProofRecord<'z>>,
-    /// For the authority section.
     pub authorities: Vec<ProofRecord<'z>>,
 }
 
 #[derive(Clone, Debug)]
 pub struct ProofRecord<'z> {
     pub owner: Name,
-    /// The record's TTL.
     pub ttl: Ttl,
-    /// RRSIG, NSEC, NSEC3 or DS.
+    /// RRSIG, NSEC, NSEC3 or DS data.
     pub data: &'z RData,
 }
 
 impl StaticZone {
-    /// Whether the zone has an NSEC or NSEC3 chain.
+    /// Returns whether the zone has an NSEC or NSEC3 chain.
     #[must_use]
     pub fn is_signed(&self) -> bool {
         self.nsec_chain().is_some()
     }
 
-    /// What proves that a lookup found the truth.
+    /// Returns the DNSSEC records that authenticate `answer`.
     #[must_use]
     pub fn dnssec_proof<'z>(&'z self, answer: &ZoneAnswer<'z>) -> DnssecProof<'z> {
         let mut proof = DnssecProof::default();
         let Some(chain) = self.nsec_chain() else { return proof };
         let mut builder = ProofBuilder { zone: self, chain, proof: &mut proof };
         for step in &answer.cname_chain {
-            // RFC 6672 §5.3.1: a CNAME that a DNAME made is proved by that one's signature.
+            // RFC 6672 §5.3.1: a synthesized CNAME is unsigned; the DNAME's signature authenticates
+            // it.
             if let Cow::Borrowed(data) = step.data {
                 builder.prove_rrset(&step.owner, data.record_type());
             }
@@ -85,7 +85,8 @@ struct ProofBuilder<'z, 'p> {
 }
 
 impl<'z> ProofBuilder<'z, '_> {
-    /// A set is as the zone's owner signed it.
+    /// Adds the signatures of an RRset and, for a wildcard match, the proof that no exact match
+    /// exists.
     fn prove_rrset(&mut self, owner: &Name, record_type: RecordType) {
         if record_type == RecordType::NSEC {
             if let Some((link, true)) = self.chain.find_covering(owner) {
@@ -106,7 +107,8 @@ impl<'z> ProofBuilder<'z, '_> {
         };
         let ttl = sets.get(record_type).map_or(Ttl(0), Rrset::ttl);
         self.proof.answers.extend(signatures(sets, record_type, owner, ttl));
-        // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: the wildcard stands for it only where it is not there itself.
+        // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: a wildcard answer must prove that the queried name
+        // does not exist.
         if is_expanded && self.chain.is_nsec3() {
             self.add_covering_nsec(&name_suffix(owner, self.closest_encloser_labels(owner) + 1));
         } else if is_expanded {
@@ -114,14 +116,14 @@ impl<'z> ProofBuilder<'z, '_> {
         }
     }
 
-    /// The SOA of a "no".
+    /// Adds the signatures of the SOA record in a negative answer.
     fn add_soa_signatures(&mut self) {
         let (apex, ttl) = (self.zone.apex(), self.zone.negative_ttl());
         let signatures = signatures(&self.zone.tree().value, RecordType::SOA, apex, ttl);
         self.proof.authorities.extend(signatures);
     }
 
-    /// A delegated zone is signed, and by whom.
+    /// Adds the DS records of a signed delegation and their signatures.
     fn prove_delegation(&mut self, cut: &Name, ds: &'z Rrset) {
         let record = |data| ProofRecord { owner: cut.clone(), ttl: ds.ttl(), data };
         self.proof.authorities.extend(ds.data().iter().map(record));
@@ -131,7 +133,8 @@ impl<'z> ProofBuilder<'z, '_> {
         }
     }
 
-    /// Neither the name is there, nor a wildcard that has what was asked for (RFC 4035 §3.1.3.2 and §3.1.3.4).
+    /// Proves that `name` does not exist and that no wildcard has the queried type (RFC 4035 §3.1.3.2
+    /// and §3.1.3.4).
     fn prove_nxdomain(&mut self, name: &Name) {
         let encloser = name_suffix(name, self.closest_encloser_labels(name));
         if self.chain.is_nsec3() {
@@ -145,18 +148,19 @@ impl<'z> ProofBuilder<'z, '_> {
         }
     }
 
-    /// The name is there, and has no such type (RFC 4035 §3.1.3.1).
+    /// Proves that `name` exists but has no records of the queried type (RFC 4035 §3.1.3.1).
     fn prove_nodata(&mut self, name: &Name) {
         match self.chain.find_covering(name) {
-            // RFC 5155 §7.2.4: unsigned delegations may have been left out.
+            // RFC 5155 §7.2.4: with opt-out, an unsigned delegation may have no NSEC3 record.
             Some((_, false)) if self.chain.is_nsec3() => self.prove_closest_encloser(name),
-            // The one before a name without records says that only names below it follow.
+            // For an empty non-terminal, the preceding NSEC record proves that only names below it
+            // exist.
             Some((link, _)) => self.add_nsec(link),
             None => {}
         }
     }
 
-    /// Which name above is there, and that the next one towards the name is not (RFC 5155 §7.2.1).
+    /// Proves that the closest encloser exists and the next closer name does not (RFC 5155 §7.2.1).
     fn prove_closest_encloser(&mut self, name: &Name) {
         let apex = self.zone.apex().iter().len();
         let deepest = self.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
@@ -169,7 +173,7 @@ impl<'z> ProofBuilder<'z, '_> {
         }
     }
 
-    /// Adds what says of a name whether it is there.
+    /// Adds the NSEC or NSEC3 record that matches or covers `name`.
     fn add_covering_nsec(&mut self, name: &Name) {
         if let Some((link, _)) = self.chain.find_covering(name) {
             self.add_nsec(link);
@@ -192,7 +196,7 @@ impl<'z> ProofBuilder<'z, '_> {
         authorities.extend(signatures(&link.rrsets, record_type, owner, ttl));
     }
 
-    /// Labels of the longest part of a name that is there.
+    /// Returns the label count of the longest suffix of `name` that exists in the zone.
     fn closest_encloser_labels(&self, name: &Name) -> usize {
         let apex = self.zone.apex().iter().len();
         let mut node = self.zone.tree();
@@ -205,7 +209,8 @@ impl<'z> ProofBuilder<'z, '_> {
     }
 }
 
-/// The signatures of a set, under the owner and with the TTL that the set is told with (RFC 4034 §3).
+/// Returns the RRSIG records that cover `record_type`, with the owner and TTL that the RRset has in
+/// the answer (RFC 4034 §3).
 fn signatures<'z>(
     sets: &'z NodeRrsets,
     record_type: RecordType,

@@ -1,4 +1,5 @@
-//! Records → a tree of sets, each record with its place, as far as they agree with each other.
+//! Collects parsed records into a tree of RRsets, keeping each record's source position for
+//! validation.
 
 use std::collections::BTreeMap;
 
@@ -12,47 +13,46 @@ use crate::zone::token::format_name;
 use crate::zone::tree::{NameTree, labels_from_root};
 use crate::zone::{field, layout};
 
-/// The records of one name and type.
+/// An RRset that has not been validated yet.
 #[derive(Clone, Debug)]
 pub(super) struct DraftRrset {
     pub(super) type_code: u16,
-    /// The TTL of all, where one has any.
+    /// The lowest TTL of the records, or `None` if no record has one.
     pub(super) ttl: Option<Ttl>,
-    /// What they say, and where that was written.
+    /// The data and source position of each record.
     pub(super) data: Vec<(RData, SourceMark)>,
 }
 
 impl DraftRrset {
-    /// Where it was begun.
+    /// Returns the source position of the first record.
     pub(super) fn mark(&self) -> SourceMark {
         self.data.first().map_or(SourceMark { source: 0, offset: 0 }, |(_, mark)| *mark)
     }
 }
 
-/// A record on its way into a zone.
+/// A parsed record that has not been added to a zone yet.
 pub(super) struct DraftRecord {
     pub(super) type_code: u16,
-    /// Its TTL, unless the SOA says it.
+    /// `None` if the file gives no TTL, in which case the SOA's minimum applies.
     pub(super) ttl: Option<Ttl>,
     pub(super) data: RData,
-    /// Where it was written.
     pub(super) mark: SourceMark,
 }
 
-/// The records of a zone, from the root down: which name is the zone's apex is known when its SOA came.
+/// The records of a zone being parsed. The tree starts at the DNS root, because the apex is unknown
+/// until the SOA is read.
 #[derive(Default)]
 pub(super) struct ZoneDraft {
     pub(super) root: NameTree<Vec<DraftRrset>>,
-    /// What denies names and types in a signed zone, with its signatures, by owner.
+    /// NSEC and NSEC3 records and their signatures, by owner.
     pub(super) nsec_records: BTreeMap<Name, Vec<DraftRrset>>,
-    /// The owner of the first SOA, and where that stands.
+    /// The owner and source position of the first SOA record.
     pub(super) apex: Option<(Name, SourceMark)>,
-    /// How many records there are.
     pub(super) record_count: usize,
 }
 
 impl ZoneDraft {
-    /// Takes a record in.
+    /// Adds a record, reporting exceeded limits and TTL mismatches to `diagnostics`.
     pub(super) fn add(
         &mut self,
         owner: &Name,
@@ -84,16 +84,18 @@ impl ZoneDraft {
                     format!("`{}` has more than {ZONE_NAME_TYPES_MAX} types", format_name(owner));
                 return diagnostics.errors.add(Diagnostic::new(mark, message));
             }
-            // Most sets have one record; a vector that grows would begin with room for four.
+            // Most RRsets have one record, and pushing to an empty `Vec` would allocate space for
+            // four.
             let set = DraftRrset { type_code, ttl, data: vec![(data, mark)] };
             sets.reserve_exact(1);
             sets.push(set);
             return;
         };
-        // RFC 2181 §5.2: clients treat them so.
+        // RFC 2181 §5.2: if the TTLs in an RRset differ, clients use the lowest.
         if let (Some(previous), Some(ttl)) = (set.ttl, record.ttl)
             && previous != ttl
-            // RFC 4034 §3: each has the TTL of what it signs.
+            // RFC 4034 §3: each RRSIG has the TTL of the RRset that it covers, so their TTLs may
+            // differ.
             && record.type_code != RRSIG
         {
             let name = || {
@@ -109,12 +111,13 @@ impl ZoneDraft {
         set.data.push((record.data, record.mark));
     }
 
-    /// Whether records beyond the limit were dropped, so that reading on is of no use.
+    /// Returns whether the record limit was exceeded, in which case parsing can stop.
     pub(super) fn is_full(&self) -> bool {
         ZONE_RECORDS_MAX < self.record_count
     }
 
-    /// Makes the owner of the first SOA the apex, and says whether this one is of a name below it.
+    /// Sets the apex from the first SOA. For a later SOA below the apex, reports an error and
+    /// returns `true`.
     fn register_soa(
         &mut self,
         owner: &Name,
@@ -134,7 +137,7 @@ impl ZoneDraft {
     }
 }
 
-/// Whether a record denies names or types, or signs one that does.
+/// Returns whether `record` is an NSEC or NSEC3 record, or an RRSIG that covers one.
 fn is_denial(record: &DraftRecord) -> bool {
     let is_denial = |type_code| matches!(type_code, NSEC | NSEC3);
     is_denial(record.type_code)
@@ -147,5 +150,4 @@ const NSEC: u16 = 47;
 
 const NSEC3: u16 = 50;
 
-/// The type that begins a zone.
 pub(super) const SOA: u16 = 6;

@@ -1,4 +1,6 @@
-//! Records of the catalog → a zone that is looked up like that of a file. The catalog keeps the rules of zones for them.
+//! Builds and updates a [`StaticZone`] from the catalog's records of a dynamic zone.
+//!
+//! The records are not validated here, because the catalog enforces the zone rules.
 
 use hickory_proto::rr::{Name, RData};
 use lictor_base::model::zone_update::ZoneRecord;
@@ -8,7 +10,8 @@ use crate::zone::tree::{NameTree, labels_from_root};
 use crate::zone::{StaticZone, field, folded_name, layout, wire};
 
 impl StaticZone {
-    /// A zone of nothing but its apex; none without an SOA. Records come in the order of their types.
+    /// Creates a zone that contains only its apex. `records` must be sorted by type. Returns `None`
+    /// if there is no SOA.
     #[must_use]
     pub fn from_apex_records(apex: Name, records: &[ZoneRecord]) -> Option<Self> {
         let mut tree = NameTree::default();
@@ -16,13 +19,14 @@ impl StaticZone {
         Self::new(apex, tree, None, 1)
     }
 
-    /// The apex as the configuration and the catalog spell it.
+    /// Returns the apex in lower case with a trailing dot, as the configuration and the catalog
+    /// store it.
     #[must_use]
     pub fn folded_apex(&self) -> String {
         folded_name(self.apex())
     }
 
-    /// Replaces all records of one of its names.
+    /// Replaces all records at `name`, which must be in the zone.
     pub fn replace_records(&mut self, name: &Name, records: &[ZoneRecord]) {
         let apex_labels = self.apex().iter().len();
         let path = || labels_from_root(name).skip(apex_labels);
@@ -48,8 +52,8 @@ fn build_rrsets(records: &[ZoneRecord]) -> NodeRrsets {
     )
 }
 
-/// Reads a record's data whose names are not compressed; nothing where it is no data of that type, since one such record
-/// has secondaries refuse the whole zone.
+/// Decodes uncompressed record data. Returns `None` if it is malformed for its type, because one
+/// such record makes secondaries reject the whole zone.
 #[must_use]
 pub fn decode_rdata(type_code: u16, wire: &[u8]) -> Option<RData> {
     let is_well_formed =

@@ -1,4 +1,5 @@
-//! Words → the bytes of a record's data, field by field, and back to data that the message writer knows.
+//! Parses the fields of record data from tokens into wire format, and decodes the result as
+//! hickory's `RData`.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -12,28 +13,26 @@ use crate::zone::layout::{self, RdataField};
 use crate::zone::lexer::{ZoneEntry, ZoneSyntaxError, ZoneToken};
 use crate::zone::{dnssec_fields, loc, rare_fields, svc_params, token, wire};
 
-/// The words of an entry that are not read yet.
+/// A cursor over the unread tokens of a zone file entry.
 #[derive(Clone, Debug)]
 pub(super) struct TokenCursor<'w, 't> {
     rest: &'w [ZoneToken<'t>],
-    /// Offset of the entry's end.
+    /// Byte offset of the end of the entry.
     end: u32,
 }
 
 impl<'w, 't> TokenCursor<'w, 't> {
-    /// All words of an entry.
     pub(super) fn new(entry: &'w ZoneEntry<'t>) -> Self {
         Self { rest: &entry.tokens, end: entry.end }
     }
 
-    /// The next word, if there is one.
     pub(super) fn next(&mut self) -> Option<ZoneToken<'t>> {
         let (first, rest) = self.rest.split_first()?;
         self.rest = rest;
         Some(*first)
     }
 
-    /// The next word, which must be there.
+    /// Returns the next token, or an error that names the missing field.
     pub(super) fn require(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let end = self.end;
         self.next().ok_or_else(|| {
@@ -41,17 +40,16 @@ impl<'w, 't> TokenCursor<'w, 't> {
         })
     }
 
-    /// The next word, without taking it.
     pub(super) fn peek(&self) -> Option<ZoneToken<'t>> {
         self.rest.first().copied()
     }
 
-    /// Offset of what comes next.
+    /// Returns the byte offset of the next token, or of the end of the entry.
     pub(super) fn offset(&self) -> u32 {
         self.peek().map_or(self.end, |token| token.offset)
     }
 
-    /// That nothing is left.
+    /// Returns an error if any tokens remain.
     pub(super) fn expect_end(&self) -> Result<(), ZoneSyntaxError> {
         match self.peek() {
             None => Ok(()),
@@ -64,7 +62,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
     }
 }
 
-/// A record's data from its words: as its type is written, or as RFC 3597 §5 writes any type.
+/// Parses record data in its type's presentation format or in the generic format of RFC 3597 §5.
 pub(super) fn parse_rdata(
     type_code: u16,
     tokens: &mut TokenCursor<'_, '_>,
@@ -77,7 +75,8 @@ pub(super) fn parse_rdata(
     if is_generic {
         tokens.next();
         put_generic_rdata(tokens, &mut wire)?;
-        // What others find in bytes that nothing here reads is their affair: BIND, NSD and Knot differ on it.
+        // Validate generic data only for the types that lictor interprets. BIND, NSD and Knot
+        // disagree about the others.
         let is_interpreted = matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33 | DNAME);
         if is_interpreted
             && layout.is_some_and(|layout| !wire::matches_layout(layout.fields, &wire))
@@ -104,7 +103,7 @@ pub(super) fn parse_rdata(
     })
 }
 
-/// The bytes of data that hickory does not know.
+/// Returns the raw bytes of `RData::Unknown`, or `None` for data that hickory has decoded.
 pub(super) fn opaque_rdata(data: &RData) -> Option<&[u8]> {
     match data {
         RData::Unknown { rdata, .. } => Some(&rdata.anything),
@@ -112,13 +111,14 @@ pub(super) fn opaque_rdata(data: &RData) -> Option<&[u8]> {
     }
 }
 
-/// The type that a signature is for (RFC 4034 §3.1.1).
+/// Returns the Type Covered field of an RRSIG record (RFC 4034 §3.1.1).
 pub(super) fn type_covered(signature: &RData) -> Option<u16> {
     let (type_code, _) = opaque_rdata(signature)?.split_first_chunk::<2>()?;
     Some(u16::from_be_bytes(*type_code))
 }
 
-/// The domain name that data of one name consists of, for types that hickory does not know.
+/// Returns the target of a CNAME, or of an undecoded record whose data is one name, such as a
+/// DNAME.
 pub(super) fn target_name(data: &RData) -> Option<Name> {
     match data {
         RData::CNAME(name) => Some(name.0.clone()),
@@ -126,11 +126,12 @@ pub(super) fn target_name(data: &RData) -> Option<Name> {
     }
 }
 
-/// Bytes as hickory's data. What it does not read, or would write in other bytes, stays bytes.
+/// Decodes wire-format data with hickory. Data that hickory cannot decode, or would re-encode
+/// differently, is kept as raw bytes.
 pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Option<RData> {
     let record_type = RecordType::from(type_code);
     let decoded = RData::read(&mut BinDecoder::new(wire), record_type, Restrict::new(length)).ok();
-    // RFC 1035's types and their like have one form, that hickory reads and writes as it is.
+    // hickory round-trips A, NS, CNAME, SOA, PTR, MX, TXT, AAAA and SRV unchanged.
     if matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33) {
         return decoded;
     }
@@ -145,7 +146,7 @@ pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Optio
     }))
 }
 
-/// `\# LENGTH HEX…`, whose first word was read.
+/// Parses generic record data, `\# LENGTH HEX…`. The caller has consumed the `\#`.
 fn put_generic_rdata(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
@@ -162,7 +163,7 @@ fn put_generic_rdata(
     Err(ZoneSyntaxError::new(length.offset, text))
 }
 
-/// Adds one field's bytes.
+/// Parses one field and appends it to `wire`.
 fn put_field(
     field: RdataField,
     tokens: &mut TokenCursor<'_, '_>,
@@ -270,7 +271,7 @@ fn put_u8(
     Ok(())
 }
 
-/// A number of 8 bits that may be written as a mnemonic.
+/// Appends an 8-bit value that is given as a number or a mnemonic.
 fn put_u8_or_mnemonic(
     token: ZoneToken<'_>,
     field_name: &str,
@@ -284,7 +285,7 @@ fn put_u8_or_mnemonic(
     Ok(())
 }
 
-/// A string with its length before it.
+/// Appends a length-prefixed character string.
 pub(super) fn put_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let bytes = token::parse_string(token, usize::from(u8::MAX))?;
     wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
@@ -292,7 +293,7 @@ pub(super) fn put_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(),
     Ok(())
 }
 
-/// A string, or two where quotes begin after a `=`, as BIND and NSD read `a="b c"`.
+/// Appends a TXT token. `a="b c"` becomes the two strings `a=` and `b c`, as in BIND and NSD.
 fn put_txt_token(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let pair = token.raw.strip_suffix('"').and_then(|raw| raw.split_once("=\""));
     let Some((before, quoted)) = pair.filter(|_| !token.is_quoted) else {
@@ -315,7 +316,7 @@ fn put_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSynta
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
-/// Hexadecimal digits; a word may end in the middle of a byte.
+/// Decodes the remaining tokens as hexadecimal. A byte may be split across two tokens.
 fn put_hex(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let offset = tokens.offset();
     let mut high: Option<u8> = None;
@@ -383,7 +384,7 @@ fn put_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(),
 
 const DNAME: u16 = 39;
 
-/// RFC 4034 §A.1 and the registry.
+/// DNSSEC algorithm mnemonics, from RFC 4034 §A.1 and the IANA registry.
 const ALGORITHMS: &[(&str, u8)] = &[
     ("RSAMD5", 1),
     ("DH", 2),
@@ -405,7 +406,7 @@ const ALGORITHMS: &[(&str, u8)] = &[
     ("PRIVATEOID", 254),
 ];
 
-/// RFC 4398 §2.1.
+/// Certificate type mnemonics (RFC 4398 §2.1).
 pub(super) const CERT_TYPES: &[(&str, u16)] = &[
     ("PKIX", 1),
     ("SPKI", 2),

@@ -1,4 +1,4 @@
-//! Zones and their faults → the texts that tests compare.
+//! Formats zones and their parse errors for comparison in tests.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use crate::zone::token::{format_labels, format_name};
 use crate::zone::tree::NameTree;
 use crate::zone::{Rrset, ZoneParseError, layout};
 
-/// All records in the order of their names, as a listing.
+/// Lists all records of a zone, sorted by name.
 pub fn format_zone(zone: &StaticZone) -> String {
     let mut text = format!("zone {}, {} names\n", format_name(zone.apex()), zone.name_count());
     let mut path: Vec<Vec<u8>> = zone.apex().iter().rev().map(<[u8]>::to_vec).collect();
@@ -40,7 +40,7 @@ fn format_subtree(node: &NameTree<NodeRrsets>, path: &mut Vec<Vec<u8>>, text: &m
     }
 }
 
-/// What is wrong with a zone.
+/// Formats the warnings and errors of a rejected zone.
 pub fn format_parse_error(failure: &ZoneParseError) -> String {
     let warnings = failure.warnings.iter().cloned().chain(failure.anomalies.warnings());
     let warnings = warnings.map(|warning| format!("warning: {warning}\n"));
@@ -55,7 +55,7 @@ pub(super) fn format_rrset(prefix: &str, owner: &str, set: &Rrset) -> String {
     lines.collect()
 }
 
-/// Data in words where they are simple, else every byte of it.
+/// Formats common record types as text, and all others as hexadecimal bytes.
 pub(super) fn format_test_rdata(data: &RData) -> String {
     match data {
         RData::A(address) => address.to_string(),
@@ -98,7 +98,7 @@ pub(super) fn format_test_rdata(data: &RData) -> String {
             for byte in &bytes {
                 write!(digits, "{byte:02x}").unwrap();
             }
-            // Whether hickory knows the type: what it does not is sent as it is.
+            // Mark the types that hickory decoded. It sends all other types as raw bytes.
             let known = if matches!(other, RData::Unknown { .. }) { "" } else { " known" };
             format!("\\# {} {digits}{known}", bytes.len()).trim_end().to_owned()
         }

@@ -1,8 +1,8 @@
-//! `$GENERATE RANGE OWNER [TTL] [CLASS] TYPE DATA` → records, as BIND makes them.
+//! Expands BIND's `$GENERATE RANGE OWNER [TTL] [CLASS] TYPE DATA` directive into records.
 //!
-//! `$` is the number of the step, `${OFFSET,WIDTH,BASE}` that number moved, padded with zeros to a width,
-//! and written in base `d`, `o`, `x`, `X`, or as nibbles with dots between, lowest first (`n`, `N`); `\$`
-//! and `$$` are a dollar sign.
+//! `$` is replaced by the iterator value. `${OFFSET,WIDTH,BASE}` adds an offset to the value,
+//! zero-pads it to a width, and formats it in base `d`, `o`, `x` or `X`, or as dot-separated
+//! nibbles, least significant first (`n`, `N`). `\$` and `$$` are a literal dollar sign.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ use crate::zone::lexer::{ZoneLexer, ZoneSyntaxError, ZoneToken};
 use crate::zone::reader::{FileContext, ZoneReader, is_class};
 use crate::zone::token;
 
-/// Makes the records. The first step that makes none ends it.
+/// Expands a `$GENERATE` directive into records, stopping at the first error.
 pub(super) fn expand(
     reader: &mut ZoneReader<'_>,
     context: &mut FileContext,
@@ -49,12 +49,11 @@ pub(super) fn expand(
     Ok(())
 }
 
-/// `FIRST-LAST[/STEP]`
+/// The range of a `$GENERATE` directive, written `FIRST-LAST[/STEP]`.
 struct GenerateRange {
     first: u32,
-    /// No number is greater.
+    /// Inclusive upper bound.
     last: u32,
-    /// From one number to the next.
     step: u32,
 }
 
@@ -82,7 +81,7 @@ impl GenerateRange {
     }
 }
 
-/// The line that is repeated, as it is written.
+/// Joins the remaining tokens into the record template, preserving quotes and escapes.
 fn read_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxError> {
     let at = tokens.offset();
     let mut line = requote(tokens.require("an owner")?);
@@ -95,7 +94,7 @@ fn read_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxE
         }
     };
     let first = tokens.require("data")?;
-    // BIND takes data of several fields in one pair of quotes.
+    // BIND accepts several data fields inside one pair of quotes.
     let is_string = layout::by_mnemonic(mnemonic)
         .and_then(|layout| layout.fields.first())
         .is_some_and(|field| matches!(field, RdataField::String | RdataField::Strings));
@@ -123,39 +122,29 @@ fn requote(token: ZoneToken<'_>) -> String {
     if token.is_quoted { format!("\"{}\"", token.raw) } else { token.raw.to_owned() }
 }
 
-/// A part of a template.
 enum GenerateSegment {
-    /// The same in every step.
     Text(String),
     Number {
-        /// What is added to it.
+        /// Added to the iterator value.
         offset: i64,
-        /// Characters, at least.
+        /// Minimum width in characters.
         width: usize,
-        /// How it is written.
         base: NumberFormat,
     },
 }
 
-/// How a number is written.
 #[derive(Clone, Copy)]
 enum NumberFormat {
-    /// In tens.
     Decimal,
-    /// In eights.
     Octal,
-    /// In sixteens, `a` or `A`.
     Hex(HexCase),
-    /// Hexadecimal digits from the lowest, with dots between.
+    /// Dot-separated hexadecimal digits, least significant first.
     Nibbles(HexCase),
 }
 
-/// How digits above nine are written.
 #[derive(Clone, Copy)]
 enum HexCase {
-    /// `a`
     Lower,
-    /// `A`
     Upper,
 }
 
@@ -189,7 +178,8 @@ fn parse_template(template: &str, at: u32) -> Result<Vec<GenerateSegment>, ZoneS
     Ok(segments)
 }
 
-/// What follows a `$`, and the rest.
+/// Parses the optional `{OFFSET,WIDTH,BASE}` after a `$`. Returns the segment and the remaining
+/// text.
 fn parse_substitution(text: &str, at: u32) -> Result<(GenerateSegment, &str), ZoneSyntaxError> {
     let Some(modifier) = text.strip_prefix('{') else {
         return Ok((
@@ -247,7 +237,7 @@ impl GenerateSegment {
     }
 }
 
-/// Digits from the lowest, with dots between; the width counts both.
+/// Writes dot-separated hexadecimal digits, least significant first. `width` includes the dots.
 fn write_nibbles(number: u64, width: usize, case: HexCase, line: &mut String) {
     let (mut rest, mut left) = (number, width);
     loop {
@@ -262,7 +252,7 @@ fn write_nibbles(number: u64, width: usize, case: HexCase, line: &mut String) {
         }
         line.push('.');
         left = left.saturating_sub(1);
-        // A dot where the width ends would leave an empty label.
+        // A trailing dot would produce an empty label.
         if rest == 0 && left == 0 {
             line.pop();
             return;
@@ -270,5 +260,5 @@ fn write_nibbles(number: u64, width: usize, case: HexCase, line: &mut String) {
     }
 }
 
-/// Greatest number of a range, as BIND's.
+/// Maximum value in a `$GENERATE` range, as in BIND.
 const NUMBER_MAX: u32 = 0x7FFF_FFFF;

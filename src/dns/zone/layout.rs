@@ -1,6 +1,7 @@
-//! Types and the fields of their data: one table that both forms are read by, text and RFC 3597 bytes.
+//! Defines the fields of each record type. The table is used for both text and generic (RFC 3597)
+//! record data.
 
-/// A record type that can be written by name.
+/// The mnemonic, type code and data fields of a record type.
 #[derive(Debug)]
 pub(super) struct RdataLayout {
     pub(super) mnemonic: &'static str,
@@ -8,79 +9,75 @@ pub(super) struct RdataLayout {
     pub(super) fields: &'static [RdataField],
 }
 
-/// A field of a record's data.
+/// The kind of a field in record data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RdataField {
     Name,
-    /// An IPv4 address.
     Ipv4,
-    /// An IPv6 address.
     Ipv6,
-    /// A number of 8 bits and what it is called.
+    /// An 8-bit integer. The string is the field's name in error messages.
     U8(&'static str),
-    /// A number of 16 bits.
     U16(&'static str),
-    /// A number of 32 bits.
     U32(&'static str),
-    /// Seconds in 32 bits, with units or without.
+    /// A 32-bit duration in seconds, optionally written with units such as `1h30m`.
     Seconds(&'static str),
-    /// A DNSSEC algorithm: its number or mnemonic (RFC 4034 §A.1).
+    /// A DNSSEC algorithm number or mnemonic (RFC 4034 §A.1).
     Algorithm,
-    /// A kind of certificate: its number or mnemonic (RFC 4398 §2.1).
+    /// A certificate type number or mnemonic (RFC 4398 §2.1).
     CertType,
     /// A string of at most 255 bytes.
     String,
-    /// One string or more, to the end.
+    /// One or more strings that fill the rest of the record.
     Strings,
-    /// A property's tag: letters and digits, with their number before them (RFC 8659 §4.1).
+    /// A length-prefixed alphanumeric CAA property tag (RFC 8659 §4.1).
     CaaTag,
-    /// A string to the end, of any length.
+    /// A string without a length prefix that fills the rest of the record.
     Text,
-    /// Hexadecimal digits in any number of words, to the end.
+    /// Hexadecimal data that fills the rest of the record and may contain whitespace.
     Hex,
-    /// Base 64 in any number of words, to the end.
+    /// Base64 data that fills the rest of the record and may contain whitespace.
     Base64,
-    /// So many bytes, in pairs of digits with dashes between (RFC 7043).
+    /// An EUI of the given length in bytes, written as dash-separated hexadecimal pairs (RFC 7043).
     Eui(usize),
-    /// Type mnemonics, to the end (RFC 4034 §4.1.2).
+    /// A list of type mnemonics that fills the rest of the record (RFC 4034 §4.1.2).
     TypeBitmap,
-    /// A place on the earth (RFC 1876).
+    /// A geographic location (RFC 1876).
     Location,
-    /// Parameters of a service, to the end (RFC 9460 §2.1).
+    /// SVCB parameters that fill the rest of the record (RFC 9460 §2.1).
     SvcParams,
-    /// Prefixes of addresses, to the end (RFC 3123).
+    /// Address prefixes that fill the rest of the record (RFC 3123).
     AplPrefixes,
-    /// A gateway with its kind, algorithm and key, to the end (RFC 4025).
+    /// The gateway type, algorithm, gateway and key of an IPSECKEY record (RFC 4025).
     IpsecGateway,
-    /// 64 bits of an address (RFC 6742).
+    /// A 64-bit ILNP locator or node identifier (RFC 6742).
     Locator,
-    /// An address of OSI, to the end (RFC 1706).
+    /// An OSI address that fills the rest of the record (RFC 1706).
     Nsap,
-    /// A protocol and its services, to the end (RFC 1035 §3.4.2).
+    /// The protocol and port bitmap of a WKS record (RFC 1035 §3.4.2).
     WksServices,
-    /// A type's mnemonic or number.
+    /// A record type, written as a mnemonic or as `TYPEn`.
     Type,
-    /// Type mnemonics as they were written before RFC 3755, to the end.
+    /// The type bitmap of an NXT record, obsoleted by RFC 3755.
     NxtBitmap,
     /// Seconds since 1970, written as a date (RFC 4034 §3.2).
     Timestamp,
-    /// A salt in hexadecimal digits, with its length before it (RFC 5155 §3.3).
+    /// A length-prefixed salt, written in hexadecimal (RFC 5155 §3.3).
     Salt,
-    /// A hash in base 32, with its length before it (RFC 5155 §3.3).
+    /// A length-prefixed hash, written in base32 (RFC 5155 §3.3).
     Hash,
 }
 
-/// The layout that a mnemonic names, in any case.
+/// Looks up a layout by its mnemonic, ignoring case.
 pub(super) fn by_mnemonic(mnemonic: &str) -> Option<&'static RdataLayout> {
     LAYOUTS.iter().find(|layout| layout.mnemonic.eq_ignore_ascii_case(mnemonic))
 }
 
-/// The layout of a type's number, if its data can be written as text.
+/// Looks up a layout by type code. Returns `None` if the type has no supported text format.
 pub(super) fn by_code(type_code: u16) -> Option<&'static RdataLayout> {
     LAYOUTS.iter().find(|layout| layout.type_code == type_code)
 }
 
-/// The number of a type as it is written: a mnemonic, or `TYPEn` (RFC 3597 §5).
+/// Parses a type mnemonic or `TYPEn` (RFC 3597 §5).
 pub(super) fn parse_type_code(mnemonic: &str) -> Option<u16> {
     if let Some(layout) = by_mnemonic(mnemonic) {
         return Some(layout.type_code);
@@ -92,14 +89,14 @@ pub(super) fn parse_type_code(mnemonic: &str) -> Option<u16> {
     digits.parse().ok().filter(|_| is_number)
 }
 
-/// A type's word: its mnemonic, or `TYPEn`.
+/// Formats a type code as its mnemonic, or as `TYPEn` if it has none.
 pub(super) fn format_type_code(type_code: u16) -> String {
     let mnemonic = by_code(type_code).map(|layout| layout.mnemonic);
     mnemonic.map_or_else(|| format!("TYPE{type_code}"), str::to_owned)
 }
 
-/// Whether a type is about questions or messages and never part of a zone (RFC 6895 §3.1). NSD and Knot load such
-/// records, but an answer with one could not be read.
+/// Returns whether this is a query type or meta-type, which never appears in a zone (RFC 6895 §3.1).
+/// NSD and Knot load such records, but clients could not parse an answer that contains one.
 pub(super) fn is_meta_type(type_code: u16) -> bool {
     matches!(type_code, 0 | 41 | 128..=255)
 }
@@ -135,7 +132,7 @@ const RRSIG_FIELDS: &[RdataField] = &[
     F::Base64,
 ];
 
-/// The types, the frequent ones first.
+/// The supported record types, most common first.
 const LAYOUTS: &[RdataLayout] = &[
     layout("A", 1, &[F::Ipv4]),
     layout("AAAA", 28, &[F::Ipv6]),

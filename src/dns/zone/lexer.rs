@@ -1,22 +1,22 @@
-//! Text → entries of words (RFC 1035 §5.1): a line each, or several in parentheses.
+//! Splits zone file text into entries of tokens (RFC 1035 §5.1).
+//!
+//! An entry is one line, or several lines joined by parentheses.
 
 use lictor_base::model::limits::ZONE_ENTRY_TOKENS_MAX;
 
-/// A word of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ZoneToken<'t> {
-    /// Offset of its first byte in the text.
+    /// Byte offset of the token in the source text.
     pub(super) offset: u32,
-    /// As it is written, escapes and all, without the quotes around it.
+    /// The token's text without surrounding quotes. Escapes are not decoded.
     pub(super) raw: &'t str,
-    /// Whether quotes were around it.
     pub(super) is_quoted: bool,
 }
 
-/// Something that is wrong at a place of the text at hand.
+/// A syntax error in the file being parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ZoneSyntaxError {
-    /// Offset in the text.
+    /// Byte offset in the source text.
     pub(super) offset: u32,
     pub(super) message: String,
     pub(super) hint: Option<String>,
@@ -27,43 +27,41 @@ impl ZoneSyntaxError {
         Self { offset, message: text.into(), hint: None }
     }
 
-    /// The trouble with a piece of advice.
     pub(super) fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 }
 
-/// An entry: a directive or a record.
+/// The tokens of one directive or record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ZoneEntry<'t> {
-    /// Whether it begins with a blank, which stands for the owner before.
+    /// Whether the line begins with whitespace, which means that the previous owner name applies.
     pub(super) is_indented: bool,
-    /// Its words, at least one.
+    /// Never empty.
     pub(super) tokens: Vec<ZoneToken<'t>>,
-    /// Offset of the end of its last word.
+    /// Byte offset of the end of the last token.
     pub(super) end: u32,
 }
 
-/// Reads a text once, from its start to its end.
+/// A single-pass tokenizer for zone files.
 #[derive(Debug)]
 pub(super) struct ZoneLexer<'t> {
     text: &'t str,
-    /// Offset of the next byte.
+    /// Offset of the next unread byte.
     position: usize,
 }
 
 impl<'t> ZoneLexer<'t> {
-    /// At the start of a text.
     pub(super) fn new(text: &'t str) -> Self {
         Self { text, position: 0 }
     }
 
-    /// The next entry; nothing at the end. Trouble concerns one entry, and the next call reads the one
-    /// after it.
+    /// Returns the next entry, or `None` at the end of the input. After an error, the next call
+    /// resumes at the following entry.
     pub(super) fn next_entry(&mut self) -> Option<Result<ZoneEntry<'t>, ZoneSyntaxError>> {
         let mut entry = ZoneEntry::default();
         let mut first_error: Option<ZoneSyntaxError> = None;
-        // Parentheses within parentheses mean nothing more, but have to be closed.
+        // Nested parentheses have no extra meaning, but must be balanced.
         let (mut depth, mut opened) = (0_usize, 0_usize);
         let mut line = self.position;
         loop {
@@ -124,7 +122,7 @@ impl<'t> ZoneLexer<'t> {
         }
     }
 
-    /// A word, whose first byte is there.
+    /// Reads one token. The input must not be exhausted.
     fn read_token(&mut self) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let start = self.position;
         if self.peek() == Some(b'"') {
@@ -135,7 +133,7 @@ impl<'t> ZoneLexer<'t> {
         let mut previous = b' ';
         while let Some(byte) = self.peek() {
             match byte {
-                // RFC 9460 §2.1: `key="value"` is one word.
+                // RFC 9460 §2.1: `key="value"` is a single token.
                 b'"' if previous == b'=' => self.skip_quoted()?,
                 b' ' | b'\t' | b'\r' | b'\n' | b';' | b'(' | b')' | b'"' => break,
                 b'\\' => self.skip_escape()?,
@@ -147,7 +145,6 @@ impl<'t> ZoneLexer<'t> {
         Ok(ZoneToken { offset: to_offset(start), raw, is_quoted: false })
     }
 
-    /// Passes a quoted string.
     fn skip_quoted(&mut self) -> Result<(), ZoneSyntaxError> {
         let start = self.position;
         self.position += 1;
@@ -166,14 +163,14 @@ impl<'t> ZoneLexer<'t> {
                     self.position += 1;
                     return Ok(());
                 }
-                // Within quotes the escaped byte may be the line's end, as in BIND and NSD.
+                // Inside quotes, a backslash may escape a newline, as in BIND and NSD.
                 Some(b'\\') => self.position = self.text.len().min(self.position + 2),
                 Some(_) => self.position += 1,
             }
         }
     }
 
-    /// Passes a backslash and the byte after it, whatever that is.
+    /// Skips a backslash and the byte that it escapes.
     fn skip_escape(&mut self) -> Result<(), ZoneSyntaxError> {
         let start = self.position;
         self.position += 1;
@@ -200,7 +197,7 @@ impl<'t> ZoneLexer<'t> {
     }
 }
 
-/// An offset as marks hold it; texts are far shorter than 4 GiB.
+/// Converts an offset to `u32`. Zone files are far smaller than 4 GiB.
 fn to_offset(offset: usize) -> u32 {
     u32::try_from(offset).unwrap_or(u32::MAX)
 }

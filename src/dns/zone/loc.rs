@@ -1,10 +1,10 @@
-//! LOC words ⇄ bytes (RFC 1876): latitude, longitude, altitude, size and precisions.
+//! Parses and formats LOC records (RFC 1876): latitude, longitude, altitude, size and precision.
 
 use crate::zone::field::TokenCursor;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::token;
 
-/// Adds the 16 bytes of a place on the earth.
+/// Parses a LOC record and appends its 16 bytes.
 pub(super) fn put_loc(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
@@ -12,7 +12,8 @@ pub(super) fn put_loc(
     let latitude = parse_angle(tokens, "latitude", 90, ["N", "S"])?;
     let longitude = parse_angle(tokens, "longitude", 180, ["E", "W"])?;
     let altitude = parse_altitude(tokens.require("an altitude")?)?;
-    // RFC 1876 §3: 1 m, 10,000 m and 10 m where nothing is said.
+    // RFC 1876 §3: size, horizontal precision and vertical precision default to 1 m, 10,000 m and
+    // 10 m.
     let mut sizes = [0x12, 0x16, 0x13];
     for size in &mut sizes {
         match tokens.next() {
@@ -20,7 +21,7 @@ pub(super) fn put_loc(
             None => break,
         }
     }
-    // RFC 1876 §2: version 0.
+    // RFC 1876 §2: the version field is 0.
     wire.push(0);
     wire.extend(sizes);
     wire.extend(latitude.to_be_bytes());
@@ -29,7 +30,7 @@ pub(super) fn put_loc(
     Ok(())
 }
 
-/// The 16 bytes of a place on the earth as words; nothing where they are of another version.
+/// Formats LOC data as text. Returns `None` if it is malformed or its version is not 0.
 pub(super) fn format_loc(bytes: &[u8]) -> Option<String> {
     let [0, sizes @ .., _, _, _, _, _, _, _, _, _, _, _, _] = bytes else { return None };
     let (coordinates, _) = bytes.get(4..)?.as_chunks::<4>();
@@ -53,10 +54,10 @@ fn format_angle(angle: u32, degrees_max: u32, [positive, negative]: [&str; 2]) -
         .then(|| format!("{degrees} {minutes} {seconds}.{thousandths:03} {direction}"))
 }
 
-/// Metres, with centimetres where there are any.
+/// Formats a size or precision in metres, with two decimals if it has a fractional part.
 fn format_precision(size: u8) -> Option<String> {
     let (digit, power) = (u64::from(size >> 4), u32::from(size & 0xF));
-    // RFC 1876 §2: both are decimal digits.
+    // RFC 1876 §2: the base and the exponent must each be in 0..=9.
     let is_size = digit <= 9 && power <= 9;
     let centimetres = digit * 10_u64.checked_pow(power)?;
     let (metres, part) = (centimetres / 100, centimetres % 100);
@@ -64,7 +65,8 @@ fn format_precision(size: u8) -> Option<String> {
     is_size.then_some(text)
 }
 
-/// Degrees, minutes and seconds up to the letter of a direction, as thousandths of a second from 2^31.
+/// Parses degrees, optional minutes and seconds, and a compass direction. Returns thousandths of an
+/// arcsecond, offset by 2^31.
 fn parse_angle(
     tokens: &mut TokenCursor<'_, '_>,
     field_name: &str,
@@ -105,7 +107,7 @@ fn parse_angle(
     }
 }
 
-/// Metres above the sea, as centimetres from 100,000 m below.
+/// Parses an altitude in metres. Returns centimetres above a base 100,000 m below sea level.
 fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let altitude = match metres.strip_prefix('-') {
@@ -118,7 +120,8 @@ fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
     })
 }
 
-/// Metres as a digit and a power of ten of centimetres.
+/// Parses a size in metres. Returns centimetres encoded as a digit (high nibble) and a power of ten
+/// (low nibble).
 fn parse_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let centimetres = parse_fixed_point(metres, 2).filter(|centimetres| *centimetres <= SIZE_MAX);
@@ -134,7 +137,7 @@ fn parse_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
     Ok(u8::try_from(digit).unwrap_or(9) << 4 | power)
 }
 
-/// A number with at most so many digits after its point, in units of the last of them.
+/// Parses a decimal number with at most `digits` fractional digits, and scales it by 10^`digits`.
 fn parse_fixed_point(text: &str, digits: usize) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -144,14 +147,14 @@ fn parse_fixed_point(text: &str, digits: usize) -> Option<u64> {
     format!("{whole}{part:0<digits$}").parse().ok()
 }
 
-/// The equator and the prime meridian.
+/// The encoded angle of the equator and of the prime meridian.
 const ANGLE_ZERO: u32 = 1 << 31;
 
-/// A degree in thousandths of a second.
+/// One degree in thousandths of an arcsecond.
 const DEGREE: u32 = 3_600_000;
 
-/// The sea's surface, in centimetres above the lowest place that can be said.
+/// Sea level in centimetres above the lowest representable altitude.
 const SEA_LEVEL: u64 = 10_000_000;
 
-/// Greatest size, in centimetres.
+/// Maximum size or precision in centimetres.
 const SIZE_MAX: u64 = 9_000_000_000;

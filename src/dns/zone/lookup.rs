@@ -1,4 +1,5 @@
-//! Question × StaticZone → Found: RFC 1034 §4.3.2 with RFC 4592's wildcards and RFC 6672's DNAME.
+//! Looks up a name and type in a zone (RFC 1034 §4.3.2), with wildcards (RFC 4592) and DNAME (RFC
+//! 6672).
 
 use std::borrow::Cow;
 
@@ -13,129 +14,127 @@ use crate::zone::nsec_chain::NsecChain;
 use crate::zone::rrset::{NodeRrsets, Rrset};
 use crate::zone::tree::{NameTree, labels_from_root};
 
-/// A zone as its file states it, or as the catalog has it at one moment.
+/// A zone loaded from a file, or a snapshot of a dynamic zone in the catalog.
 ///
-/// A lookup costs a hash probe for each label of the question that the zone has, one more for a wildcard,
-/// and that again for each alias that it follows; how many names there are does not matter.
+/// A lookup costs one hash probe per label that exists in the zone, plus one for a wildcard, and
+/// repeats this for each CNAME followed. The cost is independent of the size of the zone.
 #[derive(Clone, Debug)]
 pub struct StaticZone {
-    /// The zone's name, as its SOA's owner is spelled.
+    /// The zone's name, in the original case of the SOA's owner.
     apex: Name,
-    /// Labels of the apex.
+    /// Number of labels in the apex.
     apex_labels: usize,
-    /// The apex and the names below it.
+    /// The zone's records, rooted at the apex.
     pub(super) tree: NameTree<NodeRrsets>,
-    /// What denies names and types, where the zone is signed.
+    /// `None` if the zone is unsigned.
     nsec_chain: Option<NsecChain>,
     pub(super) soa: Rrset,
-    /// How long it may be remembered that something is not there.
+    /// The TTL for caching negative answers.
     pub(super) negative_ttl: Ttl,
     pub(super) name_count: usize,
 }
 
-/// What a zone knows about a question.
+/// The result of a lookup in one zone.
 #[derive(Clone, Debug)]
 pub struct ZoneAnswer<'z> {
-    /// Aliases that were followed, for the answer section, in their order.
+    /// The CNAME and DNAME records that were followed, in order, for the answer section.
     pub cname_chain: Vec<ChainRecord<'z>>,
-    /// The name that the end is about: the question's as it was spelled, or what the last step points at.
-    /// Data that a wildcard gave has this owner too (RFC 4592 §3.3.1).
+    /// The name that `outcome` applies to: the query name in its original case, or the last CNAME's
+    /// target. It is also the owner of records synthesized from a wildcard (RFC 4592 §3.3.1).
     pub name: Name,
-    /// What there is at that name.
     pub outcome: ZoneOutcome<'z>,
-    /// What proves all this, once [`StaticZone::dnssec_proof`] was asked.
+    /// Empty until the caller sets it from [`StaticZone::dnssec_proof`].
     pub proof: DnssecProof<'z>,
 }
 
 impl<'z> ZoneAnswer<'z> {
-    /// What there is at a name, without aliases before it.
+    /// Creates an answer with an empty CNAME chain.
     #[must_use]
     pub fn new(name: Name, outcome: ZoneOutcome<'z>) -> Self {
         Self { cname_chain: Vec::new(), name, outcome, proof: DnssecProof::default() }
     }
 }
 
-/// An alias that was followed, as a record.
+/// A CNAME or DNAME record that a lookup followed.
 #[derive(Clone, Debug)]
 pub struct ChainRecord<'z> {
     pub owner: Name,
-    /// The record's TTL.
     pub ttl: Ttl,
-    /// CNAME or DNAME; a CNAME that a DNAME made is owned.
+    /// `Cow::Owned` for a CNAME synthesized from a DNAME, otherwise borrowed from the zone.
     pub data: Cow<'z, RData>,
 }
 
-/// Where a lookup ends.
+/// The result of a lookup at the last name of the CNAME chain.
 #[derive(Clone, Debug)]
 pub enum ZoneOutcome<'z> {
-    /// Here is the set. For ANY it is one of the name's, the one of the lowest type (RFC 8482 §4.1).
+    /// The matching RRset. For ANY, this is the RRset with the lowest type code (RFC 8482 §4.1).
     Data(&'z Rrset),
-    /// The name is there, or names are below it, but nothing of the type: NOERROR with the SOA.
+    /// The name exists, possibly as an empty non-terminal, but has no records of the queried type.
+    /// The response is NOERROR with the SOA.
     NoData,
-    /// The name is not there: NXDOMAIN with the SOA.
+    /// The name does not exist. The response is NXDOMAIN with the SOA.
     NxDomain,
-    /// The name belongs to a zone below, elsewhere: NOERROR without AA.
+    /// The name is in a delegated child zone. The response is NOERROR without the AA flag.
     Referral(Referral<'z>),
-    /// The name is in no part of this zone; the chain goes on elsewhere, if anywhere.
+    /// The name is outside this zone, so the caller must resolve it elsewhere.
     OutOfZone,
-    /// A DNAME makes a name of more than 255 bytes: YXDOMAIN (RFC 6672 §2.2). The DNAME is the last step.
+    /// DNAME substitution produced a name longer than 255 bytes. The response is YXDOMAIN (RFC 6672 §2.2),
+    /// and the chain ends with the DNAME.
     NameTooLong,
-    /// The steps are all there is to say: NOERROR with them. So it is where the aliases lead back to one
-    /// that was followed, or are more than [`ZONE_CNAME_CHAIN_MAX`], and where a CNAME was asked for, or ANY,
-    /// and a DNAME made one.
+    /// The response is NOERROR with only the CNAME chain. This happens if the chain loops or
+    /// reaches [`ZONE_CNAME_CHAIN_MAX`], or if a CNAME synthesized from a DNAME answers a CNAME or
+    /// ANY query.
     ChainOnly,
 }
 
-/// A delegation: who knows more.
+/// A referral to the name servers of a delegated zone.
 #[derive(Clone, Debug)]
 pub struct Referral<'z> {
-    /// The delegated name, spelled as in the question.
+    /// The delegated name, in the same case as in the query.
     pub cut: Name,
-    /// Its servers, for the authority section.
+    /// The child zone's NS records, for the authority section.
     pub ns: &'z Rrset,
-    /// Proof of its keys, where the zone has it, beside the servers.
+    /// The child zone's DS records, if any, for the authority section.
     pub ds: Option<&'z Rrset>,
-    /// Addresses of servers, of those that this zone has, for the additional section.
+    /// The name server addresses available in this zone, for the additional section.
     pub glue: Vec<GlueRrset<'z>>,
 }
 
-/// Addresses of a server.
+/// The A or AAAA records of a name server.
 #[derive(Clone, Copy, Debug)]
 pub struct GlueRrset<'z> {
     pub owner: &'z Name,
-    /// Its A or AAAA set.
     pub set: &'z Rrset,
 }
 
-/// Where a name stands in the tree.
+/// The result of locating a name in the zone's tree.
 pub(super) enum NameMatch<'z> {
-    /// It is there, maybe without records.
+    /// The name exists, possibly as an empty non-terminal.
     Exact(&'z NameTree<NodeRrsets>),
-    /// It is not there, but a wildcard stands for it.
+    /// The name does not exist, but a wildcard matches it.
     Wildcard(&'z NameTree<NodeRrsets>),
-    /// It, or a name above it, is delegated.
+    /// The name is at or below a delegation.
     Delegated(Delegation<'z>),
-    /// A name above it has a DNAME.
+    /// An ancestor of the name has a DNAME record.
     Dname {
-        /// Labels of that name.
+        /// Number of labels in the DNAME's owner.
         labels: usize,
         set: &'z Rrset,
     },
-    /// Neither it nor a wildcard.
+    /// The name does not exist and no wildcard matches it.
     NotFound,
 }
 
-/// A name with servers of its own.
+/// A zone cut: a name below the apex that has NS records.
 pub(super) struct Delegation<'z> {
-    /// Labels of the name.
+    /// Number of labels in the delegated name.
     labels: usize,
-    /// What there is at the name.
     pub(super) node: &'z NameTree<NodeRrsets>,
     ns: &'z Rrset,
 }
 
 impl StaticZone {
-    /// A zone of a tree that was checked; none without an SOA at the apex.
+    /// Creates a zone from a validated tree. Returns `None` if the apex has no SOA.
     pub(super) fn new(
         apex: Name,
         tree: NameTree<NodeRrsets>,
@@ -144,7 +143,7 @@ impl StaticZone {
     ) -> Option<Self> {
         let soa = tree.value.get(RecordType::SOA)?.clone();
         let RData::SOA(data) = soa.data().first()? else { return None };
-        // RFC 2308 §5.
+        // RFC 2308 §5: negative answers use the lesser of the SOA's TTL and its MINIMUM field.
         let negative_ttl = soa.ttl().min(Ttl(data.minimum));
         let apex_labels = apex.iter().len();
         Some(Self { apex, apex_labels, tree, nsec_chain, soa, negative_ttl, name_count: names })
@@ -155,25 +154,26 @@ impl StaticZone {
         &self.apex
     }
 
-    /// The SOA; its set has that one record.
+    /// Returns the SOA RRset, which has exactly one record.
     #[must_use]
     pub fn soa(&self) -> &Rrset {
         &self.soa
     }
 
-    /// The TTL of the SOA in an answer that says no: the lesser of its own and its minimum (RFC 2308 §5).
+    /// Returns the TTL for negative answers: the lesser of the SOA's TTL and its MINIMUM field (RFC
+    /// 2308 §5).
     #[must_use]
     pub fn negative_ttl(&self) -> Ttl {
         self.negative_ttl
     }
 
-    /// How many names have records.
+    /// Returns the number of names that have records.
     #[must_use]
     pub fn name_count(&self) -> usize {
         self.name_count
     }
 
-    /// Whether a name is the apex or below it.
+    /// Returns whether `name` is at or below the apex.
     #[must_use]
     pub fn covers(&self, name: &Name) -> bool {
         let mut labels = labels_from_root(name);
@@ -181,15 +181,16 @@ impl StaticZone {
             .all(|label| labels.next().is_some_and(|l| l.eq_ignore_ascii_case(label)))
     }
 
-    /// Whether a name stands in the zone's file or above one that does, or leads elsewhere by what stands above it;
-    /// what only a wildcard stands for does not.
+    /// Returns whether `name` exists in the zone, possibly as an empty non-terminal, or is below a
+    /// delegation or DNAME. Wildcard matches are excluded.
     #[must_use]
     pub fn has_name(&self, name: &Name) -> bool {
         self.covers(name)
             && !matches!(self.locate(name), NameMatch::NotFound | NameMatch::Wildcard(_))
     }
 
-    /// What the zone knows about a name and a type. `ANY` is answered with one set.
+    /// Looks up `name` and `qtype`, following CNAMEs within the zone. `ANY` is answered with a
+    /// single RRset.
     #[must_use]
     pub fn lookup(&self, name: &Name, qtype: RecordType) -> ZoneAnswer<'_> {
         let mut answer = ZoneAnswer::new(name.clone(), ZoneOutcome::ChainOnly);
@@ -199,15 +200,15 @@ impl StaticZone {
                     answer.outcome = outcome;
                     return answer;
                 }
-                // The end that was put in before stays where the chain has none.
+                // A looping or overlong chain keeps the initial outcome, `ChainOnly`.
                 None if is_looping_or_too_long(&answer) => return answer,
                 None => {}
             }
         }
     }
 
-    /// The A and AAAA sets that stand at exactly this name, those below a cut too: what helps to use a
-    /// record that points at it.
+    /// Returns the A and AAAA RRsets at exactly `name`, even below a zone cut, for use as glue or
+    /// additional records.
     pub fn addresses(&self, name: &Name) -> impl Iterator<Item = &Rrset> {
         let mut node = self.covers(name).then_some(&self.tree);
         for label in labels_from_root(name).skip(self.apex_labels) {
@@ -216,12 +217,13 @@ impl StaticZone {
         node.into_iter().flat_map(|node| node.value.addresses())
     }
 
-    /// Every set with its owner, folded but for the apex' own labels, in no order.
+    /// Iterates over all RRsets and their owners in arbitrary order. Labels below the apex are in
+    /// lower case.
     pub fn rrsets(&self) -> impl Iterator<Item = (Name, &Rrset)> {
         let mut pending = vec![(self.apex.clone(), &self.tree)];
         let names = std::iter::from_fn(move || {
             let (owner, node) = pending.pop()?;
-            // The tree was grown from names, so that each path in it is one.
+            // The tree was built from valid names, so `Name::from_labels` cannot fail.
             pending.extend(node.children().filter_map(|(label, below)| {
                 let labels = std::iter::once(label).chain(owner.iter());
                 Some((Name::from_labels(labels).ok()?, below))
@@ -231,23 +233,24 @@ impl StaticZone {
         names.flatten()
     }
 
-    /// The NSEC or NSEC3 sets of a signed zone with their signatures, which [`StaticZone::rrsets`] leaves out.
+    /// Iterates over the NSEC or NSEC3 RRsets and their signatures, which [`StaticZone::rrsets`]
+    /// omits.
     pub fn nsec_rrsets(&self) -> impl Iterator<Item = (Name, &Rrset)> {
         let links = self.nsec_chain.iter().flat_map(|nsec_chain| &nsec_chain.links);
         links.flat_map(|link| link.rrsets.0.iter().map(|set| (link.owner.clone(), set)))
     }
 
-    /// The apex and all below it.
     pub(super) fn tree(&self) -> &NameTree<NodeRrsets> {
         &self.tree
     }
 
-    /// What denies names and types, where the zone is signed.
+    /// Returns `None` if the zone is unsigned.
     pub(super) fn nsec_chain(&self) -> Option<&NsecChain> {
         self.nsec_chain.as_ref()
     }
 
-    /// Looks at the name at hand: an end, or one more step and another name.
+    /// Looks up `answer.name`. Returns the outcome, or `None` after following a CNAME or DNAME and
+    /// updating `answer`.
     fn lookup_step<'z>(
         &'z self,
         answer: &mut ZoneAnswer<'z>,
@@ -258,7 +261,7 @@ impl StaticZone {
         }
         let node = match self.locate(&answer.name) {
             NameMatch::NotFound => return Some(ZoneOutcome::NxDomain),
-            // RFC 4035 §3.1.4.1: what proves a delegation stands above it.
+            // RFC 4035 §3.1.4.1: the parent zone answers DS queries for a delegated name.
             NameMatch::Delegated(cut)
                 if qtype == RecordType::DS && cut.labels == answer.name.iter().len() =>
             {
@@ -285,7 +288,8 @@ impl StaticZone {
         if let Some(set) = matching {
             return Some(ZoneOutcome::Data(set));
         }
-        // RFC 4035 §2.5: a CNAME has an NSEC record beside it, and does not stand for that.
+        // RFC 4035 §2.5: a CNAME's owner has its own NSEC record, so NSEC queries do not follow the
+        // CNAME.
         let cname = sets.get(RecordType::CNAME).filter(|_| qtype != RecordType::NSEC);
         let Some(cname) = cname else { return Some(ZoneOutcome::NoData) };
         let Some(data @ RData::CNAME(target)) = cname.data().first() else {
@@ -296,13 +300,12 @@ impl StaticZone {
         None
     }
 
-    /// The NSEC set of a name.
     fn nsec_at(&self, name: &Name) -> Option<&Rrset> {
         let (link, is_at_name) = self.nsec_chain.as_ref()?.find_covering(name)?;
         link.rrsets.get(RecordType::NSEC).filter(|_| is_at_name)
     }
 
-    /// Walks down to a name of the zone.
+    /// Walks the tree from the apex to `name`, stopping at a delegation or DNAME.
     pub(super) fn locate(&self, name: &Name) -> NameMatch<'_> {
         let mut node = &self.tree;
         let mut labels = self.apex_labels;
@@ -319,7 +322,7 @@ impl StaticZone {
             }
             match node.child(label) {
                 Some(next) => node = next,
-                // RFC 4592 §3.3.1: the wildcard of the closest name above, and no other.
+                // RFC 4592 §3.3.1: only the wildcard directly below the closest encloser can match.
                 None => return node.child(b"*").map_or(NameMatch::NotFound, NameMatch::Wildcard),
             }
             labels += 1;
@@ -342,8 +345,8 @@ impl StaticZone {
     }
 }
 
-/// Follows a DNAME: the labels below its owner before its target (RFC 6672 §2.2), told as a CNAME of the
-/// same TTL (§3.1).
+/// Replaces the DNAME's owner in `answer.name` with its target (RFC 6672 §2.2), and adds a
+/// synthesized CNAME with the same TTL (§3.1). Returns `None` if the lookup should continue.
 fn follow_dname<'z>(
     answer: &mut ZoneAnswer<'z>,
     labels: usize,
@@ -352,7 +355,7 @@ fn follow_dname<'z>(
     let Some(data) = set.data().first() else { return Some(ZoneOutcome::NoData) };
     let Some(target) = target_name(data) else { return Some(ZoneOutcome::NoData) };
     let owner = name_suffix(&answer.name, labels);
-    // A chain may come through one DNAME again; it is told once.
+    // A chain may pass through the same DNAME repeatedly. Include the record only once.
     if !answer.cname_chain.iter().any(|step| step.owner == owner && *step.data == *data) {
         answer.cname_chain.push(ChainRecord { owner, ttl: set.ttl(), data: Cow::Borrowed(data) });
     }
@@ -366,16 +369,15 @@ fn follow_dname<'z>(
     None
 }
 
-/// Whether following the chain would not end.
 fn is_looping_or_too_long(answer: &ZoneAnswer<'_>) -> bool {
     let cnames = answer.cname_chain.iter().filter(|step| matches!(&*step.data, RData::CNAME(_)));
     let mut cnames = cnames.enumerate();
     cnames.any(|(index, step)| ZONE_CNAME_CHAIN_MAX <= index + 1 || step.owner == answer.name)
 }
 
-/// So many labels at the end of a name.
+/// Returns the last `labels` labels of `name`.
 pub(super) fn name_suffix(name: &Name, labels: usize) -> Name {
     let above = name.iter().len().saturating_sub(labels);
-    // A part of a name is a name.
+    // A suffix of a valid name is valid, so this cannot fail.
     Name::from_labels(name.iter().skip(above)).unwrap_or_default()
 }

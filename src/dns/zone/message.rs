@@ -1,7 +1,7 @@
 //! Decodes a DNS message without changing or rejecting record data that a zone can hold.
 //!
-//! hickory's own decoder rejects a whole message for a SIG record, empty data or a long CAA tag, normalizes some
-//! data, and leaves compression pointers in the types that it does not know.
+//! hickory's own decoder rejects a whole message for a SIG record, empty data or a long CAA tag,
+//! normalizes some data, and leaves compression pointers in the types that it does not know.
 
 use hickory_proto::op::{Edns, Header, Message, Query};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
@@ -53,7 +53,8 @@ fn decode_record(message: &[u8], decoder: &mut BinDecoder<'_>) -> Option<Record>
         decoder.read_slice(start).ok()?;
         return Record::read(&mut decoder).ok();
     }
-    // Malformed data passes through too, except for the types that answers are built from: `decode` rejects those.
+    // Pass malformed data through unchanged. `rdata_from_wire` still rejects it for the types that
+    // answers are built from.
     let wire = decompress_rdata(type_code, message, range).unwrap_or_else(|| raw.to_vec());
     let data = field::rdata_from_wire(type_code, &wire, u16::try_from(wire.len()).ok()?)?;
     let mut record = Record::from_rdata(owner, ttl, data);

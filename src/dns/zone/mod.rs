@@ -1,48 +1,49 @@
-//! Zone files → `StaticZone`s, and questions × `StaticZone` → what the zone knows.
+//! Parses zone files into [`StaticZone`]s and looks up names in them.
 //!
-//! ```text
-//!   bytes ─ source ─► text ─ lexer ─► entries ─ reader, generate ─► records ─► draft ─ check ─► StaticZone
-//!                                                 │ layout × field: words → data
-//!   name, type × StaticZone ─ lookup ─► Found { steps, end } ─ prove, chain ─► Proof
-//! ```
-//! Invariants
-//! - The [`StaticZone`] of a file never changes, and keeps the rules of its kind: one SOA, NS at the apex, a CNAME
-//!   alone, nothing but glue below a cut, nothing below a DNAME, one TTL in a set, no record twice.
-//! - What two of BIND, NSD and Knot load is loaded. Records that break a rule without harm, as those that a
-//!   delegation hides, are left out or put right, and each [`RecordAnomaly`] is one warning with their number.
-//! - All that is wrong with a file is reported together, each with file, line and column, at most
-//!   [`ERRORS_COLLECTED_MAX`]; a zone with a fault is not taken.
-//! - Text of any kind, also half-written or binary, costs time in proportion to its length, and so do the
-//!   records that it makes.
-//! - A lookup costs a hash probe for each label that it walks down, whatever the number of names.
-//! - Both forms of data, text and `\#` bytes, are read by one table of fields ([`layout`]) into the same
-//!   bytes, and then by hickory; hickory's own text readers are not used, since they know neither relative
-//!   names in every type, nor where in a line something is wrong, nor DNAME, LOC, URI, RP and `TYPEn`.
+//! A file is decoded (`source`), tokenized (`lexer`) and parsed into records (`reader`, `generate`,
+//! `field`). The records are collected (`draft`) and checked (`validate`). `lookup` then answers
+//! queries, and `dnssec_proof` adds the DNSSEC records.
 //!
-//! Words: a `Rrset` is the records of one name and type (the RFCs' RRset). A `Cut` is a name that is delegated to other
-//! servers.
+//! Invariants:
+//! - The [`StaticZone`] of a file is immutable and well-formed: it has one SOA, NS records at the
+//!   apex, no other data beside a CNAME, only glue below a zone cut (delegation), no records below
+//!   a DNAME, one TTL per RRset, and no duplicates.
+//! - A file that at least two of BIND, NSD and Knot accept is accepted. Harmless violations, such
+//!   as records occluded by a delegation, are dropped or corrected, and each kind of
+//!   [`RecordAnomaly`] yields one warning with a count.
+//! - All errors in a file are reported together, with file, line and column, up to
+//!   [`ERRORS_COLLECTED_MAX`]. A zone with any error is rejected.
+//! - Parsing time is linear in the size of the input and of the records it generates, even for
+//!   truncated or binary input.
+//! - A lookup costs one hash probe per label visited, regardless of the size of the zone.
+//! - Record data in text form and in generic `\#` form is converted to wire format using one field
+//!   table ([`layout`]), and then decoded by hickory. hickory's text parsers are not used: they do
+//!   not support relative names in every type, error columns, or DNAME, LOC, URI, RP and `TYPEn`.
 //!
-//! Deliberately absent: files and folders, which come in through [`IncludeResolver`]; classes other than IN;
-//! signing: a zone that another program signed is served with its proofs.
+//! Out of scope: file I/O (see [`IncludeResolver`]), classes other than IN, and signing. A zone
+//! signed by another program is served with its DNSSEC records.
 //!
-//! Refused although two of the three load it: a zero byte, since a file with one is no text; `\256`, a backslash
-//! at a line's end, NULL as text and LOC sizes beyond RFC 1876, which they read in different ways; bytes that are no
-//! data of a type that is read here; types of messages, since no client could read such an answer; and what is
-//! beyond the limits.
+//! The following are rejected even though two of the three servers accept them:
+//! - a NUL byte, because such a file is not text;
+//! - `\256`, a backslash at the end of a line, NULL records in text form, and LOC sizes beyond RFC
+//!   1876, which the servers interpret differently;
+//! - malformed generic data for a type that lictor interprets;
+//! - meta-types, because no client could parse such an answer;
+//! - input that exceeds a limit.
 //!
 //! Limits: [`ZONE_BYTES_MAX`], [`ZONE_FILES_MAX`], [`ZONE_RECORDS_MAX`], [`ZONE_NAME_TYPES_MAX`],
-//! [`ZONE_ENTRY_TOKENS_MAX`],
-//! [`ZONE_INCLUDE_DEPTH_MAX`], [`GENERATE_STEPS_MAX`], [`ZONE_CNAME_CHAIN_MAX`].
+//! [`ZONE_ENTRY_TOKENS_MAX`], [`ZONE_INCLUDE_DEPTH_MAX`], [`GENERATE_STEPS_MAX`],
+//! [`ZONE_CNAME_CHAIN_MAX`].
 //!
-//! [`ERRORS_COLLECTED_MAX`]: lictor_base::model::limits::FAULTS_KEPT_MAX
+//! [`ERRORS_COLLECTED_MAX`]: lictor_base::model::limits::ERRORS_COLLECTED_MAX
 //! [`ZONE_BYTES_MAX`]: lictor_base::model::limits::ZONE_BYTES_MAX
 //! [`ZONE_FILES_MAX`]: lictor_base::model::limits::ZONE_FILES_MAX
 //! [`ZONE_RECORDS_MAX`]: lictor_base::model::limits::ZONE_RECORDS_MAX
 //! [`ZONE_NAME_TYPES_MAX`]: lictor_base::model::limits::ZONE_NAME_TYPES_MAX
-//! [`ZONE_ENTRY_TOKENS_MAX`]: lictor_base::model::limits::ZONE_ENTRY_WORDS_MAX
+//! [`ZONE_ENTRY_TOKENS_MAX`]: lictor_base::model::limits::ZONE_ENTRY_TOKENS_MAX
 //! [`ZONE_INCLUDE_DEPTH_MAX`]: lictor_base::model::limits::ZONE_INCLUDE_DEPTH_MAX
 //! [`GENERATE_STEPS_MAX`]: lictor_base::model::limits::GENERATE_STEPS_MAX
-//! [`ZONE_CNAME_CHAIN_MAX`]: lictor_base::model::limits::ZONE_CHAIN_MAX
+//! [`ZONE_CNAME_CHAIN_MAX`]: lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX
 
 mod source;
 
@@ -123,34 +124,34 @@ use lictor_base::model::config_error::ConfigError;
 use self::lexer::ZoneToken;
 use self::reader::ZoneReader;
 
-/// A zone that was read.
+/// A successfully parsed zone and its warnings.
 #[derive(Clone, Debug)]
 pub struct ParsedZone {
     pub zone: StaticZone,
-    /// What is odd about it, in the order of the files.
+    /// Warnings in source order.
     pub warnings: Vec<ConfigError>,
-    /// Records that are odd in the same way.
+    /// Recurring record problems, aggregated by kind.
     pub anomalies: AnomalyReport,
 }
 
-/// A zone that was not taken.
+/// The diagnostics of a zone that was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneParseError {
-    /// What is wrong with it, in the order of the files; never nothing.
+    /// Errors in source order. Never empty.
     pub errors: Vec<ConfigError>,
-    /// What is odd about it.
     pub warnings: Vec<ConfigError>,
-    /// Records that are odd in the same way.
+    /// Recurring record problems, aggregated by kind.
     pub anomalies: AnomalyReport,
 }
 
-/// Reads a zone from the bytes of a master file (RFC 1035 §5).
+/// Parses a zone from a master file (RFC 1035 §5).
 ///
-/// `name` is what faults call the file and what [`IncludeResolver::read`] is told that an `$INCLUDE` stands in;
-/// `origin` holds until the first `$ORIGIN`. The zone's apex is the owner of its SOA.
+/// `name` identifies the file in diagnostics and is passed to [`IncludeResolver::read`] as the
+/// including file. `origin` applies until the first `$ORIGIN`. The zone's apex is the owner of its
+/// SOA.
 ///
 /// # Errors
-/// [`ZoneParseError`] with all that is wrong.
+/// Returns a [`ZoneParseError`] with all errors found.
 pub fn parse(
     name: &str,
     bytes: &[u8],
@@ -173,13 +174,14 @@ pub fn parse(
     }
 }
 
-/// The zone that a text names, as `example.test`: absolute, also without a dot at its end.
+/// Parses a zone name such as `example.test`. The name is absolute even without a trailing dot.
 #[must_use]
 pub fn parse_zone_name(text: &str) -> Option<Name> {
     token::parse_name(ZoneToken { offset: 0, raw: text, is_quoted: true }, Some(&Name::root())).ok()
 }
 
-/// A name as the configuration and the catalog spell it: in lower case, with the last dot.
+/// Formats a name as the configuration and the catalog store it: in lower case, with a trailing
+/// dot.
 #[must_use]
 pub fn folded_name(name: &Name) -> String {
     format_name(&name.to_lowercase())

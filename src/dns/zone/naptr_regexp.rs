@@ -1,7 +1,9 @@
-//! The rule of a NAPTR record, `!PATTERN!REPLACEMENT!FLAGS` → whether it is one (RFC 3402 §3.2). The pattern is an extended
-//! regular expression of POSIX. The `regex` crate has another grammar: it takes `^+46`, for which BIND refuses a zone.
+//! Validates the `!PATTERN!REPLACEMENT!FLAGS` field of a NAPTR record (RFC 3402 §3.2).
+//!
+//! The pattern is a POSIX extended regular expression. The `regex` crate has a different grammar:
+//! it accepts `^+46`, for which BIND rejects the zone.
 
-/// Whether the text is such a rule, or empty.
+/// Returns whether `text` is empty or a valid NAPTR substitution expression.
 pub(super) fn is_valid_naptr_regexp(text: &[u8]) -> bool {
     let Some((delimiter, rest)) = text.split_first() else { return true };
     let mut is_escaped = false;
@@ -17,20 +19,20 @@ pub(super) fn is_valid_naptr_regexp(text: &[u8]) -> bool {
         && count_groups(pattern).is_some_and(|groups| has_valid_backrefs(replacement, groups))
 }
 
-/// What a pattern has last.
+/// The kind of the most recently parsed token in a regular expression.
 #[derive(Clone, Copy, PartialEq)]
 enum LastRegexToken {
-    /// Its start, or `|`.
+    /// The start of the pattern, or `|`.
     Start,
-    /// The start of a group, which may stay empty.
+    /// An opening parenthesis. A group may be empty.
     GroupStart,
-    /// Something that can be repeated.
+    /// An expression that a repetition operator may follow.
     Atom,
-    /// An anchor, or a repetition.
+    /// An anchor or a repetition operator.
     Unrepeatable,
 }
 
-/// Nothing where it is no pattern.
+/// Returns the number of capture groups, or `None` if the pattern is invalid.
 fn count_groups(mut rest: &[u8]) -> Option<u8> {
     let (mut groups, mut open, mut last) = (0_u8, 0_u8, LastRegexToken::Start);
     while !rest.is_empty() {
@@ -63,7 +65,7 @@ fn count_groups(mut rest: &[u8]) -> Option<u8> {
     (open == 0 && last != LastRegexToken::Start).then_some(groups)
 }
 
-/// What follows `{N}`, `{N,}` or `{N,M}`.
+/// Skips `{N}`, `{N,}` or `{N,M}` and returns the rest of the pattern.
 fn skip_repetition_bound(pattern: &[u8]) -> Option<&[u8]> {
     let end = pattern.iter().position(|byte| *byte == b'}')?;
     let bound = str::from_utf8(pattern.get(1..end)?).ok().filter(|it| !it.contains('+'))?;
@@ -73,7 +75,7 @@ fn skip_repetition_bound(pattern: &[u8]) -> Option<&[u8]> {
     pattern.get(end + 1..).filter(|_| min <= max)
 }
 
-/// What follows a list of characters, ranges and classes, which begins behind `[`.
+/// Skips a bracket expression and returns the rest of the pattern. `list` starts after the `[`.
 fn skip_bracket_expression(list: &[u8]) -> Option<&[u8]> {
     let list = list.strip_prefix(b"^").unwrap_or(list);
     let mut rest = list;
@@ -84,13 +86,14 @@ fn skip_bracket_expression(list: &[u8]) -> Option<&[u8]> {
             [b'[', b':', rest @ ..] => {
                 let after = |class: &&str| rest.strip_prefix(class.as_bytes())?.strip_prefix(b":]");
                 match CHARACTER_CLASSES.iter().find_map(after)? {
-                    // Not by POSIX, but usual, and BIND takes it.
+                    // POSIX forbids `-_` or `-.` after a character class, but it is common and BIND
+                    // accepts it.
                     [b'-', b'_' | b'.', rest @ ..] | rest => rest,
                 }
             }
             [b'[', mark @ (b'.' | b'='), _, end, b']', rest @ ..] if mark == end => rest,
             [] | [b'[', b'.' | b'=', ..] | [_, b'-', b'[', b':' | b'.' | b'=', ..] => return None,
-            // A dash stands for itself at either end only.
+            // A dash is literal only at the start or end of the bracket expression.
             [b'-', next, ..] if !is_first && *next != b']' => return None,
             [low, b'-', high, rest @ ..] if *high != b']' => (low <= high).then_some(rest)?,
             [_, rest @ ..] => rest,

@@ -1,4 +1,4 @@
-//! NSEC or NSEC3 records of a signed zone → the one that speaks of a name (RFC 4034 §4, RFC 5155 §7).
+//! Finds the NSEC or NSEC3 record that matches or covers a name (RFC 4034 §4, RFC 5155 §7).
 
 use data_encoding::BASE32_DNSSEC;
 use hickory_proto::rr::{Name, RData, RecordType};
@@ -9,36 +9,37 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::zone::field;
 use crate::zone::rrset::{NodeRrsets, Rrset};
 
-/// The denials of a zone. They are no part of its tree: names of NSEC3 records are not there (RFC 5155 §7.2.8).
+/// The NSEC or NSEC3 records of a zone. They are stored outside the name tree, because NSEC3 owner
+/// names must not appear to exist (RFC 5155 §7.2.8).
 #[derive(Clone, Debug)]
 pub(super) struct NsecChain {
-    /// In the order of their owners (RFC 4034 §6.1); at least one.
+    /// Sorted by owner in canonical order (RFC 4034 §6.1). Never empty.
     pub(super) links: Box<[NsecLink]>,
-    /// How names become owners, where those are hashes.
+    /// The hash parameters, or `None` if the chain uses NSEC.
     nsec3: Option<Nsec3Params>,
 }
 
-/// A denial with its signatures.
+/// One NSEC or NSEC3 record and its signatures.
 #[derive(Clone, Debug)]
 pub(super) struct NsecLink {
-    /// A name, or its hash below the apex.
+    /// The owner name. For NSEC3, this is a hash label below the apex.
     pub(super) owner: Name,
-    /// The NSEC or NSEC3 set, and the RRSIG set.
+    /// The NSEC or NSEC3 RRset and its RRSIG RRset.
     pub(super) rrsets: NodeRrsets,
 }
 
-/// What names are hashed with, beside SHA-1 (RFC 5155 §5).
+/// The parameters for hashing names with SHA-1 (RFC 5155 §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Nsec3Params {
-    /// How often a hash is hashed again.
+    /// Number of additional hash iterations.
     iterations: u16,
-    /// What is added each time.
+    /// Appended to the input of each iteration.
     salt: Box<[u8]>,
 }
 
 impl NsecChain {
-    /// The chain that a zone's answers are proved by, of links in the order of their owners; nothing where it has
-    /// none, or none that this can follow.
+    /// Builds the chain from `links`, which must be sorted by owner. Returns `None` if the zone has
+    /// no chain, or only an unsupported one.
     pub(super) fn new(
         links: impl IntoIterator<Item = NsecLink>,
         apex: &Name,
@@ -48,7 +49,7 @@ impl NsecChain {
             links.into_iter().filter(|it| apex.zone_of(&it.owner)).collect();
         let is_nsec =
             links.iter().any(|link| link.owner == *apex && link.has_type(RecordType::NSEC));
-        // RFC 5155 §4.1.2: only parameters without flags are in use.
+        // RFC 5155 §4.1.2: ignore NSEC3PARAM records with nonzero flags.
         let in_use = |data| Nsec3Params::from_rdata(data).filter(|(flags, _)| *flags == 0);
         let parameters = || Some(parameters?.data().iter().find_map(in_use)?.1);
         let nsec3 = if is_nsec { None } else { Some(parameters()?) };
@@ -63,12 +64,12 @@ impl NsecChain {
         (!links.is_empty()).then(|| Self { links: links.into_boxed_slice(), nsec3 })
     }
 
-    /// Whether owners are hashes.
     pub(super) fn is_nsec3(&self) -> bool {
         self.nsec3.is_some()
     }
 
-    /// The link at a name, or the one before it, which says that nothing is in between; and whether it is the former.
+    /// Returns the link that matches `name` or else the preceding link, which covers it. The flag
+    /// is `true` for an exact match.
     pub(super) fn find_covering(&self, name: &Name) -> Option<(&NsecLink, bool)> {
         let hashed = match &self.nsec3 {
             Some(nsec3) => Some(nsec3.hashed_owner(name, &self.links.first()?.owner.base_name())?),
@@ -76,14 +77,14 @@ impl NsecChain {
         };
         let key = hashed.as_ref().unwrap_or(name);
         let after = self.links.partition_point(|link| link.owner <= *key);
-        // The last link leads around to the first.
+        // The chain is circular, so the last link covers names that sort before the first.
         let link = self.links.get(after.checked_sub(1).unwrap_or(self.links.len() - 1))?;
         Some((link, link.owner == *key))
     }
 }
 
 impl NsecLink {
-    /// The TTL of one of its sets.
+    /// Returns the TTL of the RRset of this type, or 0 if there is none.
     pub(super) fn ttl(&self, record_type: RecordType) -> Ttl {
         self.rrsets.get(record_type).map_or(Ttl(0), Rrset::ttl)
     }
@@ -94,7 +95,8 @@ impl NsecLink {
 }
 
 impl Nsec3Params {
-    /// The flags of NSEC3 or NSEC3PARAM data, and what it says of hashes, if they are SHA-1.
+    /// Parses the flags and hash parameters of an NSEC3 or NSEC3PARAM record. Returns `None` unless
+    /// it uses SHA-1 and a supported iteration count.
     fn from_rdata(data: &RData) -> Option<(u8, Self)> {
         let ([algorithm, flags, high, low, length], rest) =
             field::opaque_rdata(data)?.split_first_chunk::<5>()?;
@@ -104,7 +106,7 @@ impl Nsec3Params {
         is_supported.then(|| (*flags, Self { iterations, salt: salt.into() }))
     }
 
-    /// The owner of a name's NSEC3 record (RFC 5155 §5).
+    /// Computes the hashed owner name of the NSEC3 record for `name` (RFC 5155 §5).
     fn hashed_owner(&self, name: &Name, apex: &Name) -> Option<Name> {
         let mut bytes = Vec::new();
         for label in name {

@@ -1,7 +1,7 @@
-//! Bytes of a record's data → its text in a master file: the way back of `field`, by the same table.
+//! Formats wire-format record data as master file text. This is the inverse of `field`.
 //!
-//! The text is what other tools print too, and reads back into the same bytes. What has no form of its own, or is
-//! no data of its type, stands as bytes (RFC 3597 §5).
+//! The output matches that of other tools and parses back to the same bytes. Unknown types and
+//! malformed data use the generic format of RFC 3597 §5.
 
 use std::fmt::Write;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -13,7 +13,8 @@ use crate::zone::field::CERT_TYPES;
 use crate::zone::layout::{self, RdataField};
 use crate::zone::{dnssec_fields, loc, rare_fields, svc_params, token, wire};
 
-/// The data of a record as it would stand in a zone file, names in full. `wire` holds names uncompressed.
+/// Formats record data as in a zone file, with absolute names. The names in `wire` must be
+/// uncompressed.
 #[must_use]
 pub fn format_rdata(type_code: u16, wire: &[u8]) -> String {
     format_fields(type_code, wire).unwrap_or_else(|| {
@@ -25,13 +26,13 @@ pub fn format_rdata(type_code: u16, wire: &[u8]) -> String {
     })
 }
 
-/// The word of a record type: its mnemonic, or `TYPEn`.
+/// Formats a type code as its mnemonic, or as `TYPEn` if it has none.
 #[must_use]
 pub fn type_mnemonic(type_code: u16) -> String {
     layout::format_type_code(type_code)
 }
 
-/// The number of a record type: by a mnemonic in any case, or `TYPEn`.
+/// Parses a type mnemonic or `TYPEn`, ignoring case.
 #[must_use]
 pub fn parse_type_mnemonic(mnemonic: &str) -> Option<u16> {
     layout::parse_type_code(mnemonic)
@@ -94,7 +95,7 @@ fn format_field(field: RdataField, bytes: &[u8]) -> Option<String> {
     Some(text)
 }
 
-/// Strings, each with its length before it.
+/// Splits a sequence of length-prefixed strings.
 fn split_strings(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut strings = Vec::new();
     let mut rest = bytes;
@@ -113,7 +114,6 @@ pub(super) fn encode_hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The bytes of pairs of hexadecimal digits.
 pub(super) fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
     let byte = |pair: &[u8]| {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| !pair.starts_with('+'))?;
@@ -122,7 +122,7 @@ pub(super) fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
     digits.chunks(2).map(byte).collect()
 }
 
-/// Types, in the order of their numbers (RFC 4034 §4.1.2).
+/// Formats a type bitmap as mnemonics in ascending type order (RFC 4034 §4.1.2).
 pub(super) fn format_type_bitmap(bytes: &[u8]) -> String {
     let mut tokens = Vec::new();
     let mut rest = bytes;

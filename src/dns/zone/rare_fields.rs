@@ -1,5 +1,5 @@
-//! Words ⇄ bytes of fields that one rare or old type each has: prefixes of addresses (APL), gateways (IPSECKEY),
-//! locators (NID, L64), OSI addresses (NSAP), services (WKS) and early bits of types (NXT).
+//! Parses and formats the fields of rare or obsolete record types: APL, IPSECKEY, NID, L64, NSAP,
+//! WKS and NXT.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,7 +12,7 @@ use crate::zone::field::{TokenCursor, put_base64};
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, token, wire};
 
-/// Adds `[!]FAMILY:ADDRESS/PREFIX` words, none or more (RFC 3123 §5).
+/// Parses and appends zero or more `[!]FAMILY:ADDRESS/PREFIX` items (RFC 3123 §5).
 pub(super) fn put_apl_prefixes(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
@@ -40,7 +40,7 @@ fn encode_apl_prefix(text: &str) -> Option<Vec<u8>> {
         _ => return None,
     };
     let length = length.parse::<u8>().ok().filter(|bits| usize::from(*bits) <= octets.len() * 8)?;
-    // RFC 3123 §4: without the zeros at its end.
+    // RFC 3123 §4: trailing zero bytes of the address are omitted.
     while octets.last() == Some(&0) {
         octets.pop();
     }
@@ -50,7 +50,7 @@ fn encode_apl_prefix(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Prefixes as words; nothing where bytes are none.
+/// Formats APL prefixes as text. Returns `None` if the data is malformed.
 pub(super) fn format_apl_prefixes(wire: &[u8]) -> Option<String> {
     let mut tokens = Vec::new();
     let mut rest = wire;
@@ -71,7 +71,7 @@ pub(super) fn format_apl_prefixes(wire: &[u8]) -> Option<String> {
     rest.is_empty().then(|| tokens.join(" "))
 }
 
-/// Adds the kind of a gateway, an algorithm, the gateway and its key (RFC 4025 §3.1).
+/// Parses and appends the gateway type, algorithm, gateway and key of an IPSECKEY record (RFC 4025 §3.1).
 pub(super) fn put_ipsec_gateway(
     tokens: &mut TokenCursor<'_, '_>,
     origin: Option<&Name>,
@@ -95,11 +95,11 @@ pub(super) fn put_ipsec_gateway(
         2 => wire.extend(gateway.raw.parse::<Ipv6Addr>().map_err(|_| invalid())?.octets()),
         _ => wire.extend(token::encode_name(gateway, origin)?),
     }
-    // RFC 4025 §2.4: algorithm 0 says that there is no key.
+    // RFC 4025 §2.4: algorithm 0 means that no key is present.
     if algorithm == 0 && tokens.peek().is_none() { Ok(()) } else { put_base64(tokens, wire) }
 }
 
-/// What [`put_ipsec_gateway`] wrote, as words.
+/// Formats the fields encoded by [`put_ipsec_gateway`].
 pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
     let ([gateway_type, algorithm], rest) = wire.split_first_chunk::<2>()?;
     let (gateway, key) = match gateway_type {
@@ -122,7 +122,7 @@ pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
     Some(text.trim_end().to_owned())
 }
 
-/// Adds 64 bits that are written as four groups of hexadecimal digits (RFC 6742 §2.1.2).
+/// Parses and appends a 64-bit value written as four colon-separated hexadecimal groups (RFC 6742 §2.1.2).
 pub(super) fn put_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let group = |text: &str| {
         let is_group = (1..=4).contains(&text.len()) && !text.starts_with('+');
@@ -137,14 +137,15 @@ pub(super) fn put_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
     Ok(())
 }
 
-/// What [`put_locator`] wrote, as a word.
+/// Formats a 64-bit value as four colon-separated hexadecimal groups.
 pub(super) fn format_locator(wire: &[u8]) -> String {
     let (groups, _) = wire.as_chunks::<2>();
     let groups = groups.iter().map(|group| format!("{:04x}", u16::from_be_bytes(*group)));
     groups.collect::<Vec<_>>().join(":")
 }
 
-/// Adds the bytes of `0x` and hexadecimal digits, with dots where the writer likes them (RFC 1706 §7).
+/// Parses and appends an NSAP address: `0x` followed by hexadecimal digits, with optional dots (RFC
+/// 1706 §7).
 pub(super) fn put_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let digits = token.raw.strip_prefix("0x").or_else(|| token.raw.strip_prefix("0X"));
     let invalid = || {
@@ -157,12 +158,11 @@ pub(super) fn put_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
     Ok(())
 }
 
-/// What [`put_nsap`] wrote, as a word.
 pub(super) fn format_nsap(wire: &[u8]) -> String {
     format!("0x{}", presentation::encode_hex(wire))
 }
 
-/// Adds a protocol and its ports as bits (RFC 1035 §3.4.2).
+/// Parses and appends the protocol and port bitmap of a WKS record (RFC 1035 §3.4.2).
 pub(super) fn put_wks_services(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
@@ -179,21 +179,21 @@ pub(super) fn put_wks_services(
     Ok(())
 }
 
-/// What [`put_wks_services`] wrote, as numbers.
+/// Formats the protocol and ports of a WKS record as numbers.
 pub(super) fn format_wks_services(wire: &[u8]) -> Option<String> {
     let (protocol, bits) = wire.split_first()?;
     let ports = bitmap_numbers(bits).map(|port| format!(" {port}"));
     Some(protocol.to_string() + &ports.collect::<String>())
 }
 
-/// Adds types as the bits that they were until RFC 3755.
+/// Parses and appends the type bitmap of an NXT record (obsoleted by RFC 3755).
 pub(super) fn put_nxt_bitmap(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     let mut codes = BTreeSet::new();
     while let Some(token) = tokens.next() {
-        // RFC 2535 §5.2: there were no others.
+        // RFC 2535 §5.2: an NXT bitmap can only represent types below 128.
         let type_code = layout::parse_type_code(token.raw).filter(|type_code| *type_code < 128);
         codes.insert(type_code.ok_or_else(|| {
             let text = format!("`{}` is no type that NXT knows", token::abbreviate(token.raw));
@@ -204,12 +204,12 @@ pub(super) fn put_nxt_bitmap(
     Ok(())
 }
 
-/// What [`put_nxt_bitmap`] wrote, as words.
+/// Formats the type bitmap of an NXT record as mnemonics.
 pub(super) fn format_nxt_bitmap(wire: &[u8]) -> String {
     bitmap_numbers(wire).map(layout::format_type_code).collect::<Vec<_>>().join(" ")
 }
 
-/// Adds numbers as bits, the first of a byte being its highest.
+/// Appends a bitmap in which the bit of each number is set, most significant bit first.
 pub(super) fn put_bitmap(numbers: &BTreeSet<u16>, wire: &mut Vec<u8>) {
     let start = wire.len();
     for number in numbers {
@@ -220,14 +220,14 @@ pub(super) fn put_bitmap(numbers: &BTreeSet<u16>, wire: &mut Vec<u8>) {
     }
 }
 
-/// The numbers whose bits are set.
+/// Iterates over the indexes of the set bits, most significant bit first.
 fn bitmap_numbers(wire: &[u8]) -> impl Iterator<Item = u16> {
     wire.iter().zip((0_u16..).step_by(8)).flat_map(|(octet, low)| {
         (0..8_u16).filter(move |bit| octet & (0x80 >> bit) != 0).map(move |bit| low + bit)
     })
 }
 
-/// A number, or a name that stands for one.
+/// Parses one of `mnemonics`, or a number up to `max`.
 fn parse_number_or_mnemonic(
     token: ZoneToken<'_>,
     mnemonics: &[(&str, u16)],
@@ -244,7 +244,7 @@ fn parse_number_or_mnemonic(
 
 const PROTOCOLS: &[(&str, u16)] = &[("tcp", 6), ("udp", 17)];
 
-/// Services of the time when WKS records were written (RFC 1123 §2.2 gave them up).
+/// Service names from the era of WKS records, which RFC 1123 §2.2 deprecated.
 const SERVICES: &[(&str, u16)] = &[
     ("ftp-data", 20),
     ("ftp", 21),

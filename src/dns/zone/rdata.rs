@@ -8,8 +8,9 @@ use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use crate::zone::layout::{self, RdataField};
 use crate::zone::{rdata_rules, wire};
 
-/// Copies the record data at `range` of a message, with its names decompressed (RFC 3597 §4) and their case preserved.
-/// Returns `None` if a name, or a field before a name, is malformed. Empty data, as in a deletion, stays empty.
+/// Copies the record data at `range` of a message, with its names decompressed (RFC 3597 §4) and
+/// their case preserved. Returns `None` if a name, or a field before a name, is malformed. Empty
+/// data, as in a deletion, stays empty.
 #[must_use]
 pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> Option<Vec<u8>> {
     let (message, mut offset) = (message.get(..range.end)?, range.start);
@@ -36,7 +37,8 @@ pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> 
     Some(data)
 }
 
-/// Lower-cases the names in uncompressed record data, so that equal records have equal bytes (RFC 2136 §1.1.1, RFC 4343).
+/// Lower-cases the names in uncompressed record data, so that equal records have equal bytes (RFC
+/// 2136 §1.1.1, RFC 4343).
 #[must_use]
 pub fn fold_rdata(type_code: u16, wire: &[u8]) -> Vec<u8> {
     let mut folded = wire.to_vec();
@@ -48,7 +50,7 @@ pub fn fold_rdata(type_code: u16, wire: &[u8]) -> Vec<u8> {
         };
         let end = wire.len() - rest.len();
         if field == RdataField::Name {
-            // Label lengths are below 64, so they are not letters.
+            // Label length bytes are below 64, so lower-casing leaves them unchanged.
             folded.get_mut(offset..end).unwrap_or_default().make_ascii_lowercase();
         }
         offset = end;

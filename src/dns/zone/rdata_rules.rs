@@ -1,11 +1,14 @@
-//! A record's data → whether secondaries take it. BIND and Knot read more of a record than its form, and refuse a whole
-//! zone for one record that breaks a rule of its type, so an update must not add such a record.
+//! Checks record data against the type-specific rules that secondaries enforce.
+//!
+//! BIND and Knot validate more than the field layout, and reject a whole zone if one record is
+//! invalid. A dynamic update must therefore not add such a record.
 
 use crate::zone::layout::RdataField as F;
 use crate::zone::naptr_regexp::is_valid_naptr_regexp;
 use crate::zone::{loc, svc_params, wire};
 
-/// Whether data that [`decode_rdata`](crate::zone::decode_rdata) takes keeps the other rules of its type.
+/// Returns whether data accepted by [`decode_rdata`](crate::zone::decode_rdata) also satisfies the
+/// semantic rules of its type.
 #[must_use]
 pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
     let is_digits = |text: &[u8]| text.iter().all(u8::is_ascii_digit);
@@ -26,14 +29,15 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         (ZONEMD, [_, _, _, _, _, hash, digest @ ..]) => {
             12 <= digest.len() && has_digest_length(*hash, digest, &[(1, 48), (2, 64)])
         }
-        // RFC 2535 §3.1.2: these flags say that there is no key. RFC 2931 §3: such a SIG signs the message.
+        // Reject a KEY whose flags mean "no key" (RFC 2535 §3.1.2), and a SIG(0), which signs a
+        // message (RFC 2931 §3).
         (KEY, [0xC0..=0xFF, ..]) | (SIG, [0, 0, ..]) => false,
-        // RFC 4034 §A.1.1: the key of a private algorithm begins with its name.
+        // RFC 4034 §A.1.1: the key of a private algorithm (253) begins with a domain name.
         (KEY | DNSKEY | CDNSKEY, [_, _, _, algorithm, key @ ..])
         | (RKEY, [0, 0, _, algorithm, key @ ..]) => {
             !key.is_empty() && (*algorithm != 253 || wire::split_name(key).is_some())
         }
-        // A size of 0 has no exponent.
+        // A LOC size or precision of 0 must have an exponent of 0.
         (LOC, [0, rest @ ..]) => {
             loc::format_loc(wire).is_some() && !rest.iter().take(3).any(|it| (1..16).contains(it))
         }
@@ -51,7 +55,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
             0 < key && servers.is_some_and(|names| wire::is_list_of(F::Name, names))
         }
         (A6, [prefix @ 0..=128, rest @ ..]) => is_valid_a6(*prefix, rest),
-        // A list of bits does not end with an empty byte.
+        // A bitmap must not end with a zero byte.
         (WKS, [_, _, _, _, _, bits @ ..]) => bits.len() <= 8_192 && bits.last() != Some(&0),
         (CSYNC, [_, _, _, _, _, _, windows @ ..]) => is_bitmap_trimmed(windows),
         (NXT, _) => wire::split_name(wire).is_some_and(|(_, bits)| {
@@ -61,14 +65,14 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
             !address.is_empty() && is_digits(address)
         }
         (ISDN, _) => third_string(wire).is_none(),
-        // The data of these types has no other form than that above.
+        // For these types, data that matched none of the patterns above is malformed.
         (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
         _ => opaque_type_fields(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
     }
 }
 
-/// Locates the names in data whose type has no fixed layout in the type table: the offset of a run of fields that
-/// contains all of them, and those fields.
+/// Locates the embedded names of a type that has no fixed layout in the type table. Returns a start
+/// offset and a run of fields from there that includes all the names.
 pub(super) fn embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
     match (type_code, wire) {
         (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),
@@ -76,14 +80,14 @@ pub(super) fn embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<
         (A6, [prefix @ 1..=128, ..]) => Some((1 + usize::from(16 - prefix / 8), vec![F::Name])),
         (HIP, [tag, _, high, low, ..]) => {
             let offset = 4 + usize::from(*tag) + usize::from(u16::from_be_bytes([*high, *low]));
-            // Names fill the rest, and each takes at least one byte.
+            // Names fill the rest of the record, and each takes at least one byte.
             Some((offset, vec![F::Name; wire.len().saturating_sub(offset)]))
         }
         _ => opaque_type_fields(type_code).map(|fields| (0, fields.to_vec())),
     }
 }
 
-/// The fields of types that BIND knows, and that lictor reads and shows only as bytes.
+/// Returns the fields of a type that BIND validates but lictor only supports in generic format.
 fn opaque_type_fields(type_code: u16) -> Option<&'static [F]> {
     Some(match type_code {
         NSAP_PTR => &[F::Name],
@@ -99,7 +103,8 @@ fn opaque_type_fields(type_code: u16) -> Option<&'static [F]> {
     })
 }
 
-/// `lengths` are those of the hashes that are known.
+/// Checks the length of a digest. `lengths` maps known hash algorithms to lengths; other algorithms
+/// accept any non-empty digest.
 fn has_digest_length(hash: u8, digest: &[u8], lengths: &[(u8, usize)]) -> bool {
     !digest.is_empty() && lengths.iter().all(|it| it.0 != hash || it.1 == digest.len())
 }
@@ -110,7 +115,8 @@ fn third_string(wire: &[u8]) -> Option<&[u8]> {
     rest.get(..usize::from(*length))
 }
 
-/// RFC 3123 §4: a prefix is no longer than its address, whose zeros at the end are left out.
+/// Checks that no prefix is longer than its address and that no address has trailing zero bytes
+/// (RFC 3123 §4).
 fn is_valid_apl(mut wire: &[u8]) -> bool {
     while let [_, family, bits, count, rest @ ..] = wire {
         let Some((address, rest)) = rest.split_at_checked(usize::from(count & 0x7F)) else { break };
@@ -122,7 +128,8 @@ fn is_valid_apl(mut wire: &[u8]) -> bool {
     wire.is_empty()
 }
 
-/// RFC 4025 §2.3, RFC 8777 §4.2.3.
+/// Skips the gateway of an IPSECKEY record (RFC 4025 §2.3) or the relay of an AMTRELAY record (RFC
+/// 8777 §4.2.3).
 fn skip_gateway(gateway_type: u8, wire: &[u8]) -> Option<&[u8]> {
     match gateway_type {
         0 => Some(wire),
@@ -132,7 +139,8 @@ fn skip_gateway(gateway_type: u8, wire: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// RFC 2874 §3.1.1: the bits of an address behind its prefix, and the name that has the prefix, if there is one.
+/// Checks the address suffix of an A6 record and, if `prefix` is nonzero, the prefix name after it
+/// (RFC 2874 §3.1.1).
 fn is_valid_a6(prefix: u8, wire: &[u8]) -> bool {
     wire.split_at_checked(usize::from(16 - prefix / 8)).is_some_and(|(suffix, name)| {
         suffix.first().is_none_or(|first| u32::from(prefix % 8) <= first.leading_zeros())
@@ -140,7 +148,7 @@ fn is_valid_a6(prefix: u8, wire: &[u8]) -> bool {
     })
 }
 
-/// Whether no window of type bits ends with an empty byte (RFC 4034 §4.1.2).
+/// Returns whether every window of a type bitmap ends with a nonzero byte (RFC 4034 §4.1.2).
 fn is_bitmap_trimmed(mut windows: &[u8]) -> bool {
     while let [_, length, rest @ ..] = windows
         && let Some(([.., 1..=255], rest)) = rest.split_at_checked(usize::from(*length))

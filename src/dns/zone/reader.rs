@@ -1,4 +1,5 @@
-//! Texts → a draft: directives are obeyed, and each record gets its owner, TTL and data.
+//! Reads zone files into a draft zone, executing directives and resolving each record's owner, TTL
+//! and data.
 
 use hickory_proto::rr::Name;
 use lictor_base::model::limits::ZONE_INCLUDE_DEPTH_MAX;
@@ -11,44 +12,40 @@ use crate::zone::lexer::{ZoneEntry, ZoneLexer, ZoneSyntaxError, ZoneToken};
 use crate::zone::source::{Diagnostic, IncludeResolver, SourceMap, SourceMark};
 use crate::zone::{generate, layout, token};
 
-/// What is read so far.
+/// Parser state shared by a zone file and the files that it includes.
 pub(super) struct ZoneReader<'f> {
-    /// Where included files come from.
     pub(super) files: &'f mut dyn IncludeResolver,
     pub(super) sources: SourceMap,
-    /// What is wrong, and what is odd.
     pub(super) diagnostics: ZoneDiagnostics,
     pub(super) draft: ZoneDraft,
-    /// The last `$TTL`.
+    /// The value of the most recent `$TTL` directive.
     default_ttl: Option<Ttl>,
-    /// The TTL that a record stated last.
+    /// The most recent TTL given explicitly on a record.
     last_explicit_ttl: Option<Ttl>,
-    /// Names of the files that are being read, the outermost first.
+    /// Names of the files currently being read, outermost first.
     include_stack: Vec<String>,
 }
 
-/// What a text says of the lines that follow.
+/// Parser state that is local to one file.
 pub(super) struct FileContext {
-    /// Which text it is.
+    /// Index of the file in the `SourceMap`.
     source: u32,
-    /// What relative names are below.
+    /// The name appended to relative names.
     pub(super) origin: Option<Name>,
-    /// The owner of the record before.
     owner: PreviousOwner,
 }
 
-/// Whom a line that begins with a blank is about.
+/// The owner name inherited by a record whose line begins with whitespace.
 #[derive(Clone)]
 enum PreviousOwner {
-    /// Nobody was named yet.
+    /// No owner name has appeared yet.
     None,
-    /// Somebody was named who cannot be; that was said.
+    /// The previous owner name was invalid, and the error has already been reported.
     Invalid,
     Valid(Name),
 }
 
 impl<'f> ZoneReader<'f> {
-    /// A reader that has read nothing.
     pub(super) fn new(files: &'f mut dyn IncludeResolver) -> Self {
         Self {
             files,
@@ -61,12 +58,12 @@ impl<'f> ZoneReader<'f> {
         }
     }
 
-    /// Reads a file and all that it includes.
+    /// Reads a file and the files that it includes.
     pub(super) fn read(&mut self, name: &str, bytes: &[u8], origin: Option<Name>) {
         self.read_with_owner(PreviousOwner::None, name, bytes, origin);
     }
 
-    /// Reads a file that begins where another names an owner.
+    /// Reads a file whose leading indented records inherit `owner` from the including file.
     fn read_with_owner(
         &mut self,
         owner: PreviousOwner,
@@ -129,8 +126,8 @@ impl<'f> ZoneReader<'f> {
         }
     }
 
-    /// `$INCLUDE FILE [ORIGIN]`. Origin and owner are as before when the file ends (RFC 1035 §5.1); `$TTL`
-    /// goes on.
+    /// Handles `$INCLUDE FILE [ORIGIN]`. The origin and owner are restored after the included file
+    /// (RFC 1035 §5.1), but its `$TTL` stays in effect.
     fn read_include(
         &mut self,
         context: &FileContext,
@@ -165,8 +162,8 @@ impl<'f> ZoneReader<'f> {
         Ok(())
     }
 
-    /// `[OWNER] [TTL] [CLASS] TYPE DATA`, TTL and class in either order. Whatever is wrong with a record
-    /// that a directive made is said of the directive.
+    /// Parses `[OWNER] [TTL] [CLASS] TYPE DATA`, with TTL and class in either order. Diagnostics
+    /// for a generated record point to `directive_offset`.
     pub(super) fn read_record(
         &mut self,
         context: &mut FileContext,
@@ -206,7 +203,7 @@ impl<'f> ZoneReader<'f> {
             )
         };
         let data = field::parse_rdata(header.type_code, &mut tokens, context.origin.as_ref())?;
-        // RFC 2308 §4, then RFC 1035 §5.1.
+        // A record without a TTL uses `$TTL` (RFC 2308 §4), or else the last explicit TTL (RFC 1035 §5.1).
         let mut ttl = header.ttl.or(self.default_ttl).or(self.last_explicit_ttl);
         if ttl.is_none() {
             self.diagnostics.record_anomaly(RecordAnomaly::MissingTtl, mark, name);
@@ -229,9 +226,9 @@ impl<'f> ZoneReader<'f> {
     }
 }
 
-/// What stands between an owner and data.
+/// The fields between a record's owner and its data.
 struct RecordHeader {
-    /// The TTL that was stated.
+    /// `None` if the record has no explicit TTL.
     ttl: Option<Ttl>,
     type_code: u16,
 }
@@ -264,7 +261,7 @@ fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader,
     }
 }
 
-/// Whether a word is a class: a mnemonic, or `CLASSn` (RFC 3597 §5).
+/// Returns whether `token` is a class mnemonic or `CLASSn` (RFC 3597 §5).
 pub(super) fn is_class(token: &str) -> bool {
     let number = token.split_at_checked(5).filter(|(start, _)| start.eq_ignore_ascii_case("CLASS"));
     let is_numbered = number.is_some_and(|(_, number)| number.parse::<u16>().is_ok());
@@ -284,5 +281,5 @@ fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntax
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
-/// RFC 2181 §8: a greater one counts as 0.
+/// RFC 2181 §8: a larger TTL is treated as 0.
 const TTL_MAX: Ttl = Ttl(0x7FFF_FFFF);

@@ -1,4 +1,4 @@
-//! Files → texts, and marks in them → `file:line:column`, all in one pass.
+//! Decodes zone files to text, and resolves byte offsets to `file:line:column` in a single pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,24 +8,24 @@ use lictor_base::model::config_error::{ConfigError, SourceLocation};
 use lictor_base::model::limits::{ERRORS_COLLECTED_MAX, ZONE_BYTES_MAX, ZONE_FILES_MAX};
 use lictor_base::model::text::{self, TextDecodeError, TextErrorKind};
 
-/// A file of a zone.
+/// A file loaded by `$INCLUDE`.
 #[derive(Clone, Debug)]
 pub struct IncludedFile {
-    /// What faults call it. Two files of one name are the same file.
+    /// The file's name in diagnostics. Files with equal names are treated as the same file.
     pub name: String,
     pub bytes: Vec<u8>,
 }
 
-/// Where `$INCLUDE` finds files.
+/// Loads the files that `$INCLUDE` directives refer to.
 pub trait IncludeResolver {
-    /// Reads the file that `path` names in the file called `from`.
+    /// Reads the file at `path`, which is included by the file named `from`.
     ///
     /// # Errors
-    /// Why it cannot be read, in words that go on from "cannot be included: ".
+    /// Returns the reason, which is displayed after "cannot be included: ".
     fn read(&mut self, path: &str, from: &str) -> Result<IncludedFile, String>;
 }
 
-/// No file anywhere.
+/// A resolver that rejects every `$INCLUDE`.
 #[derive(Clone, Copy, Debug)]
 pub struct NoIncludes;
 
@@ -35,52 +35,49 @@ impl IncludeResolver for NoIncludes {
     }
 }
 
-/// A byte of a text. Line and column are found when all is read: counting them for each mark would make
-/// a file of many faults quadratic.
+/// A byte position in a source file. Lines and columns are computed after parsing, because doing so
+/// per position would take quadratic time for a file with many errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SourceMark {
-    /// Index of the text; `$INCLUDE` makes one more each time.
+    /// Index of the source file. Every `$INCLUDE` gets a new index.
     pub(super) source: u32,
     /// Offset in bytes.
     pub(super) offset: u32,
 }
 
-/// Something to say about a place.
+/// An error or warning at a source position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Diagnostic {
     pub(super) mark: SourceMark,
     pub(super) message: String,
-    /// Where the other thing stands that the text ends with.
+    /// A second position, whose location is appended to the message.
     pub(super) related: Option<SourceMark>,
     pub(super) hint: Option<String>,
 }
 
 impl Diagnostic {
-    /// A note without more.
     pub(super) fn new(mark: SourceMark, text: impl Into<String>) -> Self {
         Self { mark, message: text.into(), related: None, hint: None }
     }
 
-    /// The note with a place after its text.
+    /// Attaches a second position, whose location is appended to the message.
     pub(super) fn related(self, related: SourceMark) -> Self {
         Self { related: Some(related), ..self }
     }
 
-    /// The note with a piece of advice.
     pub(super) fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 }
 
-/// The first notes in the order of their places, at most [`ERRORS_COLLECTED_MAX`].
+/// The first [`ERRORS_COLLECTED_MAX`] diagnostics in source order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DiagnosticList {
-    /// In the order of their places.
     entries: BTreeSet<Diagnostic>,
 }
 
 impl DiagnosticList {
-    /// Keeps a note, unless enough stand before it.
+    /// Adds a diagnostic. If this exceeds the limit, the last one in source order is dropped.
     pub(super) fn add(&mut self, diagnostic: Diagnostic) {
         self.entries.insert(diagnostic);
         if ERRORS_COLLECTED_MAX < self.entries.len() {
@@ -88,36 +85,37 @@ impl DiagnosticList {
         }
     }
 
-    /// Whether there is nothing to say.
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether whatever comes later in the texts is dropped.
+    /// Returns whether the limit is reached, so that diagnostics at later positions are dropped.
     pub(super) fn is_full(&self) -> bool {
         ERRORS_COLLECTED_MAX <= self.entries.len()
     }
 }
 
-/// A file that was read.
+/// A decoded source file.
 struct SourceText {
-    /// What faults call it.
+    /// The file's name in diagnostics.
     name: Arc<str>,
     content: Arc<str>,
-    /// Where `\DDD` stands for a byte of the file, in their order: one column, not four.
+    /// Sorted offsets of the `\DDD` escapes that replace invalid UTF-8 bytes. Each counts as one
+    /// column, not four.
     escapes: Vec<usize>,
 }
 
-/// All texts of a zone.
+/// The source files of one zone.
 #[derive(Default)]
 pub(super) struct SourceMap {
-    /// In the order in which they were opened.
+    /// In the order the files were opened.
     sources: Vec<SourceText>,
     bytes: usize,
 }
 
 impl SourceMap {
-    /// Takes a file in as text. What is no text, or too much, is a note, and of no use beyond that.
+    /// Decodes and registers a file. Returns its index, and either its text or a diagnostic if it
+    /// is not text or exceeds a limit.
     pub(super) fn add_file(
         &mut self,
         name: &str,
@@ -126,11 +124,11 @@ impl SourceMap {
         let text = u32::try_from(self.sources.len()).unwrap_or(u32::MAX);
         let exceeds_limits = ZONE_BYTES_MAX < self.bytes.saturating_add(bytes.len())
             || ZONE_FILES_MAX <= self.sources.len();
-        // A place in what is no text is counted in the text before it.
+        // If decoding fails, the text before the error is kept to compute its line and column.
         let readable = if exceeds_limits { &[] } else { bytes };
         let mut escapes = Vec::new();
         let (decoded, flaw): (Arc<str>, _) = match text::decode(readable) {
-            // Editors of long ago ended lines with CR alone.
+            // Some old editors end lines with a bare CR.
             Ok(content) if content.contains('\r') && !content.contains('\n') => {
                 (Arc::from(content.replace('\r', "\n")), None)
             }
@@ -142,7 +140,7 @@ impl SourceMap {
             }
             Err(TextDecodeError { before, kind: flaw }) => (Arc::from(before), Some(flaw)),
         };
-        // A character of two bytes in UTF-16 may have three in UTF-8.
+        // Decoding can enlarge a file: two bytes of UTF-16 may become three bytes of UTF-8.
         self.bytes = self.bytes.saturating_add(bytes.len().max(decoded.len()));
         self.sources.push(SourceText {
             name: Arc::from(name),
@@ -177,7 +175,7 @@ impl SourceMap {
         }
     }
 
-    /// Notes with their lines and columns. Each text is read through once.
+    /// Resolves the positions of diagnostics to lines and columns, scanning each file once.
     pub(super) fn resolve(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
         for diagnostic in &diagnostics.entries {
@@ -199,7 +197,7 @@ impl SourceMap {
         errors.collect()
     }
 
-    /// The places of marks, which come in order.
+    /// Computes the line and column of each mark in one pass, relying on the marks being sorted.
     fn locations(
         &self,
         marks: &BTreeSet<SourceMark>,
@@ -226,8 +224,8 @@ impl SourceMap {
     }
 }
 
-/// A file with `\DDD` for each byte that is no UTF-8 (RFC 1035 §5.1): old zones are in Latin-1, most of them in
-/// remarks alone, and every other name server loads them.
+/// Replaces each byte of invalid UTF-8 with `\DDD` (RFC 1035 §5.1). Old zone files use Latin-1,
+/// mostly in comments, and all other name servers accept them.
 fn escape_invalid_utf8(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
     let bytes = bytes.strip_prefix(text::UTF8_BOM).unwrap_or(bytes);
     let mut text = String::with_capacity(bytes.len());
@@ -247,7 +245,7 @@ fn fits_when_escaped(bytes: &[u8]) -> bool {
     bytes.len().saturating_add(invalid_bytes.saturating_mul(3)) <= ZONE_BYTES_MAX
 }
 
-/// Whether an offset is one of the three digits of an escape.
+/// Returns whether `offset` points to one of the three digits of a `\DDD` escape.
 fn is_escape_digit(escapes: &[usize], offset: usize) -> bool {
     let after = escapes.partition_point(|escape| *escape < offset);
     let last = after.checked_sub(1).and_then(|index| escapes.get(index));

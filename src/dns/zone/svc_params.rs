@@ -1,4 +1,5 @@
-//! `key=value` words ⇄ the parameters of SVCB and HTTPS records, in the order of their keys (RFC 9460).
+//! Parses and formats the `key=value` parameters of SVCB and HTTPS records, which are encoded in
+//! key order (RFC 9460).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -26,8 +27,8 @@ pub(super) fn put_svc_params(
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `keyNUMBER=VALUE` for one without a name here")
         })?;
-        // RFC 9460 §2.1: behind a number stand the bytes themselves. NSD reads those of the first keys as if their
-        // names were there, and people write them so.
+        // RFC 9460 §2.1: the value of `keyN` is raw bytes. However, NSD parses `key0` to `key6`
+        // like their named forms, and users rely on that.
         let is_generic = name.starts_with("key") && IPV6_HINT < key;
         let value = match value {
             Some(value) if is_generic => token::parse_string(value, usize::from(u16::MAX))?,
@@ -49,7 +50,7 @@ pub(super) fn put_svc_params(
     Ok(())
 }
 
-/// Parameters as words; nothing where a value is none of its key.
+/// Formats SVCB parameters as text. Returns `None` if a value is malformed for its key.
 pub(super) fn format_svc_params(wire: &[u8]) -> Option<String> {
     let mut tokens = Vec::new();
     for (key, value) in split_params(wire)? {
@@ -61,7 +62,8 @@ pub(super) fn format_svc_params(wire: &[u8]) -> Option<String> {
     Some(tokens.join(" "))
 }
 
-/// Whether each value is one of its key, and the parameters agree with each other (RFC 9460 §7, §8; RFC 9461 §5).
+/// Returns whether each value is valid for its key and the parameters are mutually consistent (RFC
+/// 9460 §7, §8; RFC 9461 §5).
 pub(super) fn are_valid(wire: &[u8]) -> bool {
     let Some(pairs) = split_params(wire) else { return false };
     let present: BTreeSet<u16> = pairs.iter().map(|(key, _)| *key).collect();
@@ -79,7 +81,7 @@ pub(super) fn are_valid(wire: &[u8]) -> bool {
     format_svc_params(wire).is_some() && pairs.iter().all(is_valid)
 }
 
-/// A template of a path, with the variable `dns` (RFC 6570 §2).
+/// Returns whether `path` is a URI template (RFC 6570 §2) for a path that uses the variable `dns`.
 fn is_doh_path(path: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let is_text = |text: &str| {
@@ -100,7 +102,7 @@ fn is_doh_path(path: &str) -> bool {
     is_template && names.iter().all(is_name) && names.contains(&"dns")
 }
 
-/// RFC 6570 §2.4: `*`, or a length of up to four digits.
+/// Strips a URI template modifier: `*`, or `:` and a length of up to four digits (RFC 6570 §2.4).
 fn without_modifier(variable: &str) -> &str {
     let is_length =
         |text: &str| !text.starts_with(['0', '+']) && matches!(text.parse(), Ok(1..10_000_u16));
@@ -110,7 +112,7 @@ fn without_modifier(variable: &str) -> &str {
     }
 }
 
-/// Keys and their values; nothing where bytes end too soon.
+/// Splits wire-format parameters into key-value pairs. Returns `None` if the data is truncated.
 pub(super) fn split_params(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
     let mut pairs = Vec::new();
     while let Some((key, rest)) = wire.split_first_chunk::<2>() {
@@ -145,7 +147,8 @@ fn format_value(key: u16, value: &[u8]) -> Option<String> {
                     list.push(b',');
                 }
                 for byte in item {
-                    // RFC 9460 §A.1: a list is escaped, and then the string that it is in.
+                    // RFC 9460 §A.1: escaping is applied twice, first to the list items and then to
+                    // the enclosing string.
                     list.extend((matches!(byte, b',' | b'\\')).then_some(b'\\'));
                     list.push(*byte);
                 }
@@ -159,7 +162,7 @@ fn format_value(key: u16, value: &[u8]) -> Option<String> {
     Some(text)
 }
 
-/// Values of one size, with commas between; there is at least one.
+/// Formats a non-empty list of fixed-size items, separated by commas.
 fn format_list<const SIZE: usize, D: Display>(
     value: &[u8],
     format_item: impl Fn([u8; SIZE]) -> D,
@@ -169,7 +172,7 @@ fn format_list<const SIZE: usize, D: Display>(
     (rest.is_empty() && !tokens.is_empty()).then(|| tokens.join(","))
 }
 
-/// A key, and its value if it has one, without quotes.
+/// Splits a token into its key and optional value, removing the value's quotes.
 fn split_key_value(token: ZoneToken<'_>) -> (&str, Option<ZoneToken<'_>>) {
     let Some((name, value)) = token.raw.split_once('=') else { return (token.raw, None) };
     let unquoted = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
@@ -186,7 +189,6 @@ fn parse_key(name: &str) -> Option<u16> {
     digits.parse().ok().filter(|_| is_number)
 }
 
-/// The bytes of a value.
 fn encode_value(
     key: u16,
     value: Option<ZoneToken<'_>>,
@@ -254,7 +256,7 @@ fn encode_value(
     Ok(bytes)
 }
 
-/// Items between commas; `\,` is no such comma, once the escapes of the string are read (RFC 9460 §A.1).
+/// Splits a value at unescaped commas, after decoding the string's own escapes (RFC 9460 §A.1).
 fn parse_value_list(value: Option<ZoneToken<'_>>) -> Result<Vec<Vec<u8>>, ()> {
     let value = value.ok_or(())?;
     let mut items = vec![Vec::new()];
@@ -277,7 +279,7 @@ fn parse_value_list(value: Option<ZoneToken<'_>>) -> Result<Vec<Vec<u8>>, ()> {
     if is_escaped { Err(()) } else { Ok(items) }
 }
 
-/// What parameters say of each other.
+/// Checks that every key listed in `mandatory` is present (RFC 9460 §8).
 fn check_mandatory_keys(
     values: &BTreeMap<u16, Vec<u8>>,
     offset: u32,
@@ -285,7 +287,6 @@ fn check_mandatory_keys(
     let mandatory = values.get(&MANDATORY).map(Vec::as_slice).unwrap_or_default();
     for key in mandatory.chunks_exact(2) {
         let key = key.iter().fold(0_u16, |key, byte| key << 8 | u16::from(*byte));
-        // RFC 9460 §8.
         if !values.contains_key(&key) {
             let name = key_name(key);
             return Err(ZoneSyntaxError::new(
@@ -297,7 +298,7 @@ fn check_mandatory_keys(
     Ok(())
 }
 
-/// Names of keys, each at its number.
+/// SVCB parameter names, indexed by key number.
 const KEY_NAMES: &[&str] = &[
     "mandatory",
     "alpn",

@@ -1,4 +1,5 @@
-//! Records that point at names → warnings of aliases, and of servers without an address.
+//! Warns about NS, MX and SRV records whose target is a CNAME, and about name servers without an
+//! address.
 
 use hickory_proto::rr::{Name, RData, RecordType};
 
@@ -8,18 +9,17 @@ use crate::zone::token::format_name;
 use crate::zone::tree::NameTree;
 use crate::zone::{StaticZone, ZoneOutcome, layout};
 
-/// The records of a zone that point at names which should have addresses.
+/// The targets of a zone's NS, MX and SRV records.
 pub(super) struct RecordTargets(Vec<RecordTarget>);
 
 impl RecordTargets {
-    /// Those of a tree.
     pub(super) fn from_tree(tree: &NameTree<Vec<DraftRrset>>) -> Self {
         let mut found = Vec::new();
         collect_targets(tree, &mut found);
         Self(found)
     }
 
-    /// Looks each target up in the zone that was made of the tree.
+    /// Looks up each target in the finished zone and adds any warnings.
     pub(super) fn check(&self, zone: &StaticZone, warnings: &mut DiagnosticList) {
         for record in &self.0 {
             check_target(zone, record, warnings);
@@ -27,10 +27,9 @@ impl RecordTargets {
     }
 }
 
-/// A record that points at a name which should have an address.
+/// The target of one NS, MX or SRV record.
 struct RecordTarget {
     type_code: u16,
-    /// Whom it points at.
     name: Name,
     mark: SourceMark,
 }
@@ -56,16 +55,16 @@ fn collect_targets(node: &NameTree<Vec<DraftRrset>>, found: &mut Vec<RecordTarge
     }
 }
 
-/// Warns of a pointer that leads to an alias, or of a server without an address.
+/// Warns if the target is a CNAME, or is a name server without an address.
 fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut DiagnosticList) {
-    // `.` says that there is no such service (RFC 7505, RFC 2782).
+    // A target of `.` means that the service is not available (RFC 7505, RFC 2782).
     if record.name.is_root() || !zone.covers(&record.name) {
         return;
     }
     let (mnemonic, target) =
         (layout::format_type_code(record.type_code), format_name(&record.name));
     let found = zone.lookup(&record.name, RecordType::A);
-    // RFC 2181 §10.3, RFC 2782.
+    // The target must not be a CNAME (RFC 2181 §10.3, RFC 2782).
     if !found.cname_chain.is_empty() {
         let diagnostic =
             Diagnostic::new(record.mark, format!("{mnemonic} points at the alias `{target}`"));

@@ -1,4 +1,4 @@
-//! Words → names, strings, numbers and times; and names → words.
+//! Parses zone file tokens as names, strings, numbers and durations, and formats names and strings.
 
 use std::fmt::Write;
 
@@ -8,7 +8,8 @@ use lictor_base::model::number::Ttl;
 
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 
-/// A name (RFC 1035 §5.1): `@` is the origin, and what does not end with a dot is below it.
+/// Parses a domain name (RFC 1035 §5.1). `@` is the origin, and a name without a trailing dot is
+/// relative to it.
 pub(super) fn parse_name(
     token: ZoneToken<'_>,
     origin: Option<&Name>,
@@ -18,7 +19,7 @@ pub(super) fn parse_name(
         .map_err(|_| invalid_name_error(token, "it has more than 255 bytes"))
 }
 
-/// The bytes of a name in a message, without compression.
+/// Parses a domain name into uncompressed wire format.
 pub(super) fn encode_name(
     token: ZoneToken<'_>,
     origin: Option<&Name>,
@@ -47,7 +48,8 @@ pub(super) fn encode_name(
     Ok(wire)
 }
 
-/// Adds the labels of a word, each with its length before it. Says whether a dot ends the word.
+/// Appends the token's labels, each with a length prefix. Returns whether the token ends with a
+/// dot.
 fn put_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSyntaxError> {
     let mut start = 0;
     let mut is_absolute = false;
@@ -77,7 +79,7 @@ fn put_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSynt
     Ok(is_absolute)
 }
 
-/// Writes the length of the label that begins there.
+/// Validates the label at `start` and fills in its length byte.
 fn finish_label(
     token: ZoneToken<'_>,
     start: usize,
@@ -96,7 +98,7 @@ fn finish_label(
     Ok(())
 }
 
-/// The bytes of a character string, at most so many.
+/// Parses a character string of at most `bytes_max` bytes, decoding escapes.
 pub(super) fn parse_string(
     token: ZoneToken<'_>,
     bytes_max: usize,
@@ -123,7 +125,7 @@ pub(super) fn parse_string(
     Ok(bytes)
 }
 
-/// A number, at most so large.
+/// Parses a decimal number in `0..=max`. `what` names the field in the error message.
 pub(super) fn parse_number(
     token: ZoneToken<'_>,
     what: &str,
@@ -137,7 +139,8 @@ pub(super) fn parse_number(
     })
 }
 
-/// Seconds: `3600`, or `1h30m` with weeks, days, hours, minutes and seconds.
+/// Parses a duration such as `3600` or `1h30m` into seconds. The units are `w`, `d`, `h`, `m` and
+/// `s`.
 pub(super) fn parse_seconds(
     token: ZoneToken<'_>,
     what: &str,
@@ -171,12 +174,12 @@ pub(super) fn parse_seconds(
     total.ok_or_else(invalid)
 }
 
-/// A TTL as it is written, also one that is longer than TTLs may be.
+/// Parses a TTL, without enforcing the maximum of RFC 2181 §8.
 pub(super) fn parse_ttl(token: ZoneToken<'_>) -> Result<Ttl, ZoneSyntaxError> {
     parse_seconds(token, "TTL", u32::MAX).map(Ttl)
 }
 
-/// What can be repeated of a word in a message.
+/// Escapes and truncates a token for use in an error message.
 pub(super) fn abbreviate(raw: &str) -> String {
     let mut abbreviated: String =
         raw.chars().take(ABBREVIATED_CHARS_MAX).flat_map(char::escape_debug).collect();
@@ -186,7 +189,7 @@ pub(super) fn abbreviate(raw: &str) -> String {
     abbreviated
 }
 
-/// Labels as [`format_name`] writes them.
+/// Formats labels in the same way as [`format_name`].
 pub(super) fn format_labels<'l>(labels: impl Iterator<Item = &'l [u8]>) -> String {
     let mut text = String::new();
     for label in labels {
@@ -204,13 +207,13 @@ pub(super) fn format_labels<'l>(labels: impl Iterator<Item = &'l [u8]>) -> Strin
     if text.is_empty() { ".".to_owned() } else { text }
 }
 
-/// A name as a zone file spells it, with a dot at its end and escapes where they are needed.
+/// Formats a name as in a zone file, with a trailing dot and special characters escaped.
 #[must_use]
 pub fn format_name(name: &Name) -> String {
     format_labels(name.iter())
 }
 
-/// A string in quotes, with escapes where they are needed.
+/// Formats a string in quotes, with special characters escaped.
 pub(super) fn quote_string(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for byte in bytes {
@@ -228,25 +231,24 @@ fn invalid_name_error(token: ZoneToken<'_>, reason: &str) -> ZoneSyntaxError {
     ZoneSyntaxError::new(token.offset, format!("`{}` is no name: {reason}", abbreviate(token.raw)))
 }
 
-/// One byte of a word.
+/// One decoded byte of a token.
 #[derive(Clone, Copy)]
 struct TokenByte {
     byte: u8,
-    /// Whether a backslash stood before it.
+    /// Whether the byte came from a backslash escape.
     is_escaped: bool,
 }
 
 impl TokenByte {
-    /// Whether it is that byte, and means what that byte means.
     fn is_unescaped(self, byte: u8) -> bool {
         self.byte == byte && !self.is_escaped
     }
 }
 
-/// The bytes of a word with their escapes read: `\X` is that byte, `\DDD` the one of that number.
+/// Iterates over the bytes of a token, decoding `\X` and decimal `\DDD` escapes.
 struct TokenBytes<'t> {
     rest: &'t [u8],
-    /// Where the word stands.
+    /// The token's byte offset in the source, for error messages.
     offset: u32,
 }
 
@@ -284,11 +286,11 @@ impl Iterator for TokenBytes<'_> {
     }
 }
 
-/// Longest label (RFC 1035 §2.3.4).
+/// Maximum label length (RFC 1035 §2.3.4).
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Longest name with its lengths (RFC 1035 §2.3.4).
+/// Maximum length of a name in wire format (RFC 1035 §2.3.4).
 const NAME_BYTES_MAX: usize = 255;
 
-/// Characters of a word that a message repeats.
+/// Maximum number of characters of a token quoted in an error message.
 const ABBREVIATED_CHARS_MAX: usize = 64;

@@ -1,31 +1,30 @@
-//! Names → a tree with a hash map at each name: one probe for each label, from the top down.
+//! Stores domain names in a tree with a hash map at each node, so that a lookup costs one probe per
+//! label.
 
 use std::collections::HashMap;
 
 use hickory_proto::rr::Name;
 
-/// A name with what it holds, and the names below it.
+/// A node in a tree of domain names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameTree<T> {
-    /// What the name holds.
     pub(super) value: T,
-    /// The names that have one label more, by that label, folded. Boxed, since most names have none.
+    /// Child nodes by lower-case label. Boxed because most nodes have none.
     children: Option<Box<ChildMap<T>>>,
 }
 
-/// Names by their lowest label, folded.
 #[derive(Clone, Debug)]
 struct ChildMap<T>(HashMap<Box<[u8]>, NameTree<T>>);
 
 impl<T: Default> NameTree<T> {
-    /// The name one label below.
+    /// Returns the child with this label, ignoring case.
     pub(super) fn child(&self, label: &[u8]) -> Option<&Self> {
         #[cfg(test)]
         probes::increment();
         self.children.as_ref()?.0.get(FoldedLabel::new(label).as_bytes())
     }
 
-    /// The name so many labels below, the highest label first; made where there is none.
+    /// Returns the descendant at `labels` (topmost label first), creating missing nodes.
     pub(super) fn get_or_insert<'l>(
         &mut self,
         labels: impl Iterator<Item = &'l [u8]>,
@@ -38,7 +37,8 @@ impl<T: Default> NameTree<T> {
         node
     }
 
-    /// Removes the names on a path that hold nothing and have none below them; returns whether this is such a one.
+    /// Removes empty leaf nodes along the path `labels`. Returns whether this node is now an empty
+    /// leaf.
     pub(super) fn prune<'l>(
         &mut self,
         mut labels: impl Iterator<Item = &'l [u8]>,
@@ -53,24 +53,24 @@ impl<T: Default> NameTree<T> {
         is_empty(&self.value) && self.children.as_ref().is_none_or(|children| children.0.is_empty())
     }
 
-    /// Takes a name out, with all that is below it.
+    /// Removes and returns the subtree at `labels`.
     pub(super) fn detach<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> Self {
         std::mem::take(self.get_or_insert(labels))
     }
 
-    /// The names one label below with that label, folded, in no order.
+    /// Iterates over the children and their lower-case labels, in arbitrary order.
     pub(super) fn children(&self) -> impl Iterator<Item = (&[u8], &Self)> {
         let children = self.children.iter().flat_map(|children| &children.0);
         children.map(|(label, node)| (&**label, node))
     }
 
-    /// As [`NameTree::children`], to be changed.
     pub(super) fn children_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Self)> {
         let children = self.children.iter_mut().flat_map(|children| &mut children.0);
         children.map(|(label, node)| (&**label, node))
     }
 
-    /// The same tree with other values. It recurses as deep as a name has labels, 127 at most.
+    /// Transforms the value of every node. The recursion depth is at most 127, the maximum number
+    /// of labels in a name.
     pub(super) fn map<U>(self, transform: &mut impl FnMut(T) -> U) -> NameTree<U> {
         let value = transform(self.value);
         let children = self.children.map(|children| {
@@ -81,23 +81,21 @@ impl<T: Default> NameTree<T> {
     }
 }
 
-/// The labels of a name from the top down.
 pub(super) fn labels_from_root(name: &Name) -> impl ExactSizeIterator<Item = &[u8]> {
     name.iter().rev()
 }
 
-/// A label in lower case, without a heap allocation: lookups need one for each label.
+/// A lower-case label stored inline, so that lookups do not allocate.
 struct FoldedLabel {
-    /// The label and then zeros.
+    /// The label, padded with zeros.
     bytes: [u8; LABEL_BYTES_MAX],
-    /// Bytes of the label.
     length: usize,
 }
 
 impl FoldedLabel {
     fn new(label: &[u8]) -> Self {
         let mut folded = Self { bytes: [0; LABEL_BYTES_MAX], length: label.len() };
-        // RFC 4343 §3: only ASCII letters have a case.
+        // RFC 4343 §3: only ASCII letters are case-insensitive.
         for (target, source) in folded.bytes.iter_mut().zip(label) {
             *target = source.to_ascii_lowercase();
         }
@@ -109,10 +107,10 @@ impl FoldedLabel {
     }
 }
 
-/// Longest label (RFC 1035 §2.3.4).
+/// Maximum label length (RFC 1035 §2.3.4).
 const LABEL_BYTES_MAX: usize = 63;
 
-/// How many probes a test has made.
+/// Counts hash probes, so that tests can measure the cost of a lookup.
 #[cfg(test)]
 pub(crate) mod probes {
     use std::cell::Cell;
@@ -125,7 +123,7 @@ pub(crate) mod probes {
         PROBES.set(PROBES.get() + 1);
     }
 
-    /// The probes of this thread since it was last asked.
+    /// Returns this thread's probe count and resets it.
     pub(crate) fn take() -> usize {
         PROBES.replace(0)
     }

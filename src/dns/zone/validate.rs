@@ -1,4 +1,4 @@
-//! A draft → a zone, or what the records must not say of each other.
+//! Validates a draft zone's records against each other and builds the final zone.
 
 use std::collections::HashSet;
 
@@ -16,8 +16,8 @@ use crate::zone::token::{format_labels, format_name};
 use crate::zone::tree::{NameTree, labels_from_root};
 use crate::zone::{StaticZone, layout};
 
-/// Checks a draft and makes the zone of it; none where something is wrong with it. Nothing is missed in a
-/// draft of which a part could not be read.
+/// Validates a draft and builds the zone. Returns `None` if there are errors. A missing SOA or NS
+/// is only reported if the whole input parsed.
 pub(super) fn build_zone(
     draft: ZoneDraft,
     diagnostics: &mut ZoneDiagnostics,
@@ -49,7 +49,7 @@ pub(super) fn build_zone(
         return None;
     }
     let targets = RecordTargets::from_tree(&node);
-    // RFC 1035 §3.3.13: what a record without a TTL has.
+    // RFC 1035 §3.3.13: records without a TTL use the SOA's MINIMUM field.
     let minimum = node.value.iter().flat_map(|set| &set.data).find_map(|(data, _)| match data {
         RData::SOA(soa) => Some(Ttl(soa.minimum)),
         _ => None,
@@ -76,7 +76,7 @@ pub(super) fn build_zone(
     Some(zone)
 }
 
-/// Counts every record that is not below the apex.
+/// Reports every record in the subtree as outside the zone.
 fn report_out_of_zone(
     node: &NameTree<Vec<DraftRrset>>,
     path: &mut Vec<Vec<u8>>,
@@ -92,15 +92,16 @@ fn report_out_of_zone(
     }
 }
 
-/// What holds for all names of a zone.
+/// Zone-wide data needed to validate each name.
 struct ValidationContext {
-    /// Labels of the apex.
+    /// Number of labels in the apex.
     apex_labels: usize,
-    /// The names of its servers and of those that it delegates to.
+    /// The name servers of the zone and of its delegations.
     name_servers: HashSet<Name>,
 }
 
-/// Collects the servers that the apex and its delegations name; those below a delegation are never named to anybody.
+/// Collects the NS targets of the apex and its delegations. NS records below a delegation are
+/// skipped, because they are never served.
 fn collect_name_servers(
     node: &NameTree<Vec<DraftRrset>>,
     is_apex: bool,
@@ -119,17 +120,18 @@ fn collect_name_servers(
     }
 }
 
-/// What hides names from the zone.
+/// The kind of ancestor record, if any, that hides a name.
 #[derive(Clone, Copy)]
 enum Occlusion {
     None,
-    /// A cut: names below belong to another zone.
+    /// The name is below a zone cut, so it belongs to another zone.
     Cut,
-    /// A DNAME: names below are made from it.
+    /// The name is below the DNAME record at this source position.
     Dname(SourceMark),
 }
 
-/// Checks a name and all below it. It recurses as deep as a name has labels.
+/// Validates a node and its descendants. The recursion depth is bounded by the number of labels in
+/// a name.
 fn validate_subtree(
     node: &mut NameTree<Vec<DraftRrset>>,
     path: &mut Vec<Vec<u8>>,
@@ -139,11 +141,12 @@ fn validate_subtree(
 ) {
     let is_apex = path.len() == context.apex_labels;
     let is_cut = !is_apex && node.value.iter().any(|set| set.type_code == NS);
-    // RFC 4592 §4.2 leaves open what NS at a wildcard means. Its other records are answered, as NSD does.
+    // RFC 4592 §4.2 leaves NS records at a wildcard undefined. Like NSD, keep the wildcard's other
+    // records.
     let is_wildcard = path.last().is_some_and(|label| label == b"*");
     match occlusion {
         Occlusion::Cut => drop_occluded(&mut node.value, path, &[], context, diagnostics),
-        // A CNAME there is a fault.
+        // A CNAME at a zone cut is retained so that it is reported as an error below.
         Occlusion::None if is_cut && !is_wildcard => {
             drop_occluded(&mut node.value, path, &[NS, DS, CNAME, RRSIG], context, diagnostics);
         }
@@ -191,8 +194,8 @@ fn validate_subtree(
     }
 }
 
-/// Leaves out what a delegation hides at a name, all but some types and the addresses of servers (glue): another
-/// zone answers for it, and who asks here is referred there (RFC 1034 §4.3.2).
+/// Drops the RRsets that a delegation hides, except for `retained_types` and glue. Queries for them
+/// get a referral to the child zone (RFC 1034 §4.3.2).
 fn drop_occluded(
     sets: &mut Vec<DraftRrset>,
     path: &[Vec<u8>],
@@ -214,7 +217,7 @@ fn drop_occluded(
     });
 }
 
-/// Counts the records of a set as odd.
+/// Reports every record of an RRset as an anomaly.
 fn report_anomaly(
     set: &DraftRrset,
     path: &[Vec<u8>],
@@ -228,7 +231,8 @@ fn report_anomaly(
     }
 }
 
-/// Why a set may not stand where it does: a text, the place that it speaks of, and advice.
+/// Checks whether an RRset conflicts with a DNAME above it or a CNAME at the same name. Returns the
+/// message, the conflicting record's position and a hint.
 fn find_conflict(
     type_code: u16,
     path: &[Vec<u8>],
@@ -236,18 +240,18 @@ fn find_conflict(
     cname: Option<SourceMark>,
 ) -> Option<(String, SourceMark, &'static str)> {
     let mnemonic = layout::format_type_code(type_code);
-    // RFC 6672 §2.4. NSD and Knot refuse these too.
+    // RFC 6672 §2.4 forbids records below a DNAME. NSD and Knot also reject them.
     if let Occlusion::Dname(dname) = occlusion {
         let message = format!("{mnemonic} of `{}` stands below the DNAME at", format_path(path));
         return Some((message, dname, "names below a DNAME are made from it"));
     }
-    // RFC 1034 §3.6.2; RFC 4035 §2.5 excepts its signatures.
+    // A CNAME must not coexist with other data (RFC 1034 §3.6.2), except its signatures (RFC 4035 §2.5).
     let cname = cname.filter(|_| !matches!(type_code, CNAME | RRSIG))?;
     let message = format!("`{}` has {mnemonic} and also the CNAME at", format_path(path));
     Some((message, cname, "a name with a CNAME has nothing else"))
 }
 
-/// Drops what was said before. The time is linear in the set.
+/// Removes duplicate records from an RRset in linear time, with a warning for each.
 fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut DiagnosticList) {
     if set.data.len() < 2 {
         return;
@@ -273,7 +277,7 @@ fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut Diagno
     });
 }
 
-/// The name that labels from the top down make.
+/// Formats labels, ordered from the root down, as a domain name.
 fn format_path(path: &[Vec<u8>]) -> String {
     format_labels(path.iter().rev().map(Vec::as_slice))
 }

@@ -1,11 +1,11 @@
-//! Bytes of a record's data → whether they are what the type's fields say, for data written as bytes.
+//! Checks wire-format record data against the field layout of its type.
 
 use hickory_proto::rr::Name;
 
 use crate::zone::layout::RdataField;
 use crate::zone::{rare_fields, svc_params};
 
-/// Whether the fields make up all of the bytes, names without compression (RFC 3597 §4).
+/// Returns whether `wire` consists of exactly these fields, with uncompressed names (RFC 3597 §4).
 pub(super) fn matches_layout(fields: &[RdataField], wire: &[u8]) -> bool {
     let mut rest = wire;
     for field in fields {
@@ -17,7 +17,7 @@ pub(super) fn matches_layout(fields: &[RdataField], wire: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// Whether the bytes are one field again and again, or none. Such a field must have a length of its own.
+/// Returns whether `wire` is zero or more repetitions of `field`, which must be self-delimiting.
 pub(super) fn is_list_of(field: RdataField, mut wire: &[u8]) -> bool {
     while let Some(rest) = skip_field(field, wire) {
         wire = rest;
@@ -25,7 +25,7 @@ pub(super) fn is_list_of(field: RdataField, mut wire: &[u8]) -> bool {
     wire.is_empty()
 }
 
-/// The name that bytes begin with, and what follows.
+/// Parses the uncompressed name at the start of `wire`. Returns it with the remaining bytes.
 pub(super) fn split_name(wire: &[u8]) -> Option<(Name, &[u8])> {
     let mut labels = Vec::new();
     let mut rest = wire;
@@ -43,7 +43,7 @@ pub(super) fn split_name(wire: &[u8]) -> Option<(Name, &[u8])> {
     }
 }
 
-/// What follows a field.
+/// Returns the bytes after `field`, or `None` if the field is malformed.
 pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
     match field {
         RdataField::Name => split_name(wire).map(|(_, rest)| rest),
@@ -78,7 +78,7 @@ fn skip_string(wire: &[u8]) -> Option<&[u8]> {
     rest.get(usize::from(length)..)
 }
 
-/// Windows of type bits in rising order, each of 1 to 32 bytes (RFC 4034 §4.1.2).
+/// Skips a type bitmap, whose windows must be in ascending order and 1 to 32 bytes long (RFC 4034 §4.1.2).
 fn skip_type_bitmap(wire: &[u8]) -> Option<&[u8]> {
     let mut rest = wire;
     let mut previous: Option<u8> = None;
@@ -94,10 +94,10 @@ fn skip_type_bitmap(wire: &[u8]) -> Option<&[u8]> {
     Some(rest)
 }
 
-/// Parameters in rising order of their keys (RFC 9460 §2.2).
+/// Skips SVCB parameters, whose keys must be in ascending order (RFC 9460 §2.2).
 fn skip_svc_params(wire: &[u8]) -> Option<&[u8]> {
     svc_params::split_params(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
 }
 
-/// Longest label (RFC 1035 §2.3.4); a greater length is a pointer.
+/// Maximum label length (RFC 1035 §2.3.4). A larger length byte is a compression pointer.
 const LABEL_BYTES_MAX: u8 = 63;

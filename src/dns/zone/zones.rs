@@ -8,14 +8,14 @@ use imbl::Vector;
 use crate::zone::StaticZone;
 use crate::zone::tree::{NameTree, labels_from_root};
 
-/// All zones of a server, by their apex; one name has one zone.
+/// A server's zones, indexed by apex.
 ///
-/// Finding one costs a hash probe for each label of the name that a zone's apex has, and not more with
-/// thousands of zones. Clones share their structure, so replacing one zone does not copy the list.
+/// Finding a zone costs one hash probe per matching label, even with thousands of zones. Clones
+/// share structure, so replacing one zone does not copy the list.
 #[derive(Clone, Debug, Default)]
 pub struct ZoneSet {
     index: Arc<ApexIndex>,
-    /// In the order in which they came.
+    /// In insertion order.
     zones: Vector<Arc<StaticZone>>,
 }
 
@@ -28,7 +28,7 @@ pub struct ApexIndex {
 }
 
 impl ZoneSet {
-    /// These zones. Of two with the same apex the later one is left out.
+    /// Creates a set of zones. If two zones have the same apex, the first one wins.
     #[must_use]
     pub fn new(zones: impl IntoIterator<Item = Arc<StaticZone>>) -> Self {
         let mut index = ApexIndex::default();
@@ -45,31 +45,32 @@ impl ZoneSet {
         }
     }
 
-    /// The zone whose apex is the longest suffix of a name. Compare [`StaticZone::apex`] with other things
-    /// that may own the name, as the catalog's domain.
+    /// Returns the zone whose apex is the longest suffix of `name`. The caller should compare
+    /// [`StaticZone::apex`] with other possible owners of the name, such as the service discovery
+    /// domain.
     #[must_use]
     pub fn find(&self, name: &Name) -> Option<&StaticZone> {
         self.find_within_labels(name, name.iter().len())
     }
 
-    /// Every zone, in the order in which they came.
+    /// Iterates over the zones in insertion order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<StaticZone>> {
         self.zones.iter()
     }
 
-    /// Whether there is no zone.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.zones.is_empty()
     }
 
-    /// Whether a zone's apex is a name, or stands below it.
+    /// Returns whether any zone's apex is at or below `name`.
     #[must_use]
     pub fn has_at_or_below(&self, name: &Name) -> bool {
         self.index.has_at_or_below(name)
     }
 
-    /// The zone of most labels, at most so many, that a name is in.
+    /// Returns the most specific zone that contains `name` and whose apex has at most `labels_max`
+    /// labels.
     #[must_use]
     pub fn find_within_labels(&self, name: &Name, labels_max: usize) -> Option<&StaticZone> {
         self.zones.get(self.index.longest_suffix(name, labels_max)?).map(AsRef::as_ref)
@@ -86,7 +87,8 @@ impl ApexIndex {
         is_new
     }
 
-    /// The position of the longest apex that is a suffix of `name` and has at most `labels_max` labels.
+    /// Returns the position of the longest apex that is a suffix of `name` and has at most
+    /// `labels_max` labels.
     #[must_use]
     pub fn longest_suffix(&self, name: &Name, labels_max: usize) -> Option<usize> {
         let mut node = &self.tree;
@@ -99,7 +101,7 @@ impl ApexIndex {
         found
     }
 
-    /// Whether `name` is an apex or an ancestor of one.
+    /// Returns whether `name` is an apex or an ancestor of one.
     #[must_use]
     pub fn has_at_or_below(&self, name: &Name) -> bool {
         0 < self.count && labels_from_root(name).try_fold(&self.tree, NameTree::child).is_some()

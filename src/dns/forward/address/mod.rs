@@ -1,8 +1,9 @@
-//! Recursors as they are stated → addresses; and which of them are we ourselves.
+//! Resolves the configured recursors to socket addresses, and detects those that point to this
+//! agent.
 //!
-//! Of `/etc/resolv.conf` only the `nameserver` lines are read, as forgivingly as the C library reads them. The
-//! `resolv-conf` crate refuses the whole file for an option that it does not know, which would take forwarding
-//! from a machine whose other programs work.
+//! Only the `nameserver` lines of `/etc/resolv.conf` are parsed, as leniently as libc does. The
+//! `resolv-conf` crate rejects the whole file for one unknown option, which would break forwarding
+//! on a host where other programs work.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
@@ -12,24 +13,26 @@ use lictor_base::model::limits::RECURSORS_MAX;
 use crate::forward::error::ForwardError;
 use crate::forward::hosts::HostAddresses;
 
-/// What addresses depend on besides the configuration.
+/// Information about the host that is needed to resolve recursor addresses.
 #[derive(Clone, Debug, Default)]
 pub(in crate::forward) struct ResolverContext {
-    /// The name servers of the machine.
+    /// The name servers from `/etc/resolv.conf`.
     pub(in crate::forward) system_resolvers: Vec<SocketAddr>,
-    /// Where recursors are that are stated by name.
+    /// Resolved addresses of the recursors that are configured by host name.
     pub(in crate::forward) hosts: HostAddresses,
-    /// Where this agent listens for DNS.
+    /// The addresses of this agent's DNS listeners.
     pub(in crate::forward) listeners: Vec<SocketAddr>,
-    /// The machine's own addresses.
+    /// The IP addresses of the local interfaces.
     pub(in crate::forward) local_ips: Vec<IpAddr>,
 }
 
-/// The addresses to ask, each once. Those of the system that are this agent are left out, for the machine's
-/// resolver may well point at it, and so are those of names.
+/// Returns the recursor addresses without duplicates.
+///
+/// Addresses from `resolv.conf` or from a host name are skipped if they point to this agent, since
+/// the system resolver often does.
 ///
 /// # Errors
-/// [`ForwardError::OwnListener`] where a stated recursor is this agent.
+/// Returns [`ForwardError::OwnListener`] if an explicitly configured address points to this agent.
 pub(in crate::forward) fn resolve_recursors(
     configured: &[Recursor],
     context: &ResolverContext,
@@ -65,7 +68,7 @@ pub(in crate::forward) fn resolve_recursors(
 }
 
 impl ResolverContext {
-    /// Whether who asks an address asks this agent.
+    /// Returns whether a query sent to `address` would reach this agent.
     fn is_own_listener(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         let is_local = ip.is_loopback() || ip.is_unspecified() || self.local_ips.contains(&ip);
@@ -81,8 +84,8 @@ impl ResolverContext {
     }
 }
 
-/// The name servers of a resolv.conf; `scope` knows the number of an interface. Lines that are no name server
-/// or no address are passed over.
+/// Parses the name servers in a `resolv.conf` file, skipping all other or invalid lines.
+/// `interface_index` resolves the interface name in a scoped IPv6 address.
 pub fn name_servers(text: &str, interface_index: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
@@ -100,7 +103,7 @@ pub fn name_servers(text: &str, interface_index: impl Fn(&str) -> Option<u32>) -
             (Ok(addr), None) => SocketAddr::new(addr, DNS_PORT),
             _ => continue,
         };
-        // resolv.conf(5) lets `0.0.0.0` stand for this machine.
+        // In resolv.conf(5), `0.0.0.0` means the local host.
         let localhost = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), DNS_PORT);
         found.push(if address.ip().is_unspecified() { localhost } else { address });
     }

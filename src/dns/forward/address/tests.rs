@@ -20,7 +20,7 @@ fn resolver_context(listeners: &[&str], system: &[&str]) -> ResolverContext {
 
 #[test]
 fn own_listener_is_not_a_recursor() {
-    // Listener, recursor, whether the recursor is the listener.
+    // Each case is a listener, a recursor, and whether the recursor points to the listener.
     let cases = [
         ("127.0.0.1:53", "127.0.0.1:53", true),
         ("127.0.0.1:53", "127.0.0.1:5353", false),
@@ -49,7 +49,7 @@ fn own_listener_is_not_a_recursor() {
             Ok(vec![addr(recursor)])
         };
         assert_eq!(found, expected, "{listener} {recursor}");
-        // The system may name us, since programs on it ask us.
+        // `resolv.conf` may legitimately list this agent, since local programs query it.
         let found =
             resolve_recursors(&[Recursor::System], &resolver_context(&[listener], &[recursor]));
         let expected = if is_own_listener { vec![] } else { vec![addr(recursor)] };

@@ -1,7 +1,7 @@
-//! What recursors said, kept: Ask × Now → Found.
+//! Caches the answers and failures of recursors.
 //!
-//! An answer is kept whole under its question and told whole to the same question. Nothing of it ever answers
-//! another one, so that an answer about one name cannot say anything about another. Time comes in.
+//! An answer is cached and served as a whole, and only for its own question, so it cannot poison
+//! the entry for another name. The caller supplies the current time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,54 +19,51 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 
-/// Answers by question, bounded in bytes. Entries that were asked for twice are pushed out only by others that
-/// were (S3-FIFO's rule), so random names do not push out real ones.
+/// A size-bounded cache of answers, keyed by query. Entries that were requested twice are evicted
+/// only by other such entries (S3-FIFO), so a flood of random names cannot evict real ones.
 pub(in crate::forward) struct ForwardCache {
-    /// The entries; each shard has a lock of its own, which is held for a look or a swap.
+    /// Each shard has its own lock, held only for a single lookup or insertion.
     entries: QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>,
-    /// When a recursor last answered that had failed before, in milliseconds: no earlier failure counts.
+    /// The last time that a failing recursor recovered. Failures cached before then are ignored.
     recovered_ms: AtomicU64,
 }
 
-/// What is known of a question.
 #[derive(Clone, Debug)]
 pub(in crate::forward) enum CacheLookup {
     Missing,
-    /// An answer, with what is left of its TTLs.
+    /// An unexpired answer, with its remaining TTLs.
     Fresh(Arc<UpstreamAnswer>),
-    /// That nobody answered a moment ago, and nobody did before.
+    /// The query failed recently, and there is no earlier answer to fall back on.
     Failed(UpstreamError),
-    /// An answer that should be told only where nobody gives a newer one (RFC 8767).
+    /// An expired answer, to be served only if no recursor provides a fresh one (RFC 8767).
     Stale(Arc<UpstreamAnswer>, FailureRecheck),
 }
 
-/// Whether recursors should be asked for what is stale.
+/// Whether to query the recursors again for a stale answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum FailureRecheck {
     Due,
-    /// Later: they failed a moment ago (RFC 8767 §5, "failure recheck timer").
+    /// A refresh failed recently, so do not retry yet (the "failure recheck timer" of RFC 8767 §5).
     Later,
 }
 
-/// What is kept of a question.
 #[derive(Clone, Debug)]
 enum CacheEntry {
     Answer(CachedAnswer),
-    /// Why there is none, and when that was found out.
+    /// The error and the time at which it occurred.
     Failed(UpstreamError, Now),
 }
 
-/// An answer as it came.
 #[derive(Clone, Debug)]
 struct CachedAnswer {
-    /// The answer, with TTLs as they were then.
+    /// The answer with its TTLs as of `cached_at`.
     answer: Arc<UpstreamAnswer>,
     cached_at: Now,
-    /// For how long it may be told.
+    /// How long the answer stays fresh.
     lifetime: Duration,
-    /// When recursors last failed at a newer one.
+    /// Time of the last failed refresh.
     failed_at: Option<Now>,
-    /// What it takes, in bytes.
+    /// Estimated memory usage.
     bytes: u64,
 }
 
@@ -74,7 +71,7 @@ struct CachedAnswer {
 struct EntryWeigher;
 
 impl ForwardCache {
-    /// Nothing yet; at most so many bytes.
+    /// Creates an empty cache that holds at most `bytes_max` bytes.
     pub(in crate::forward) fn new(bytes_max: u64) -> Self {
         let entry_count = usize::try_from(bytes_max / ENTRY_BYTES_TYPICAL).unwrap_or(usize::MAX);
         let mut options = OptionsBuilder::new();
@@ -90,7 +87,6 @@ impl ForwardCache {
         Self { entries, recovered_ms: AtomicU64::new(0) }
     }
 
-    /// What is known of a question.
     pub(in crate::forward) fn lookup(&self, query: &UpstreamQuery, now: Now) -> CacheLookup {
         let recovered = Now(self.recovered_ms.load(Ordering::Relaxed));
         let is_recent =
@@ -110,12 +106,12 @@ impl ForwardCache {
         }
     }
 
-    /// Notes that a recursor answers again: questions that failed may be asked again at once.
+    /// Records that a recursor has recovered, so that failed queries can be retried immediately.
     pub(in crate::forward) fn record_recovery(&self, now: Now) {
         self.recovered_ms.fetch_max(now.0, Ordering::Relaxed);
     }
 
-    /// Keeps an answer, where it may be kept at all.
+    /// Caches an answer if it is cacheable, and otherwise removes the query's entry.
     pub(in crate::forward) fn insert(
         &self,
         query: UpstreamQuery,
@@ -124,7 +120,7 @@ impl ForwardCache {
     ) {
         let lifetime = cache_lifetime(answer, query.qtype);
         if lifetime.is_zero() {
-            // What was known before is contradicted, or must not outlive this moment.
+            // The new answer is not cacheable, but it still supersedes the old entry.
             self.entries.remove(&query);
             return;
         }
@@ -139,7 +135,7 @@ impl ForwardCache {
         self.entries.insert(query, CacheEntry::Answer(cached));
     }
 
-    /// Keeps that nobody answered. An answer that may still be told is not forgotten for it.
+    /// Records that a query failed. A cached answer that can still be served stale is kept.
     pub(in crate::forward) fn insert_failure(
         &self,
         query: UpstreamQuery,
@@ -155,7 +151,7 @@ impl ForwardCache {
         self.entries.insert(query, entry);
     }
 
-    /// How many questions are known, and how many bytes that takes.
+    /// Returns the number of entries and their total size in bytes.
     pub(in crate::forward) fn usage(&self) -> (usize, u64) {
         (self.entries.len(), self.entries.weight())
     }
@@ -195,7 +191,7 @@ impl Weighter<UpstreamQuery, CacheEntry> for EntryWeigher {
     }
 }
 
-/// For how long an answer may be told; zero where it must not be kept.
+/// Returns how long an answer stays fresh, or zero if it must not be cached.
 fn cache_lifetime(answer: &UpstreamAnswer, qtype: RecordType) -> Duration {
     let positive =
         answer.answers.iter().map(|record| clamped_ttl(record, FORWARD_TTL_MAX_SECS)).min();
@@ -204,14 +200,15 @@ fn cache_lifetime(answer: &UpstreamAnswer, qtype: RecordType) -> Duration {
     let secs = if answer.rcode == ResponseCode::NoError && is_answered {
         positive.unwrap_or_default()
     } else {
-        // RFC 2308 §5: a "no" without an SOA is not kept. The aliases that lead to it end it too.
+        // A negative answer without an SOA is not cached (RFC 2308 §5). It also expires with any
+        // CNAME that leads to it.
         let negative = answer.authorities.iter().filter_map(negative_ttl).min().unwrap_or_default();
         positive.map_or(negative, |positive| positive.min(negative))
     };
     Duration::from_secs(secs.into())
 }
 
-/// RFC 2308 §5: a "no" lives for the lesser of the SOA's TTL and its last field.
+/// Returns an SOA record's negative TTL: the lesser of its TTL and its MINIMUM field (RFC 2308 §5).
 fn negative_ttl(record: &Record) -> Option<u32> {
     match &record.data {
         RData::SOA(soa) => {
@@ -221,13 +218,13 @@ fn negative_ttl(record: &Record) -> Option<u32> {
     }
 }
 
-/// A record's TTL, bounded.
 fn clamped_ttl(record: &Record, secs_max: u32) -> u32 {
-    // RFC 2181 §8: with the top bit set it is zero.
+    // A TTL with the top bit set is treated as zero (RFC 2181 §8).
     if record.ttl <= i32::MAX.unsigned_abs() { record.ttl.min(secs_max) } else { 0 }
 }
 
-/// An answer whose TTLs are what is left of them. Records beside the answer whose time is over are left out.
+/// Returns the answer with `age` subtracted from its TTLs. Expired authority and additional records
+/// are removed.
 fn with_remaining_ttls(answer: &Arc<UpstreamAnswer>, age: Duration) -> Arc<UpstreamAnswer> {
     let age = u32::try_from(age.as_secs()).unwrap_or(u32::MAX);
     if age == 0 {
@@ -241,14 +238,14 @@ fn with_remaining_ttls(answer: &Arc<UpstreamAnswer>, age: Duration) -> Arc<Upstr
     Arc::new(answer)
 }
 
-/// An answer as it is told beyond its time.
+/// Returns a copy of an expired answer, marked as stale and with `STALE_TTL_SECS` as its TTLs.
 fn to_stale(answer: &UpstreamAnswer, since: Duration) -> UpstreamAnswer {
     let mut answer = UpstreamAnswer { stale_for: Some(since), ..answer.clone() };
     for_each_record(&mut answer, |record| record.ttl = STALE_TTL_SECS);
     answer
 }
 
-/// An answer with the TTLs that clients may see: bounded, and a "no" with one for as long as it holds.
+/// Caps an answer's TTLs before it is cached or served, and sets an SOA's TTL to the negative TTL.
 pub(in crate::forward) fn clamp_ttls(mut answer: UpstreamAnswer) -> UpstreamAnswer {
     for record in &mut answer.authorities {
         if let Some(ttl) = negative_ttl(record) {
@@ -259,7 +256,8 @@ pub(in crate::forward) fn clamp_ttls(mut answer: UpstreamAnswer) -> UpstreamAnsw
     answer
 }
 
-/// An answer that is out of date within a moment, here and at whoever is told it.
+/// Caps an answer's TTLs at `SHORT_TTL_SECS`, so that it expires quickly in this cache and in
+/// clients.
 pub(in crate::forward) fn shorten_ttls(mut answer: UpstreamAnswer) -> UpstreamAnswer {
     for_each_record(&mut answer, |record| record.ttl = record.ttl.min(SHORT_TTL_SECS));
     answer
@@ -270,8 +268,8 @@ fn for_each_record(answer: &mut UpstreamAnswer, change: impl Fn(&mut Record)) {
     sections.into_iter().flatten().for_each(change);
 }
 
-/// What an answer takes, in bytes: its records as they lie in memory, and what those point at, for which their
-/// written form is taken.
+/// Estimates an answer's memory usage. The encoded size of each record approximates its heap
+/// allocations.
 fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
     let sections = [&answer.answers, &answer.authorities, &answer.additionals];
     let record = |record: &Record| {
@@ -281,26 +279,27 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
     u64::try_from(size_of::<UpstreamAnswer>() + records).unwrap_or(u64::MAX)
 }
 
-/// TTL of what is told beyond its time, in seconds (RFC 8767 §4).
+/// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;
 
-/// TTL of what may be wrong soon, in seconds: a client that repeats itself does not make us do the same.
+/// TTL of an answer that may soon be wrong. It is not zero, so that client retries do not each
+/// reach the recursors.
 const SHORT_TTL_SECS: u32 = 1;
 
-/// How long after a failure nobody is asked for what is stale (RFC 8767 §5).
+/// How long to wait after a failed refresh before retrying a stale answer (RFC 8767 §5).
 const RECHECK_AFTER: Duration = Duration::from_secs(30);
 
-/// How long a failure is believed: long enough that a client that repeats itself does not make us do the same
-/// (RFC 9520 §3.2: at least a second; RFC 2308 §7: at most five minutes).
+/// How long a failure is cached, so that client retries do not each reach the recursors. Must be at
+/// least one second (RFC 9520 §3.2) and at most five minutes (RFC 2308 §7).
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
-/// Parts of the cache with a lock each.
+/// Number of independently locked cache shards.
 const SHARDS: usize = 8;
 
-/// An entry with one address, in bytes.
+/// Approximate size of an entry with one address record.
 const ENTRY_BYTES_TYPICAL: u64 = 1_024;
 
-/// What the cache itself needs for an entry, in bytes, and the allocator.
+/// Per-entry overhead of the cache and the allocator.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 #[cfg(test)]

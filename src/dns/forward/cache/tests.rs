@@ -33,7 +33,6 @@ fn soa(ttl: u32, minimum: u32) -> Record {
     Record::from_rdata(name("."), ttl, RData::SOA(soa))
 }
 
-/// An answer; what a test does not set is empty.
 fn upstream_answer(
     rcode: ResponseCode,
     answers: Vec<Record>,
@@ -61,7 +60,7 @@ fn format_lookup(found: &CacheLookup) -> String {
     }
 }
 
-/// Keeps an answer at 0 and shows what is found at each second.
+/// Caches `answer` at time 0 and asserts the lookup result at each of `seconds`.
 fn check(answer: UpstreamAnswer, seconds: &[u64], expected: &Expect) {
     let cache = ForwardCache::new(1 << 20);
     cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), Now(0));
@@ -117,7 +116,7 @@ fn recovery_clears_cached_failures() {
 
 #[test]
 fn ttls_are_clamped() {
-    // RFC 2181 §8: a TTL with the top bit set is zero.
+    // A TTL with the top bit set is treated as zero (RFC 2181 §8).
     let answer = |ttl| upstream_answer(ResponseCode::NoError, vec![a_record("a.", ttl)], vec![]);
     check(
         answer(i32::MAX.unsigned_abs()),
@@ -190,7 +189,7 @@ fn negative_answer_uses_soa_ttl() {
         60: stale 0s Due NoError  | SOA 30 | 
     "#]],
     );
-    // An alias to nothing: the sooner of both.
+    // A CNAME that leads to a negative answer expires with the shorter of the two TTLs.
     let with_cname = |rcode| upstream_answer(rcode, vec![cname("a.", 10)], vec![soa(300, 60)]);
     check(
         with_cname(ResponseCode::NXDomain),
@@ -237,12 +236,12 @@ fn failure_is_cached_briefly_and_keeps_stale_answer() {
     for seconds in [12, 13, 42, 43] {
         log_lookup(seconds, &cache);
     }
-    // Beyond its time as a stale answer it is one no more.
+    // After the stale period, the failure replaces the old answer.
     cache.insert_failure(a_query("a."), UpstreamError::Unreachable, Now(86_413_000));
     for seconds in [86_413, 86_415] {
         log_lookup(seconds, &cache);
     }
-    // What must not be kept takes with it what was.
+    // An uncacheable answer removes the previous entry.
     cache.insert(a_query("a."), &answer(), Now(86_420_000));
     let nothing = upstream_answer(ResponseCode::NoError, vec![a_record("a.", 0)], vec![]);
     cache.insert(a_query("a."), &Arc::new(nothing), Now(86_421_000));
@@ -301,7 +300,7 @@ fn random_names_do_not_evict_hot_entries() {
         }
         assert!(cache.usage().1 <= BYTES_MAX, "{:?}", cache.usage());
     }
-    // Each once, and a few while the cache learned.
+    // Expect one miss per name, plus a few while the cache warms up.
     assert!(misses <= 240, "{misses} of 40,000 questions for 200 names were not answered");
     assert!(BYTES_MAX / 2 < cache.usage().1, "the flood was there: {:?}", cache.usage());
 }

@@ -1,4 +1,4 @@
-//! The room's door: Ask → Fetched, from the cache or from the recursors.
+//! Implements the `Forwarder`, which answers queries from the cache or from the recursors.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -26,62 +26,62 @@ use crate::forward::upstreams::{Upstreams, join_or_start_fetch};
 use crate::forward::{prober, system, telemetry};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
 
-/// Asks recursors for what this agent does not know, and keeps what they say. To be used inside a Tokio
-/// runtime; what it has under way ends when it is dropped.
+/// Forwards queries to recursors and caches their answers. Requires a Tokio runtime. Dropping it
+/// cancels all its tasks.
 pub struct Forwarder {
-    /// What its tasks share with it.
     shared: Arc<ForwarderInner>,
 }
 
-/// What the tasks of a forwarder share.
+/// State shared between a forwarder and its tasks.
 pub(in crate::forward) struct ForwarderInner {
-    /// The recursors of now, with all that is under way to them. A new configuration replaces it.
+    /// The current recursors and their in-flight queries. Replaced on reconfiguration.
     pub(in crate::forward) upstreams: ArcSwap<Upstreams>,
     pub(in crate::forward) probes: Mutex<LoopProbes>,
-    /// Told when a recursor failed or asked us what it was asked: it may forward to us, or be back soon.
+    /// Requests a probe when a recursor fails or sends a query back, since it may recover soon or
+    /// be looping.
     pub(in crate::forward) probe_trigger: Notify,
     pub(in crate::forward) clock: MonotonicClock,
     pub(in crate::forward) rng: Mutex<fastrand::Rng>,
-    /// What is not configured.
     pub(in crate::forward) options: ForwarderOptions,
-    /// Where this agent listens for DNS.
+    /// The addresses of this agent's DNS listeners.
     listeners: Vec<SocketAddr>,
     pub(in crate::forward) tasks: TaskTracker,
     pub(in crate::forward) stop: CancellationToken,
 }
 
-/// What is not configured, and what tests shorten.
+/// Settings that are not user-configurable but that tests override.
 #[derive(Clone, Debug)]
 pub(in crate::forward) struct ForwarderOptions {
-    /// After how long a client is told what is stale (RFC 8767 §5, "client response timer").
+    /// How long a client waits for a fresh answer before it gets the stale one (the "client
+    /// response timer" of RFC 8767 §5).
     pub(in crate::forward) stale_after: Duration,
-    /// How often recursors are probed for loops.
+    /// Interval between routine loop probes.
     pub(in crate::forward) probe_interval: Duration,
-    /// Where the machine's name servers stand.
     pub(in crate::forward) resolv_conf: PathBuf,
-    /// Questions under way at one time.
+    /// Maximum number of concurrent fetches.
     pub(in crate::forward) in_flight_max: usize,
 }
 
-/// What a forwarder is doing.
+/// A snapshot of a forwarder's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwarderStats {
-    /// Each recursor, in the order stated, and how it does.
+    /// The status of each recursor, in configured order.
     pub recursors: Vec<(SocketAddr, RecursorStatus)>,
-    /// Questions of which something is kept.
+    /// Number of cache entries.
     pub cached: usize,
-    /// What that takes, in bytes.
     pub cached_bytes: u64,
     pub in_flight: usize,
 }
 
 impl Forwarder {
-    /// Forwards to the configured recursors, after a look at where those are that are stated by name. `listeners` are the addresses that this agent's DNS is bound to, as
-    /// the kernel names them; at most `questions_max` questions are under way at one time, and each holds a socket
-    /// open; `seed` is what random orders start from.
+    /// Creates a forwarder, after resolving the recursors that are configured by host name.
+    ///
+    /// `listeners` are the bound addresses of this agent's DNS server, as reported by the kernel.
+    /// `in_flight_max` limits concurrent fetches, each of which holds a socket open. `seed` seeds
+    /// the random ordering of recursors.
     ///
     /// # Errors
-    /// [`ForwardError::Own`] where a recursor is one of `listeners`.
+    /// Returns [`ForwardError::OwnListener`] if a recursor is one of `listeners`.
     pub async fn new(
         config: &ForwardConfig,
         listeners: Vec<SocketAddr>,
@@ -133,11 +133,12 @@ impl Forwarder {
         Ok(Self { shared })
     }
 
-    /// Forwards to other recursors from now on. What is under way to the old ones goes on for whoever waits for
-    /// it; answers that are kept stay where the addresses do.
+    /// Switches to a new set of recursors. In-flight queries to the old ones still complete. The
+    /// cache is kept if the addresses are unchanged.
     ///
     /// # Errors
-    /// [`ForwardError::Own`]; the old configuration stays then.
+    /// Returns [`ForwardError::OwnListener`] if a recursor is this agent. The old configuration
+    /// then stays in effect.
     pub async fn reconfigure(&self, config: &ForwardConfig) -> Result<(), ForwardError> {
         let shared = &self.shared;
         let previous = shared.upstreams.load_full();
@@ -153,13 +154,14 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Whether there is anybody to ask. Where not, questions are refused rather than fetched.
+    /// Returns whether any recursor is configured. If not, queries are refused rather than
+    /// forwarded.
     #[must_use]
     pub fn has_recursors(&self) -> bool {
         self.shared.upstreams.load().has_recursors()
     }
 
-    /// What is known already. Never waits.
+    /// Returns the cached result without waiting, or `None` if a fetch is needed.
     #[must_use]
     pub fn lookup_cached(&self, query: &UpstreamQuery) -> Option<UpstreamResult> {
         let now = self.shared.clock.now();
@@ -174,9 +176,11 @@ impl Forwarder {
         Some(fetched)
     }
 
-    /// What is known, or else what the recursors say. Equal questions that are under way at one time are asked
-    /// once. Waits no longer than [`FORWARD_TIME_MAX`](lictor_base::model::limits::FORWARD_TIME_MAX); whoever goes
-    /// away before ends nothing, and what comes is kept for the next one.
+    /// Returns the cached result, or else queries the recursors. Identical concurrent queries share
+    /// one fetch.
+    ///
+    /// Waits at most [`FORWARD_TIME_MAX`](lictor_base::model::limits::FORWARD_TIME_MAX). Dropping
+    /// the future does not cancel the fetch, and its result is still cached.
     pub async fn fetch(&self, query: UpstreamQuery) -> UpstreamResult {
         let upstreams = self.shared.upstreams.load_full();
         let stale = match upstreams.cache.lookup(&query, self.shared.clock.now()) {
@@ -201,7 +205,8 @@ impl Forwarder {
             telemetry::count_fetch(&fetched);
             return fetched;
         };
-        // RFC 8767 §5: the fetch goes on, and the next client hears what it brought.
+        // On timeout, serve the stale answer while the fetch continues and refreshes the cache (RFC
+        // 8767 §5).
         match timeout(self.shared.options.stale_after, completion).await {
             Ok(UpstreamResult::Answered(answer)) => {
                 let fetched = UpstreamResult::Answered(answer);
@@ -213,8 +218,9 @@ impl Forwarder {
         }
     }
 
-    /// Takes note of who asks for what is not known. A recursor that asks what it is being asked may forward to this
-    /// agent: a probe finds out, before the question that waits for itself runs out of time.
+    /// Triggers a loop probe if `client` is a recursor and `query` is already in flight. Such a
+    /// recursor may be forwarding back to this agent, and the probe detects that before the looped
+    /// query times out.
     pub fn observe_client_query(&self, client: IpAddr, query: &UpstreamQuery) {
         let upstreams = self.shared.upstreams.load();
         let is_recursor = upstreams
@@ -226,8 +232,8 @@ impl Forwarder {
         }
     }
 
-    /// Takes note of a name that somebody asks this agent for, and that is none of its own. Where it is one of
-    /// our loop probes, says so: the question is to be answered with an error (REFUSED), never forwarded.
+    /// Returns whether a queried external name is one of this agent's loop probes, and if so marks
+    /// the recursor as looping. The caller must then respond with REFUSED instead of forwarding.
     #[must_use]
     pub fn intercept_loop_probe(&self, name: &Name) -> bool {
         let Some(nonce) = probe::parse_nonce(name) else { return false };
@@ -244,7 +250,6 @@ impl Forwarder {
         true
     }
 
-    /// What it is doing.
     #[must_use]
     pub fn stats(&self) -> ForwarderStats {
         let upstreams = self.shared.upstreams.load();
@@ -253,7 +258,7 @@ impl Forwarder {
         ForwarderStats { recursors, cached, cached_bytes, in_flight: upstreams.in_flight_count() }
     }
 
-    /// Ends what is under way, and waits for it.
+    /// Cancels all tasks and waits for them to finish.
     pub async fn stop(&self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();
@@ -268,7 +273,7 @@ impl Drop for Forwarder {
 }
 
 impl ForwarderInner {
-    /// Looks up anew where those recursors are that are stated by name.
+    /// Re-resolves the recursors that are configured by host name.
     pub(in crate::forward) async fn refresh_hosts(&self) {
         let upstreams = self.upstreams.load_full();
         let hosts = hosts::resolve_hosts(&upstreams.config.recursors, &upstreams.hosts).await;
@@ -278,7 +283,7 @@ impl ForwarderInner {
         let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
         let cache = Arc::clone(&upstreams.cache);
         let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache);
-        // A configuration that came meanwhile has looked up its own.
+        // Do not overwrite a concurrent reconfiguration, which has resolved its own hosts.
         self.upstreams.compare_and_swap(&upstreams, Arc::new(next));
     }
 
@@ -290,7 +295,7 @@ impl ForwarderInner {
         system::recursor_addresses(config, hosts, &self.listeners, &self.options.resolv_conf)
     }
 
-    /// Runs something until it ends or the forwarder does.
+    /// Spawns a task that is cancelled when the forwarder stops.
     pub(in crate::forward) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
@@ -310,7 +315,7 @@ impl Default for ForwarderOptions {
     }
 }
 
-/// What is told where nothing new came.
+/// Returns the stale answer if there is one, and otherwise the failure.
 fn stale_or_failure(stale: Option<Arc<UpstreamAnswer>>, failure: UpstreamError) -> UpstreamResult {
     let fetched = stale.map_or(UpstreamResult::Failed(failure), UpstreamResult::Answered);
     telemetry::count_fetch(&fetched);

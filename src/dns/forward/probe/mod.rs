@@ -1,13 +1,13 @@
-//! Loop detection: a question with a name that nobody else asks goes to each recursor; where somebody asks us
-//! that very question, the recursor forwards to us.
+//! Detects forwarding loops by sending each recursor a query for a unique name. If that query
+//! arrives at this agent, the recursor forwards back to it.
 //!
-//! A mark inside the query (an EDNS option) would be simpler, but resolvers do not pass options on, and boxes in
-//! between drop queries that have unknown ones.
+//! Marking queries with an EDNS option would be simpler, but resolvers do not forward options, and
+//! middleboxes drop queries with unknown ones.
 //!
-//! The names stand below `example.com`, of which RFC 6761 §6.5 says that resolvers treat it like any name.
-//! `test`, `invalid` or `local` would not do: unbound and others answer these themselves, and a loop would go
-//! unseen. A resolver that validates remembers that nothing is below (RFC 8020, RFC 8198) and burdens nobody
-//! with the next probe; in a loop there is nobody who could have told it so.
+//! Probe names are under `example.com`, which resolvers must treat like any other name (RFC 6761 §6.5).
+//! `test`, `invalid` or `local` would hide a loop, because Unbound and others answer those locally.
+//! A validating resolver caches that nothing exists there (RFC 8020, RFC 8198), so later probes
+//! cause no upstream traffic. A resolver in a loop never receives that proof.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use lictor_base::model::time::Now;
 
 use crate::responder::upstream::UpstreamQuery;
 
-/// The probes that were sent a moment ago.
+/// The recently sent loop probes.
 #[derive(Debug, Default)]
 pub(in crate::forward) struct LoopProbes {
     sent: Vec<SentProbe>,
@@ -27,25 +27,22 @@ pub(in crate::forward) struct LoopProbes {
 
 #[derive(Debug)]
 struct SentProbe {
-    /// What makes its name one of a kind.
+    /// The random number that makes the probe's name unique.
     nonce: u64,
-    /// Whom it went to.
     recursor: SocketAddr,
     sent_at: Now,
-    /// Whether it came back to us.
     status: ProbeStatus,
 }
 
-/// What became of a probe.
+/// Whether a loop probe has come back to this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum ProbeStatus {
-    /// Nobody asked us for it.
     Outstanding,
     Returned,
 }
 
 impl LoopProbes {
-    /// Begins a probe, and forgets those whose time is over.
+    /// Records a sent probe and removes expired ones.
     pub(in crate::forward) fn record_sent(&mut self, nonce: u64, recursor: SocketAddr, now: Now) {
         self.sent.retain(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
         if PROBES_MAX <= self.sent.len() {
@@ -59,7 +56,8 @@ impl LoopProbes {
         });
     }
 
-    /// Takes note of a question that came in. Where it is a probe of ours, who was sent it.
+    /// Marks the probe with `nonce` as returned. Returns the recursor that it was sent to, or
+    /// `None` if it is unknown or expired.
     pub(in crate::forward) fn mark_returned(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
         let mut recent =
             self.sent.iter_mut().filter(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
@@ -68,17 +66,16 @@ impl LoopProbes {
         Some(sent.recursor)
     }
 
-    /// What became of a probe.
     pub(in crate::forward) fn status(&self, nonce: u64) -> ProbeStatus {
         let sent = self.sent.iter().find(|sent| sent.nonce == nonce);
         sent.map_or(ProbeStatus::Outstanding, |sent| sent.status)
     }
 }
 
-/// The question of a probe.
+/// Builds the query for a loop probe.
 ///
 /// # Errors
-/// Never, as long as the name is short.
+/// Does not fail in practice, because the name is always short enough.
 pub(in crate::forward) fn probe_query(nonce: u64) -> Result<UpstreamQuery, ProtoError> {
     let first = format!("{nonce:0NONCE_CHARS$x}");
     let mut labels = vec![first.as_bytes()];
@@ -87,7 +84,8 @@ pub(in crate::forward) fn probe_query(nonce: u64) -> Result<UpstreamQuery, Proto
     Ok(UpstreamQuery { name, qtype: RecordType::TXT, dnssec_ok: false, checking_disabled: false })
 }
 
-/// The number in a probe's name, where a name is one; a look at the number of labels spares most the rest.
+/// Extracts the nonce if `name` is a probe name. Checks the label count first to reject most names
+/// cheaply.
 pub(in crate::forward) fn parse_nonce(name: &Name) -> Option<u64> {
     if usize::from(name.num_labels()) != 1 + PROBE_SUFFIX.len() {
         return None;
@@ -103,16 +101,16 @@ pub(in crate::forward) fn parse_nonce(name: &Name) -> Option<u64> {
     u64::from_str_radix(std::str::from_utf8(first).ok()?, 16).ok()
 }
 
-/// The labels below which probes stand.
+/// The parent domain of all probe names.
 const PROBE_SUFFIX: [&[u8]; 3] = [b"lictor-loop-probe", b"example", b"com"];
 
-/// Hexadecimal digits of a probe's first label.
+/// Number of hexadecimal digits in a probe's first label.
 const NONCE_CHARS: usize = 16;
 
-/// For how long a probe is known as ours: longer than any resolver holds a question.
+/// How long a sent probe is remembered; longer than any resolver keeps a query pending.
 const PROBE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Probes that are known at one time.
+/// Maximum number of probes remembered at a time.
 const PROBES_MAX: usize = 8 * RECURSORS_MAX;
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ fn other_names_are_not_probes() {
     for name in names {
         assert_eq!(parse_nonce(&Name::from_ascii(name).unwrap()), None, "{name}");
     }
-    // A sign that a reader of numbers takes.
+    // `from_str_radix` would accept a leading plus sign.
     let labels: [&[u8]; 4] = [b"+0000000000000ab", b"lictor-loop-probe", b"example", b"com"];
     assert_eq!(parse_nonce(&Name::from_labels(labels).unwrap()), None);
 }

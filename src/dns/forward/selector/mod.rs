@@ -1,7 +1,7 @@
-//! Which recursor is asked next: what each one did so far → an order, and the form it understands.
+//! Chooses the order of recursors, and the query format for each, based on their past behavior.
 //!
-//! Pure: time and the generator for a random order come in. Nobody is left out for having failed, only asked
-//! later; who forwards to ourselves is left out.
+//! The caller supplies the time and the random number generator. A failing recursor is only moved
+//! to the end of the order; a recursor that forwards back to this agent is excluded.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,60 +11,59 @@ use lictor_base::model::time::Now;
 
 use crate::forward::wire::{EdnsMode, QnameCase, QueryFormat, QueryTransport};
 
-/// The recursors, and what they did so far.
+/// Tracks the health and capabilities of each recursor.
 #[derive(Clone, Debug)]
 pub(in crate::forward) struct RecursorSelector {
-    /// In the order stated.
+    /// The recursors in configured order.
     recursors: Vec<RecursorState>,
-    /// Who is asked first.
     strategy: RecursorStrategy,
 }
 
 #[derive(Clone, Debug)]
 struct RecursorState {
     address: SocketAddr,
-    /// How it is asked first.
+    /// The query format to try first.
     format: QueryFormat,
-    /// Times that it was silent or useless since it last answered.
+    /// Number of timeouts and unusable replies since the last answer.
     failures: u32,
-    /// Until when others are asked first.
+    /// The recursor is queried after the others until this time.
     lame_until: Now,
-    /// Whether the last probe was answered; nothing as long as none was. Some recursors never answer such a name.
+    /// Whether the last probe was answered, or `None` if no probe ever was. Some recursors never
+    /// answer probe names.
     answers_probes: Option<bool>,
-    /// Whether it forwards to us.
     path: ForwardingPath,
 }
 
-/// Where the questions go that a recursor gets.
+/// Whether a recursor resolves queries itself or sends them back to this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum ForwardingPath {
     Onward,
     Loop,
 }
 
-/// How a recursor does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecursorStatus {
-    /// It answers, or was not asked yet.
+    /// The recursor is answering, or has not been queried yet.
     Good,
-    /// It failed a moment ago, and is asked after the others.
+    /// The recursor failed recently and is queried after the others.
     Lame,
-    /// It forwards to us, and is not asked.
+    /// The recursor forwards back to this agent and is not queried.
     Loops,
 }
 
-/// A recursor that is to be asked, and how.
+/// A recursor to query, and the format to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) struct RecursorCandidate {
     pub(in crate::forward) address: SocketAddr,
-    /// How it is asked first.
+    /// The query format to try first.
     pub(in crate::forward) format: QueryFormat,
-    /// Whether it is asked in the place of one that is stated before it. That one may know names that others do not.
+    /// Whether this recursor substitutes for one configured before it, which may know names that
+    /// the others do not.
     pub(in crate::forward) is_fallback: bool,
 }
 
 impl RecursorState {
-    /// Whether others are asked first.
+    /// Returns whether this recursor should be queried after the others.
     fn is_lame(&self, now: Now) -> bool {
         let is_down = 0 < self.failures && self.answers_probes == Some(false);
         is_down || now < self.lame_until
@@ -72,7 +71,6 @@ impl RecursorState {
 }
 
 impl RecursorSelector {
-    /// Recursors of whom nothing is known yet.
     pub(in crate::forward) fn new(addresses: &[SocketAddr], strategy: RecursorStrategy) -> Self {
         let recursor = |address: &SocketAddr| RecursorState {
             address: *address,
@@ -85,8 +83,8 @@ impl RecursorSelector {
         Self { recursors: addresses.iter().map(recursor).collect(), strategy }
     }
 
-    /// Who is asked, in this order: first who did not fail, then who did, the one whose failure is longest ago
-    /// first.
+    /// Returns the recursors in the order to query them: healthy ones first, then failing ones by
+    /// the end of their backoff.
     pub(in crate::forward) fn candidates(
         &self,
         now: Now,
@@ -104,7 +102,7 @@ impl RecursorSelector {
                 None
             }
         };
-        // Stable: who is equally good stays in the strategy's order.
+        // The sort is stable, so equally healthy recursors stay in the strategy's order.
         recursors.sort_by_key(|recursor| recursor.is_lame(now).then_some(recursor.lame_until));
         let candidate = |recursor: &&RecursorState| {
             let is_fallback = first.is_some_and(|first| first != recursor.address);
@@ -113,7 +111,7 @@ impl RecursorSelector {
         recursors.iter().map(candidate).collect()
     }
 
-    /// A recursor answered; whether it had failed before.
+    /// Records an answer from a recursor. Returns `true` if it had been failing.
     pub(in crate::forward) fn record_success(&mut self, address: SocketAddr) -> bool {
         let mut has_recovered = false;
         self.update_recursor(address, |recursor| {
@@ -124,15 +122,18 @@ impl RecursorSelector {
         has_recovered
     }
 
-    /// A recursor did not answer a probe.
+    /// Records that a recursor did not answer a probe.
     pub(in crate::forward) fn record_missed_probe(&mut self, address: SocketAddr) {
         self.update_recursor(address, |recursor| {
             recursor.answers_probes = recursor.answers_probes.map(|_| false)
         });
     }
 
-    /// A recursor answered a probe that was sent in [`INITIAL_FORMAT`], of which it understood all if `is_understood`. Whether
-    /// it was away before: one that answers probes and nothing else stays last.
+    /// Records a response to a probe sent in [`INITIAL_FORMAT`]. `is_understood` means that the
+    /// recursor fully supports that format.
+    ///
+    /// Returns `true` if the recursor was down and has recovered. A recursor that answers probes
+    /// but keeps failing queries stays last.
     pub(in crate::forward) fn record_probe_response(
         &mut self,
         address: SocketAddr,
@@ -148,7 +149,8 @@ impl RecursorSelector {
         was_down && self.record_success(address)
     }
 
-    /// Whether a recursor is asked last or not at all, so that it should be seen soon when that is over.
+    /// Returns whether any recursor is failing or looping, in which case probes should run more
+    /// often.
     pub(in crate::forward) fn is_any_unhealthy(&self) -> bool {
         let is_unhealthy = |recursor: &RecursorState| {
             recursor.path == ForwardingPath::Loop
@@ -158,7 +160,8 @@ impl RecursorSelector {
         self.recursors.iter().any(is_unhealthy)
     }
 
-    /// A recursor was silent, or said what helps nobody. Each time in a row it is put last for longer.
+    /// Records a timeout or an unusable reply. Each consecutive failure demotes the recursor for
+    /// longer.
     pub(in crate::forward) fn record_failure(&mut self, address: SocketAddr, now: Now) {
         self.update_recursor(address, |recursor| {
             let doublings = recursor.failures.min(LAME_DOUBLINGS_MAX);
@@ -167,17 +170,17 @@ impl RecursorSelector {
         });
     }
 
-    /// A recursor does not repeat letters.
+    /// Records that a recursor does not echo the case of the query name.
     pub(in crate::forward) fn disable_case_randomization(&mut self, address: SocketAddr) {
         self.update_recursor(address, |recursor| recursor.format.case = QnameCase::Lowercase);
     }
 
-    /// A recursor stumbles over EDNS.
+    /// Records that a recursor does not support EDNS.
     pub(in crate::forward) fn disable_edns(&mut self, address: SocketAddr) {
         self.update_recursor(address, |recursor| recursor.format.edns = EdnsMode::None);
     }
 
-    /// Notes where a recursor's questions go; whether that is news.
+    /// Records whether a recursor is looping. Returns `true` if this is a change.
     pub(in crate::forward) fn set_path(
         &mut self,
         address: SocketAddr,
@@ -191,13 +194,12 @@ impl RecursorSelector {
         has_changed
     }
 
-    /// Whether there are recursors, and all of them forward to us.
+    /// Returns whether there is at least one recursor and all of them forward back to this agent.
     pub(in crate::forward) fn is_all_looping(&self) -> bool {
         !self.recursors.is_empty()
             && self.recursors.iter().all(|recursor| recursor.path == ForwardingPath::Loop)
     }
 
-    /// Every recursor, and how it does.
     pub(in crate::forward) fn statuses(&self, now: Now) -> Vec<(SocketAddr, RecursorStatus)> {
         let status = |recursor: &RecursorState| match recursor.path {
             ForwardingPath::Loop => RecursorStatus::Loops,
@@ -216,17 +218,18 @@ impl RecursorSelector {
     }
 }
 
-/// How a recursor is asked of whom nothing is known.
+/// The query format for a recursor whose capabilities are not known yet.
 pub(in crate::forward) const INITIAL_FORMAT: QueryFormat = QueryFormat {
     transport: QueryTransport::Udp,
     case: QnameCase::Randomized,
     edns: EdnsMode::Edns,
 };
 
-/// For how long a recursor that failed once is asked last. Short, since it may be the only one that knows some names.
+/// How long a recursor is queried last after one failure. Short, since it may be the only one that
+/// knows some names.
 const LAME_PERIOD_MIN: Duration = Duration::from_secs(2);
 
-/// How often that time is doubled.
+/// Maximum number of times that `LAME_PERIOD_MIN` doubles.
 const LAME_DOUBLINGS_MAX: u32 = 3;
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ fn failed_recursor_backs_off_exponentially() {
     for (seconds, expected) in orders {
         assert_eq!(ports_in_order(&selector, seconds), expected, "at {seconds}");
     }
-    // The second time is twice as long, and an answer ends it.
+    // A second failure doubles the backoff, and an answer resets it.
     selector.record_failure(address(1), Now(20_000));
     assert_eq!(ports_in_order(&selector, 23), [2, 3, 1]);
     assert_eq!(ports_in_order(&selector, 24), [1, 2, 3]);

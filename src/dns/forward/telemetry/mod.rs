@@ -1,4 +1,4 @@
-//! What the room counts, by name.
+//! Records the forwarder's metrics.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use hickory_proto::op::ResponseCode;
 use crate::forward::wire::QueryTransport;
 use crate::responder::upstream::{UpstreamError, UpstreamResult};
 
-/// A question that was answered from what is kept.
+/// Counts a query that was answered from the cache.
 pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
@@ -17,7 +17,7 @@ pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
     count_outcome(outcome);
 }
 
-/// A question that was answered after asking.
+/// Counts a query that needed a fetch from the recursors.
 pub(in crate::forward) fn count_fetch(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
@@ -28,7 +28,7 @@ pub(in crate::forward) fn count_fetch(fetched: &UpstreamResult) {
     count_outcome(outcome);
 }
 
-/// A query that goes to a recursor.
+/// Counts a query sent to a recursor.
 pub(in crate::forward) fn count_sent_query(transport: QueryTransport) {
     let label = match transport {
         QueryTransport::Udp => "udp",
@@ -37,17 +37,17 @@ pub(in crate::forward) fn count_sent_query(transport: QueryTransport) {
     metrics::counter!("lictor.forward.asked", "transport" => label).increment(1);
 }
 
-/// An answer whose letters are in another case than those of the question.
+/// Counts a reply that does not echo the case of the query name.
 pub(in crate::forward) fn count_case_mismatch() {
     metrics::counter!("lictor.forward.case_mismatch").increment(1);
 }
 
-/// A message that is no answer to the question.
+/// Counts a reply that does not match its query.
 pub(in crate::forward) fn count_wrong_reply() {
     metrics::counter!("lictor.forward.wrong_replies").increment(1);
 }
 
-/// How long a fetch took, in milliseconds.
+/// Records the duration of a fetch, in milliseconds.
 pub(in crate::forward) fn record_fetch_time(elapsed: Duration) {
     metrics::histogram!("lictor.forward.time").record(elapsed.as_secs_f64() * 1_000.0);
 }

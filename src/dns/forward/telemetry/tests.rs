@@ -16,7 +16,7 @@ use super::{
 use crate::forward::wire::QueryTransport;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamResult};
 
-/// Keeps what is counted.
+/// A metrics recorder that stores values in memory.
 #[derive(Default)]
 struct TestRecorder {
     counters: Mutex<BTreeMap<Key, Arc<AtomicU64>>>,
@@ -52,7 +52,7 @@ impl Recorder for TestRecorder {
     }
 }
 
-/// Every number that something left behind.
+/// Runs `action` and returns the metrics that it recorded, one per line.
 fn capture_metrics(action: impl FnOnce()) -> String {
     let recorder = TestRecorder::default();
     metrics::with_local_recorder(&recorder, action);

@@ -1,8 +1,8 @@
-//! Ask → the query that a recursor gets; the bytes that come back → Verdict.
+//! Encodes queries for recursors, and validates and classifies their replies.
 //!
-//! A forger off the path does not see our query. It has to guess the port (the shell takes a fresh socket for
-//! each query), the id, and one bit for each letter of the name: both sides of this file keep those guesses
-//! from paying (RFC 5452 §4 and §9). What does not fit is no answer at all: the wait goes on.
+//! An off-path attacker cannot see the query, and must guess its source port (each query uses a new
+//! socket), its ID, and the case of each letter in the name (RFC 5452 §4 and §9). A reply that does
+//! not match is not accepted, and the caller keeps waiting.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
@@ -13,39 +13,36 @@ use lictor_base::model::limits::EDNS_UDP_SIZE;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamQuery};
 use crate::zone::decode_message;
 
-/// What nobody else knows about a query.
+/// The random values that protect a query against spoofed replies.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::forward) struct QueryEntropy {
     pub(in crate::forward) id: u16,
-    /// A bit for each octet of the name, the lowest first: whether its letter changes its case.
+    /// One bit per octet of the name, least significant first. A set bit flips the case of that
+    /// letter.
     pub(in crate::forward) case_bits: [u64; 4],
 }
 
-/// How a query is put.
+/// The transport and encoding options for a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::forward) struct QueryFormat {
-    /// What it travels by.
     pub(in crate::forward) transport: QueryTransport,
-    /// How its name is spelt.
     pub(in crate::forward) case: QnameCase,
-    /// Whether it has an OPT record.
     pub(in crate::forward) edns: EdnsMode,
 }
 
-/// What a query travels by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::forward) enum QueryTransport {
     Udp,
-    /// A connection, into which nobody off the path can write.
+    /// TCP, which an off-path attacker cannot inject replies into.
     Tcp,
 }
 
-/// How the name of a query is spelt.
+/// The letter case of the name in an outgoing query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::forward) enum QnameCase {
-    /// Each letter in a random case, which the reply has to repeat.
+    /// Randomizes the case of each letter (DNS 0x20). The reply must echo it exactly.
     Randomized,
-    /// In lower case, for a recursor that does not repeat them.
+    /// Sends the name in lowercase, for recursors that do not preserve case.
     Lowercase,
 }
 
@@ -53,40 +50,39 @@ pub(in crate::forward) enum QnameCase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::forward) enum EdnsMode {
     Edns,
-    /// For a recursor that stumbles over it (RFC 6891 §6.2.2).
+    /// Omits the OPT record, for recursors that do not support EDNS (RFC 6891 §6.2.2).
     None,
 }
 
-/// A query as it was written.
+/// An encoded query, with the fields needed to validate its reply.
 #[derive(Clone, Debug)]
 pub(in crate::forward) struct EncodedQuery {
     pub(in crate::forward) bytes: Vec<u8>,
     id: u16,
-    /// Its name, in the case that was sent.
+    /// The query name in the case that was sent.
     name: Name,
     qtype: RecordType,
-    /// Whether DNSSEC records are wanted.
+    /// The DO bit, which requests DNSSEC records.
     dnssec_ok: bool,
 }
 
-/// What a datagram or message is to a query.
+/// The classification of a message received in reply to a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::forward) enum ReplyVerdict {
-    /// No answer to it.
+    /// The message is not a reply to this query.
     Wrong(ReplyMismatch),
-    /// An answer to it, but for the case of the letters.
+    /// The reply matches except for the case of the name.
     OtherCase,
-    /// An answer of which only a part fitted.
+    /// The reply has the TC bit set.
     Truncated,
     Answer(UpstreamAnswer, CaseEcho),
-    /// An answer that says nothing: any code but NOERROR and NXDOMAIN.
+    /// The reply has an rcode other than NOERROR or NXDOMAIN.
     Error(ResponseCode, EdnsMode),
-    /// An answer that cannot be read.
+    /// The reply matches the query but cannot be decoded.
     Nonsense,
 }
 
 impl ReplyVerdict {
-    /// What an answer tells.
     fn into_answer(self) -> Option<UpstreamAnswer> {
         match self {
             Self::Answer(answer, _) => Some(answer),
@@ -99,32 +95,33 @@ impl ReplyVerdict {
     }
 }
 
-/// Why a message is no answer to a query.
+/// The reason why a message is not a reply to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum ReplyMismatch {
-    /// It is shorter than a head.
+    /// The message is shorter than a DNS header.
     Short,
-    /// It is no reply, or one to something else than a question.
+    /// The message is not a response, or its opcode is not QUERY.
     Kind,
-    /// Its id is another one.
+    /// The message ID differs.
     Id,
-    /// Its question is another one, or not one.
+    /// The question differs, or there is not exactly one.
     Question,
 }
 
-/// How an answer repeats the letters of the question.
+/// Whether a reply preserves the case of the query name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum CaseEcho {
-    /// As they were sent.
     Exact,
-    /// In another case. Only TCP's answers are believed then.
+    /// The case differs. Such a reply is accepted only over TCP.
     Folded,
 }
 
-/// Writes the query for a question: RD, CD and DO as asked, and no option of a client's.
+/// Encodes a query for a recursor. Sets RD, copies the client's CD and DO bits, and omits its EDNS
+/// options.
 ///
 /// # Errors
-/// Where the name does not fit into a message, which no name of a client's does.
+/// Returns an error if the name does not fit in a message, which cannot happen for a name from a
+/// client.
 pub(in crate::forward) fn encode_query(
     query: &UpstreamQuery,
     format: QueryFormat,
@@ -147,7 +144,7 @@ pub(in crate::forward) fn encode_query(
     Ok(EncodedQuery { bytes, id: entropy.id, name, qtype: query.qtype, dnssec_ok: query.dnssec_ok })
 }
 
-/// Says what bytes are that came back from the address that was asked.
+/// Classifies a message received from the queried address.
 pub(in crate::forward) fn classify_reply(
     sent_query: &EncodedQuery,
     transport: QueryTransport,
@@ -184,7 +181,7 @@ pub(in crate::forward) fn classify_reply(
         return ReplyVerdict::OtherCase;
     }
     if header.metadata.truncation {
-        // What is there of it is not worth reading: RFC 2181 §9.
+        // Ignore the contents of a truncated reply (RFC 2181 §9).
         return ReplyVerdict::Truncated;
     }
     let Some(message) = decode_message(&lowercase_question(bytes, question_end)) else {
@@ -201,15 +198,17 @@ pub(in crate::forward) fn classify_reply(
     }
 }
 
-/// A question as a server of ours gets it. Nobody can forge its answer, since the connection is ours too.
+/// A query for one of the cluster's servers. It needs no spoofing protection, because it is sent
+/// over the cluster's own connection.
 #[derive(Clone, Debug)]
 pub struct ServerQuery(EncodedQuery);
 
 impl ServerQuery {
-    /// Writes the query, without RD: the server asks nobody else.
+    /// Encodes the query with RD cleared, so that the server does not forward it.
     ///
     /// # Errors
-    /// Where the name does not fit into a message, which no name of a client's does.
+    /// Returns an error if the name does not fit in a message, which cannot happen for a name from
+    /// a client.
     pub fn new(query: &UpstreamQuery) -> Result<Self, ProtoError> {
         let format = QueryFormat {
             transport: QueryTransport::Tcp,
@@ -229,28 +228,28 @@ impl ServerQuery {
         &self.0.bytes
     }
 
-    /// What a reply tells, if it is one and no error.
+    /// Parses the server's reply. Returns `None` if it is an error or does not match the query.
     #[must_use]
     pub fn parse_reply(&self, reply: &[u8]) -> Option<UpstreamAnswer> {
         classify_reply(&self.0, QueryTransport::Tcp, reply).into_answer()
     }
 }
 
-/// A made-up reply against one query, by either transport.
+/// The result of classifying a fuzzer-generated reply for both transports.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct FuzzedReply {
     pub query: Vec<u8>,
-    /// What the reply tells if it comes as a datagram.
+    /// The accepted answer, if any, when the reply arrives over UDP.
     pub over_udp: Option<UpstreamAnswer>,
-    /// What it tells if it comes over a connection.
+    /// The accepted answer, if any, when the reply arrives over TCP.
     pub over_tcp: Option<UpstreamAnswer>,
 }
 
-/// What a reply tells whose asker drew such an id and letters; for `tests/fuzz`, which makes replies up.
+/// Classifies `reply` against a query with the given ID and case bits. Used by `tests/fuzz`.
 ///
 /// # Errors
-/// As [`encode_query`].
+/// Returns an error if the query cannot be encoded.
 #[doc(hidden)]
 pub fn classify_fuzzed_reply(
     query: &UpstreamQuery,
@@ -269,22 +268,24 @@ pub fn classify_fuzzed_reply(
     Ok(FuzzedReply { query: sent_query.bytes, over_udp, over_tcp })
 }
 
-/// A message whose question is in lower case: the names behind it point into it (RFC 1035 §4.1.4), and would
-/// carry our scrambled letters on. Lengths of labels are below any letter.
+/// Returns a copy of the message with its question name in lowercase.
+///
+/// Compressed names point into the question (RFC 1035 §4.1.4) and would otherwise inherit its
+/// randomized case. Label length bytes are unaffected, since they are smaller than any letter.
 fn lowercase_question(bytes: &[u8], question_end: usize) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     if let Some(question) = bytes.get_mut(HEADER_BYTES..question_end) {
-        // The type and class behind the name stay as they are.
+        // Leave the type and class after the name unchanged.
         let name_bytes = question.len().saturating_sub(TYPE_AND_CLASS_BYTES);
         question.iter_mut().take(name_bytes).for_each(u8::make_ascii_lowercase);
     }
     bytes
 }
 
-/// What of an answer is told on, in the order in which it came.
+/// Extracts the records that may be passed on to clients, preserving their order.
 fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswer {
-    // RFC 4035 §3.2.1: who did not ask for DNSSEC records gets none, but for the type that was asked for.
-    // RFC 3225 §3: ANY asks for them too.
+    // Without the DO bit, strip DNSSEC records other than the queried type (RFC 4035 §3.2.1). An
+    // ANY query requests them too (RFC 3225 §3).
     let message =
         message.maybe_strip_dnssec_records(sent_query.dnssec_ok || sent_query.qtype.is_any());
     let data_records = |records: Vec<Record>| -> Vec<Record> {
@@ -300,24 +301,24 @@ fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswe
     }
 }
 
-/// Whether a record belongs to the message and not to a zone (RFC 6895 §3.1).
+/// Returns whether a record describes the message rather than zone data (RFC 6895 §3.1).
 fn is_meta(record: &Record) -> bool {
     match &record.data {
-        // RFC 2931 §3: SIG(0) covers type 0.
+        // A SIG(0) record has 0 as its covered type (RFC 2931 §3).
         RData::Unknown { code: RecordType::SIG, rdata } => rdata.anything.starts_with(&[0, 0]),
         data => matches!(u16::from(data.record_type()), 0 | 41 | 128..=255),
     }
 }
 
-/// The form in which a recursor is asked again after such a verdict; nothing where it has had its turn. Each
-/// step goes one way, so there are at most three.
+/// Returns the format in which to retry the same recursor, or `None` if no retry can help.
+/// Fallbacks are never undone, so there are at most three attempts.
 pub(in crate::forward) fn retry_format(
     format: QueryFormat,
     verdict: &ReplyVerdict,
 ) -> Option<QueryFormat> {
     match (format.transport, format.edns, verdict) {
-        // Many wrong replies, or one with other letters: somebody guesses, or the recursor does not repeat
-        // letters. Over TCP nobody off the path guesses, and the letters need not be compared.
+        // Many mismatched replies or a case mismatch indicate spoofing, or a recursor that does not
+        // preserve case. TCP prevents off-path spoofing, so it needs no case check.
         (
             QueryTransport::Udp,
             _,
@@ -332,7 +333,7 @@ pub(in crate::forward) fn retry_format(
     }
 }
 
-/// Changes the case of the letters whose bit is set (draft-vixie-dnsext-dns0x20).
+/// Flips the case of each letter whose bit is set (draft-vixie-dnsext-dns0x20).
 fn randomize_case(name: &Name, bits: [u64; 4]) -> Result<Name, ProtoError> {
     let mut index = 0_usize;
     let mut flip = |octet: u8| {
@@ -348,10 +349,10 @@ fn randomize_case(name: &Name, bits: [u64; 4]) -> Result<Name, ProtoError> {
     Ok(randomized)
 }
 
-/// The head of a message, in bytes (RFC 1035 §4.1.1).
+/// Size of a DNS message header (RFC 1035 §4.1.1).
 const HEADER_BYTES: usize = 12;
 
-/// What stands behind a question's name, in bytes (RFC 1035 §4.1.2).
+/// Size of the QTYPE and QCLASS fields after a question's name (RFC 1035 §4.1.2).
 const TYPE_AND_CLASS_BYTES: usize = 4;
 
 #[cfg(test)]

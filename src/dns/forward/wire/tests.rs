@@ -91,7 +91,7 @@ fn case_of_longest_name_is_fully_randomized() {
     assert_eq!(sent_query.name.to_ascii(), long);
 }
 
-/// What a reply to `www.example.` is.
+/// Classifies the scripted reply to a query for `www.example.`, and formats the verdict.
 fn format_verdict(action: ScriptedAction, transport: QueryTransport) -> String {
     let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
     let query = Message::from_vec(&sent_query.bytes).unwrap();
@@ -149,7 +149,7 @@ fn replies_are_classified() {
     .assert_eq(&formatted);
 }
 
-/// The answer to `www.example.` as bytes, and the query.
+/// Returns a query for `www.example.` and the encoded answer to it.
 fn query_and_reply() -> (EncodedQuery, Vec<u8>) {
     let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
     let query = Message::from_vec(&sent_query.bytes).unwrap();
@@ -211,7 +211,8 @@ fn reply_with_different_question_is_rejected() {
 #[test]
 fn answer_keeps_order_and_drops_non_data_records() {
     let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
-    // Header, question, then: CNAME to `a.` below the question's name, A of class CHAOS, A.
+    // After the header and question: a CNAME to a name below the query name, a CHAOS A record, and
+    // an IN A record.
     let mut bytes = sent_query.bytes.clone();
     bytes.truncate(12 + 13 + 4);
     bytes[2..4].copy_from_slice(&[0x81, 0x80]);
@@ -244,12 +245,12 @@ fn rdata_passes_through_with_names_decompressed() {
         unchanged(65_280, pointer),
         unchanged(257, b"\0\x14averyveryverylongtagvalue"),
         unchanged(257, b"\x01\x05IsSuEca.test;  a=b"),
-        // MB, MINFO, RP and AFSDB.
+        // The record types MB, MINFO, RP and AFSDB.
         (7, pointer.to_vec(), Some(name.to_vec())),
         (14, pointer.repeat(2), Some(name.repeat(2))),
         (17, pointer.repeat(2), Some(name.repeat(2))),
         (18, [b"\0\x01", pointer].concat(), Some([b"\0\x01", name].concat())),
-        // SIG is data, and SIG(0) is not.
+        // A SIG record is zone data, but SIG(0) is not.
         (24, signature(1, pointer), Some(signature(1, name))),
         (24, signature(0, name), None),
     ];

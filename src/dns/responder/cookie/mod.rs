@@ -1,9 +1,9 @@
-//! Client cookie × secret → cookie: proof that a client receives what is sent to its address (RFC 7873, in the
-//! interoperable form of RFC 9018).
+//! Generates DNS server cookies (RFC 7873) in the interoperable format of RFC 9018.
 //!
-//! Cookies are given to whoever sends one, and never demanded: what a reply of ours could be abused for is
-//! bounded by its size. A server part that is wrong, forged or old is therefore replaced without a word, as
-//! RFC 7873 §5.2.4 asks of servers that answer all the same.
+//! A cookie proves that a client can receive packets at its source address. Every client that sends
+//! a cookie gets one back, but cookies are never required, because the size limit on responses
+//! already bounds abuse. An invalid, forged or expired server cookie is therefore silently
+//! replaced, as RFC 7873 §5.2.4 specifies for servers that answer anyway.
 
 use std::hash::Hasher;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use lictor_base::model::time::Now;
 use siphasher::sip::SipHasher24;
 
-/// What cookies are made with. All servers behind one address need the same.
+/// The key for generating server cookies. All servers behind one address must share it.
 #[derive(Clone, Copy)]
 pub struct CookieSecret(pub [u8; 16]);
 
@@ -21,13 +21,13 @@ impl std::fmt::Debug for CookieSecret {
     }
 }
 
-/// Whether an option's value is a cookie: 8 bytes of the client's, and none or 8 to 32 of a server's
-/// (RFC 7873 §4).
+/// Returns whether a COOKIE option has a valid length: an 8-byte client cookie, optionally followed
+/// by a server cookie of 8 to 32 bytes (RFC 7873 §4).
 pub(super) fn is_well_formed(value: &[u8]) -> bool {
     matches!(value.len(), CLIENT_BYTES | 16..=40)
 }
 
-/// The cookie for a client that sent `value`, made `now`.
+/// Generates the response cookie for a client whose COOKIE option was `value`.
 pub(super) fn generate(
     value: &[u8],
     source: IpAddr,
@@ -35,7 +35,8 @@ pub(super) fn generate(
     secret: CookieSecret,
 ) -> [u8; COOKIE_BYTES] {
     let mut cookie = [0; COOKIE_BYTES];
-    // RFC 9018 §4.2: version 1, three reserved bytes, and seconds that wrap as serials do.
+    // RFC 9018 §4.2: version 1, three reserved bytes, and a timestamp in seconds that wraps at 32
+    // bits.
     let seconds = u32::try_from((now.0 / 1_000) & 0xFFFF_FFFF).unwrap_or_default();
     let parts = [value.get(..CLIENT_BYTES).unwrap_or_default(), &[1, 0, 0, 0]];
     for (to, from) in cookie.iter_mut().zip(parts.into_iter().flatten()) {
@@ -44,7 +45,7 @@ pub(super) fn generate(
     let (before, rest) = cookie.split_at_mut(CLIENT_BYTES + 4);
     let (stamp, hash) = rest.split_at_mut(4);
     stamp.copy_from_slice(&seconds.to_be_bytes());
-    // RFC 9018 §4.4: SipHash-2-4 over all of that and the client's address.
+    // RFC 9018 §4.4: the hash is SipHash-2-4 over the preceding fields and the client's IP address.
     let mut hasher = SipHasher24::new_with_key(&secret.0);
     hasher.write(before);
     hasher.write(stamp);
@@ -56,10 +57,10 @@ pub(super) fn generate(
     cookie
 }
 
-/// Bytes of the client's part.
+/// Length of the client cookie.
 const CLIENT_BYTES: usize = 8;
 
-/// Bytes of a cookie as we make them.
+/// Length of a generated cookie: the client cookie plus the server cookie.
 pub(super) const COOKIE_BYTES: usize = 24;
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ fn check(client: &str, source: &str, seconds: u64, secret: &str, expected: &str)
 
 #[test]
 fn cookies_match_rfc_9018_test_vectors() {
-    // Appendix A.1 to A.4.
+    // Test vectors from RFC 9018, Appendix A.1 to A.4.
     let secret = "e5e973e5a6b2a43f48e7dc849e37bfcf";
     check(
         "2464c4abcf10c957",

@@ -1,4 +1,4 @@
-//! Targets, outcomes and what they rest on → words.
+//! Describes targets, lookup outcomes and cache dependencies in human-readable text.
 
 use lictor_base::model::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
 use lictor_base::model::limits::DNS_SAMPLE_AGE_MAX;
@@ -15,7 +15,6 @@ use crate::responder::text;
 use crate::responder::upstream::{PendingLookup, UpstreamResult};
 use crate::zone::{self, ZoneAnswer, ZoneOutcome};
 
-/// The suffix that a name stands below.
 pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
     let (kind, apex) = match zone {
         MatchedZone::Static(zone) => (ZoneKind::StaticZone, zone::format_name(zone.apex())),
@@ -28,7 +27,7 @@ pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
     ZoneReport { kind, apex }
 }
 
-/// What a name means.
+/// Describes what a query name refers to.
 pub(super) fn describe_target(target: &Target<'_>) -> String {
     match &target.kind {
         NameKind::Apex => "the suffix itself".to_owned(),
@@ -59,7 +58,7 @@ pub(super) fn describe_target(target: &Target<'_>) -> String {
     }
 }
 
-/// What is known of a name, as far as the viewer may see it.
+/// Describes the result of a lookup, omitting details that `viewer` may not read.
 pub(super) fn describe_outcome(
     outcome: &LookupOutcome<'_>,
     drafts: &[InstanceReportDraft],
@@ -160,7 +159,7 @@ fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
     }
 }
 
-/// Until when an answer is kept.
+/// Describes how long an answer stays cached.
 pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled: bool) -> String {
     let time_max = is_sampled.then(|| format!(", for {} s at most", DNS_SAMPLE_AGE_MAX.as_secs()));
     let time_max = time_max.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Instances of a service → what becomes of each, in words.
+//! Explains why each instance of a service is included in or excluded from an answer.
 
 use std::sync::Arc;
 
@@ -18,15 +18,14 @@ use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
 
-/// An instance whose report waits for the message.
+/// An instance report whose verdict may still change once the response is serialized.
 pub(super) struct InstanceReportDraft {
-    /// What is known before there is a message.
     pub(super) report: InstanceReport,
-    /// The records that it may be told by.
+    /// The `data_key` of each answer record for this instance.
     pub(super) records: Vec<String>,
 }
 
-/// Judges all instances of a service that the viewer may see, in the catalog's order.
+/// Evaluates each instance of a service that `viewer` may read, in catalog order.
 pub(super) fn evaluate_instances(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -72,15 +71,15 @@ pub(super) fn evaluate_instances(
     })
 }
 
-/// What the rules say of an instance before there is an answer.
+/// The result of the ACL, tag and health filters for one instance.
 pub(super) struct InstanceEvaluation {
-    /// `Eligible`, or the rule that drops it.
+    /// `Eligible`, or the rule that excludes the instance.
     pub(super) verdict: InstanceVerdict,
     pub(super) reason: String,
 }
 
-/// Judges all instances of a service that the viewer may see by a rule; `kept` are those that it keeps, with what
-/// became of them.
+/// Applies `rule` to each instance of a service that `viewer` may read. `eligible` lists the
+/// instances that pass the rule, in catalog order.
 pub(super) fn evaluate_with(
     answer_context: &AnswerContext<'_>,
     eligible: Vec<EligibleInstance<'_>>,
@@ -111,7 +110,8 @@ pub(super) fn evaluate_with(
         };
         InstanceReportDraft { report, records }
     };
-    // All are judged, since those that are kept are met in their order.
+    // Evaluate all instances before filtering by `viewer`, because `eligible` is consumed in
+    // catalog order.
     let drafts = service.instances.values().map(|instance| (instance, draft(instance)));
     drafts
         .filter(|(instance, _)| {
@@ -121,12 +121,12 @@ pub(super) fn evaluate_with(
         .collect()
 }
 
-/// An instance that may be told, with what became of it at the answer station.
+/// An instance that passed the filters, with the result of building its records.
 pub(super) struct EligibleInstance<'k> {
     instance: &'k Arc<Instance>,
-    /// The records that tell it.
+    /// The `data_key` of each answer record for this instance.
     records: Vec<String>,
-    /// The rule that dropped it, or one of its addresses.
+    /// The verdict and reason if the instance, or one of its addresses, was dropped.
     dropped: Option<(InstanceVerdict, String)>,
 }
 
@@ -142,7 +142,7 @@ impl EligibleInstance<'_> {
     }
 }
 
-/// Has the answer made once more, and looks on.
+/// Rebuilds the answer for `instances` and records the outcome for each of them.
 pub(super) fn trace_instance_outcomes<'k>(
     answer_context: &AnswerContext<'_>,
     instances: &[&'k Arc<Instance>],
@@ -164,7 +164,7 @@ pub(super) fn trace_instance_outcomes<'k>(
     };
     let first = answer.answers.first();
     let is_cname = first.is_some_and(|entry| entry.record.data.cname_target().is_some());
-    // Whose record stands in which place.
+    // For each answer record, a description of the instance that it came from.
     let mut record_sources: Vec<String> = Vec::new();
     let mut events = events.into_iter().peekable();
     let mut eligible = Vec::with_capacity(instances.len());
@@ -210,7 +210,7 @@ pub(super) fn hidden_reason() -> String {
 }
 
 fn eligible_reason(instance: &Instance) -> String {
-    // Nothing in this cluster runs the checks of such a node.
+    // Point out nodes that were restored or imported: no agent in this cluster runs their checks.
     let mut checks = instance.node_checks.iter();
     let caveat =
         checks.find(|check| check.is_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
@@ -236,20 +236,20 @@ fn tag_mismatch_reason(instance: &Instance) -> String {
     }
 }
 
-/// Tags, each as far as somebody reads on.
+/// Lists the tags of an instance, truncating long ones.
 pub(super) fn describe_tags(tags: &[Tag]) -> String {
     let parts: Vec<_> = tags.iter().map(|tag| shorten(tag.as_str())).collect();
     format!("its tags are {}", parts.join(", "))
 }
 
-/// A tag or an id, which may hold anything, as far as somebody reads on.
+/// Truncates and sanitizes a tag or id for display, since it may contain arbitrary text.
 pub(super) fn shorten(text: &str) -> String {
     let is_truncated = text.chars().nth(DISPLAY_CHARS_MAX).is_some();
     let parts = text.chars().take(DISPLAY_CHARS_MAX);
     parts.map(to_printable).chain(is_truncated.then_some('…')).collect()
 }
 
-/// A letter, or a space for what commands a terminal or turns the direction of writing.
+/// Replaces a control character or a bidirectional text mark with a space.
 fn to_printable(character: char) -> char {
     let is_mark = matches!(
         character,
@@ -258,12 +258,13 @@ fn to_printable(character: char) -> char {
     if is_mark || character.is_control() { ' ' } else { character }
 }
 
-/// What the check says that decides about an instance.
+/// Describes the check that determines the health of an instance.
 fn describe_deciding_check(instance: &Instance) -> String {
     describe_check(instance.worst_check())
 }
 
-/// What a check says, since when, and the first line of its output; of a maintenance, its reason.
+/// Describes a check by its status, the time of its last status change and the first line of its
+/// output. For a maintenance check, shows the reason instead.
 pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
     let Some(check) = check else { return "it has no checks".to_owned() };
     let since = Some(check.status_since).filter(|since| *since != Now::default());
@@ -287,5 +288,5 @@ fn describe_instance(instance: &Instance) -> String {
     format!("`{}` on `{}`", shorten(instance.service.id.as_str()), instance.node.name.as_str())
 }
 
-/// Characters of one that are shown: what can be asked for is shorter.
+/// Maximum number of characters shown of a tag or id. It exceeds the length of a DNS label.
 const DISPLAY_CHARS_MAX: usize = 64;

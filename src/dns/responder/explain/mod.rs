@@ -1,8 +1,8 @@
-//! Bytes of a query → Explanation: the five stations with the values at each.
+//! Explains how a query is answered, by reporting the result of each stage of the responder.
 //!
-//! The stations are those that [`respond`](crate::responder::respond) calls, in the same order, and each rule is the
-//! one that answers are made by; what is added here is words. Nothing is asked of others, and nothing is kept.
-//! An answer whose records are drawn by chance is one of those that clients get.
+//! It runs the same stages and rules as [`respond`](crate::responder::respond), but sends no
+//! upstream queries and caches nothing. If records are chosen at random, the explanation shows one
+//! of the possible answers.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +39,8 @@ use crate::responder::{
 };
 use crate::zone;
 
-/// Says why a query is answered as it is; nothing of what is not answered at all. Instances that the `viewer` may
-/// not see are not spoken of, unless an answer tells them.
+/// Explains the answer to a query, or returns `None` if the query would be ignored. Instances that
+/// `viewer` may not read are omitted, except for their records in the answer.
 #[must_use]
 pub fn explain(
     context: &QueryContext<'_>,
@@ -76,17 +76,16 @@ pub fn explain(
     Some(LookupTrace { answer, dependency, names }.into_explanation(&envelope, rng))
 }
 
-/// What the stations up to the Answer came to.
+/// The results of resolving a query, before the response is serialized.
 struct LookupTrace {
     answer: Answer,
-    /// What it rests on, if it may be kept.
+    /// `None` if the answer is not cacheable.
     dependency: Option<CacheDependency>,
-    /// Names that were looked up.
     names: NameTrace,
 }
 
 impl LookupTrace {
-    /// Goes on to the message, and tells of all stations.
+    /// Serializes the response and builds the report of all stages.
     fn into_explanation(
         self,
         envelope: &ResponseEnvelope<'_>,
@@ -99,7 +98,7 @@ impl LookupTrace {
                 PendingLookup::Recursor(upstream_query) => {
                     Some(format_upstream_query(upstream_query))
                 }
-                // The outcome of the name says it.
+                // These lookups are already described in the outcome of their name.
                 PendingLookup::Excerpt(_)
                 | PendingLookup::Server(_)
                 | PendingLookup::Datacenter(..)
@@ -216,7 +215,7 @@ fn format_record(record: &ResourceRecord, section: Option<&QuestionSection<'_>>)
     text::format_record(&formatted)
 }
 
-/// The message where a record cannot be written.
+/// Describes the SERVFAIL response that is sent if a record cannot be encoded.
 fn servfail_report(envelope: &ResponseEnvelope<'_>) -> MessageReport {
     let mut out = Vec::new();
     message::write_servfail_header(envelope.header, &mut out);
@@ -232,20 +231,18 @@ fn servfail_report(envelope: &ResponseEnvelope<'_>) -> MessageReport {
     }
 }
 
-/// A message with what it was made of.
+/// A serialized response and the data that it was built from.
 struct WrittenMessage<'a> {
-    /// Whom it is for.
     envelope: &'a ResponseEnvelope<'a>,
     encoded: &'a EncodedAnswer,
-    /// The same as records.
     answer: &'a Answer,
     out: &'a [u8],
-    /// Whether it says that answers are missing.
     is_truncated: bool,
 }
 
 impl WrittenMessage<'_> {
-    /// What there is to say of it, and the records in its answer section.
+    /// Returns the report for the response, and the `data_key` of each record in its answer
+    /// section.
     fn report(&self) -> (MessageReport, BTreeSet<String>) {
         let parsed = Message::from_vec(self.out).unwrap_or_else(|_| Message::query());
         let budget = self.budget();
@@ -286,7 +283,7 @@ impl WrittenMessage<'_> {
         MessageBudget::new(self.envelope, self.encoded.limit_offset)
     }
 
-    /// Which limit was met, where so many answers were written and there are more.
+    /// Describes the limit that cut the answer section off after `written` records.
     fn describe_limit(&self, written: usize) -> String {
         let budget = self.budget();
         if written == self.encoded.answers_max {
@@ -310,7 +307,7 @@ impl WrittenMessage<'_> {
     }
 }
 
-/// A record's data as it is compared: names in messages may be spelled otherwise.
+/// Formats RDATA as a lowercase comparison key, since names in a message may differ in case.
 fn data_key(data: &RData) -> String {
     format!("{} {}", data.record_type(), text::format_rdata(data)).to_lowercase()
 }

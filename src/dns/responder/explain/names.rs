@@ -1,4 +1,4 @@
-//! Names as they are looked up → a report of each.
+//! Collects a report for each name that is looked up while a query is answered.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,10 @@ use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind};
 use crate::zone;
 
-/// Each name that was looked up, with its instances while the message is not known.
+/// Records each looked-up name, with preliminary reports for its instances.
 pub(super) struct NameTrace {
-    /// What whoever reads the reports may see.
+    /// The permissions of the user who requested the explanation.
     viewer: Authorizer,
-    /// In their order.
     lookups: Vec<(NameReport, Vec<InstanceReportDraft>)>,
 }
 
@@ -85,17 +84,17 @@ impl LookupObserver for NameTrace {
 }
 
 impl NameTrace {
-    /// No names yet.
     pub(super) fn new(viewer: &Authorizer) -> Self {
         Self { viewer: viewer.clone(), lookups: Vec::new() }
     }
 
-    /// The reports, where there is no message.
+    /// Returns the reports for a query that produced no response message.
     pub(super) fn into_reports(self) -> Vec<NameReport> {
         self.finish_with(|_| {})
     }
 
-    /// The reports, where a message has these records, and this limit left out others.
+    /// Returns the reports, marking each eligible instance as included if one of its records is in
+    /// `sent`, and otherwise as cut off by `limit`.
     pub(super) fn into_reports_for_message(
         self,
         sent: &BTreeSet<String>,

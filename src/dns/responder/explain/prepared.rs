@@ -1,4 +1,4 @@
-//! Instances of the service of a prepared query → what becomes of each, in words.
+//! Explains why a prepared query includes or excludes each instance of its service.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::responder::explain::instances::{
 use crate::responder::prepared::{PreparedQueryMatch, query_authorizer};
 use crate::responder::resolve::LookupOutcome;
 
-/// Judges all instances of the service that a prepared query means, in the catalog's order.
+/// Evaluates each instance of a prepared query's service, in catalog order.
 pub(super) fn evaluate_instances(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
@@ -56,7 +56,7 @@ pub(super) fn evaluate_instances(
     })
 }
 
-/// When what a prepared query is made of last changed.
+/// Returns the latest revision at which the prepared query table or the query's service changed.
 pub(super) fn query_revision(view: &View, name: &str) -> Revision {
     let queries = view.tables().prepared_queries;
     match view.resolve_prepared_query(name) {
@@ -65,10 +65,10 @@ pub(super) fn query_revision(view: &View, name: &str) -> Revision {
     }
 }
 
-/// A prepared query in words, as far as the viewer may see it.
+/// Describes a prepared query, unless `viewer` may not read it.
 pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authorizer) -> String {
     let query = &executed.found.query;
-    // One without a name is asked by its id: who asks knows it.
+    // An unnamed query is looked up by its id, so the caller already knows the id.
     let is_visible = query.acl_name().is_none_or(|name| viewer.can_read_query(name));
     if !is_visible {
         return "a query that you may not see".to_owned();
@@ -119,7 +119,8 @@ fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
     if ignored == 0 { checks } else { format!("{checks}, {ignored} ignored") }
 }
 
-/// What the check says that decides, of those that count.
+/// Describes the check that determines the instance's health, skipping checks that the query
+/// ignores.
 fn describe_deciding_check(instance: &Instance, filter: &InstanceFilter) -> String {
     let status = filter.status(instance);
     let decides = |check: &&Arc<Check>| filter.should_consider(check) && check.status == status;

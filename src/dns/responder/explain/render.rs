@@ -1,16 +1,16 @@
-//! Explanation → text for people: a station a paragraph, its word in front.
+//! Renders a `DnsExplanation` as text, with one labeled paragraph for each stage.
 //!
 //! ```text
 //! question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
 //!           edns udp 1232
 //! target    service `web`, in the domain consul.
-//! outcome   1 of 2 instances may be told, 1 critical; revision 17
-//!           told      n1  web  192.0.2.1:80  its check passes
+//! outcome   1 of 2 instances eligible, 1 critical; revision 17
+//!           ...
 //!           critical  n2  web  192.0.2.2:80  node check `serfHealth` is critical
 //! answer    NOERROR, authoritative
 //!           web.service.consul. 0 IN A 192.0.2.1
-//!           kept while service `web` stays at revision 17
-//! message   63 bytes of 1232 at most; 1 answer, 0 authority, 0 additional
+//!           cached while service `web` stays at revision 17
+//! message   63 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional
 //! ```
 
 use std::fmt::Write;
@@ -22,7 +22,7 @@ use lictor_base::model::explanation::{
 
 use crate::responder::explain::instances::shorten;
 
-/// The text, without a newline at its end.
+/// Renders an explanation as text, without a trailing newline.
 #[must_use]
 pub fn render(explanation: &DnsExplanation) -> String {
     let mut lines = question_lines(&explanation.question);
@@ -82,7 +82,7 @@ fn describe_target(name: &NameReport) -> String {
 fn instance_lines(instances: &[InstanceReport]) -> Vec<String> {
     let cells = |instance: &InstanceReport| {
         let InstanceReport { node, service_id, address, port, verdict, .. } = instance;
-        // One that was registered with brackets keeps them.
+        // An IPv6 address may have been registered with brackets already.
         let location = if address.contains(':') && !address.starts_with('[') {
             format!("[{address}]:{port}")
         } else {
@@ -146,5 +146,5 @@ fn labeled_line(label: &str, text: &str) -> String {
     format!("{label:LABEL_WIDTH$}{text}").trim_end().to_owned()
 }
 
-/// Columns that the stations' words take.
+/// Width of the label column, in characters.
 const LABEL_WIDTH: usize = 10;

@@ -1,10 +1,8 @@
-//! Instances → records: which instances an answer names, in which order, and where each is reached.
+//! Builds the address, CNAME and SRV records for the instances of a service.
 //!
-//! Of a large service only as many records are made as the largest message holds, so that the first answer after a
-//! change costs the same for 2,000 instances and for 100,000. Chance draws them, and after [`DNS_SAMPLE_AGE_MAX`] it
-//! draws anew.
-//!
-//! [`DNS_SAMPLE_AGE_MAX`]: lictor_base::model::limits::DNS_DRAW_TIME_MAX
+//! For a large service, only as many records are built as fit into the largest message, so the
+//! first answer after a change costs the same for 2,000 instances as for 100,000. The instances are
+//! sampled at random, and resampled after `DNS_SAMPLE_AGE_MAX`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,31 +28,32 @@ use crate::responder::target::NameKind;
 use crate::responder::wire_name::WireName;
 use crate::responder::{dns_sd, glue};
 
-/// What becomes of an instance that may be told.
+/// The result of building a record for an eligible instance.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum InstanceOutcome {
-    /// It is told by the record of this number.
+    /// The instance produced the answer record at this index.
     Included(usize),
-    /// It is told by the alias of this number, unless any instance has an address.
+    /// The instance produced the CNAME at this index, which is only used if no instance has an IP
+    /// address.
     Cname(usize),
-    /// The record of this number, an earlier instance's, says the same.
+    /// An earlier instance produced an identical record, at this index.
     Duplicate(usize),
-    /// This address of it was not asked for.
+    /// This address of the instance does not match the query type.
     OtherFamily(IpAddr),
-    /// DNS cannot spell where it is reached.
+    /// The address of the instance cannot be represented in DNS.
     Unrepresentable,
 }
 
-/// What the operator set for the answers about one service.
 #[derive(Clone, Copy)]
 pub(super) struct ServiceDnsSettings {
     pub(super) ttl: Ttl,
-    /// How many addresses are drawn by weight; 0 for all, without a draw.
+    /// Number of addresses to choose by weight; 0 returns all addresses, unweighted.
     pub(super) answers: u16,
 }
 
 impl AnswerContext<'_> {
-    /// The instances of a service that may be told; which of them are is decided for each message anew.
+    /// Builds the answer from the eligible instances of a service. The records to send are selected
+    /// later, for each response.
     pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
         let instances = sample_instances(service, rng)
             .into_iter()
@@ -62,7 +61,7 @@ impl AnswerContext<'_> {
         self.instances_answer(instances, self.service_settings(service))
     }
 
-    /// Whether an instance may be told to who asks for this name.
+    /// Returns whether an instance is eligible and matches the query name.
     pub(super) fn is_included(&self, instance: &Instance) -> bool {
         let tag = match &self.target.kind {
             NameKind::Service { tag, .. } => tag.as_deref(),
@@ -81,7 +80,7 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// The records of instances, until there are more than any message holds.
+    /// Builds records for `instances`, stopping once they exceed the maximum message size.
     pub(super) fn instances_answer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
@@ -90,8 +89,8 @@ impl AnswerContext<'_> {
         self.observed_instances_answer(instances, dns_settings, MESSAGE_BYTES_MAX, &mut |_, _| {})
     }
 
-    /// The records of instances, until they have more than `bytes_max` bytes. `saw` hears what becomes of each
-    /// instance: of an address each, where it has two.
+    /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
+    /// the outcome for each instance, or for each address of a dual-stack instance.
     pub(super) fn observed_instances_answer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
@@ -115,12 +114,13 @@ impl AnswerContext<'_> {
                 Answer::authoritative(instances.take(1).map(text).collect())
             }
             RecordType::SRV => self.srv_answer(instances, dns_settings.ttl, bytes_max, observe),
-            // Types that the name does not hold are asked of what it is an alias of.
+            // Other query types are handled here too, because a CNAME applies to every type.
             _ => self.address_answer(instances, dns_settings, bytes_max, observe),
         }
     }
 
-    /// Where an instance is reached: at its own address, unless that is an alias of what was asked.
+    /// Returns the address of an instance, or that of its node if the instance's address would be a
+    /// CNAME to the query name itself.
     fn instance_address<'i>(&self, instance: &'i Instance) -> EffectiveAddress<'i> {
         let address = EffectiveAddress::for_instance(instance, self.network_scope());
         match address.cname_target().and_then(parse_host_name) {
@@ -159,7 +159,7 @@ impl AnswerContext<'_> {
                 observe(instance, outcome.unwrap_or(InstanceOutcome::Unrepresentable));
                 cnames.extend(data);
             } else if address.ips.is_empty() {
-                // A registration may state no address, or what is none.
+                // The instance was registered with an empty or invalid address.
                 observe(instance, InstanceOutcome::Unrepresentable);
             }
             for ip in address.ips.iter() {
@@ -168,7 +168,7 @@ impl AnswerContext<'_> {
                     observe(instance, InstanceOutcome::OtherFamily(ip));
                     continue;
                 }
-                // RFC 2181 §5: a set holds each record once.
+                // RFC 2181 §5: an RRset must not contain duplicate records.
                 if let Some(first) = seen.get(ip) {
                     if let Some(weight) = weights.get_mut(first) {
                         *weight = weight.saturating_add(instance.weight().into());
@@ -188,8 +188,9 @@ impl AnswerContext<'_> {
             }
         }
         if !has_address {
-            // RFC 2181 §10.1: an alias stands alone, so that there is one and only without addresses.
-            // The name has SRV records too, which nobody would ask for who remembers the alias.
+            // RFC 2181 §10.1: a CNAME cannot coexist with other records, so send just one, and only
+            // if there are no addresses. Its TTL is 0, because a resolver that cached it would not
+            // query this name's SRV records.
             let cname = |data| AnswerRecord::new(OwnerName::Question, Ttl(0), data);
             records.extend(cnames.into_iter().map(cname));
             return Answer { answers_max: 1, ..shuffled_answer(records) };
@@ -199,7 +200,7 @@ impl AnswerContext<'_> {
         Answer { answers_max, weights, is_sampled: bytes_max < bytes, ..shuffled_answer(records) }
     }
 
-    /// One SRV for each place (RFC 2782), with its addresses.
+    /// Builds one SRV record (RFC 2782) for each distinct target and port, with address glue.
     pub(super) fn srv_answer<'i>(
         &self,
         mut instances: impl Iterator<Item = &'i Arc<Instance>>,
@@ -214,8 +215,8 @@ impl AnswerContext<'_> {
         let mut glue_builder = GlueBuilder::new(count, ttl);
         let mut bytes = 0;
         let candidates = std::iter::from_fn(|| {
-            // In a short loop of its own, since instances lie all over the memory: while one of them is fetched,
-            // the processor asks for the next ones.
+            // Load instances in batches: they are scattered in memory, and a tight loop lets the
+            // CPU overlap the cache misses.
             let mut candidates = Vec::with_capacity(count.min(SRV_BATCH_SIZE));
             let next = instances.by_ref().take(SRV_BATCH_SIZE);
             candidates.extend(next.map(|instance| self.srv_candidate(instance)));
@@ -234,7 +235,7 @@ impl AnswerContext<'_> {
                 observe(instance, InstanceOutcome::Unrepresentable);
                 continue;
             };
-            // One place may be registered twice, under two ids or by two nodes.
+            // The same target and port may be registered twice, under two ids or on two nodes.
             let (key, port) = (resolved.key, candidate.port);
             if let Some(first) = seen.get((key, port)) {
                 observe(instance, InstanceOutcome::Duplicate(first));
@@ -246,7 +247,8 @@ impl AnswerContext<'_> {
             let (weight, target) = (candidate.weight, resolved.name.clone());
             let data = RecordData::Srv { weight, port, target };
             let mut record = AnswerRecord::new(OwnerName::Question, ttl, data);
-            // Under the machine's own name, even where the service has another address, as in Consul.
+            // As in Consul, the TXT records are owned by the node name, even if the service has a
+            // different address.
             if let Some(name) = node_name.filter(|_| has_txt) {
                 record.txt_glue =
                     Some(glue_builder.txt_glue(node, name, matches!(key, SrvTargetKey::Node(_))));
@@ -269,8 +271,11 @@ impl AnswerContext<'_> {
         SrvCandidate { instance, address: self.instance_address(instance), weight, port }
     }
 
-    /// What an SRV record points at: the node's name, or one that spells the service's own addresses. Never
-    /// an alias (RFC 2782): a host name is told as it is. Its addresses are those that A and AAAA tell.
+    /// Returns the SRV target: the node name, or an `addr` name that encodes the service's
+    /// addresses.
+    ///
+    /// A host name is used directly, since the target must not be a CNAME (RFC 2782). The target's
+    /// addresses are those that A and AAAA queries return.
     fn srv_target<'i>(
         &self,
         node: &'i Node,
@@ -282,7 +287,7 @@ impl AnswerContext<'_> {
             return Some(ResolvedSrvTarget { key, name, ips: DualStackAddress::default() });
         }
         let ips = address.ips;
-        // DNS cannot spell every node's name, but every address.
+        // Some node names are not valid DNS names, but every IP address has an `addr` name.
         let (key, name) = match node_name {
             Some(name) if address.is_node_address => {
                 (SrvTargetKey::Node(node.name.folded()), name.clone())
@@ -293,47 +298,44 @@ impl AnswerContext<'_> {
     }
 }
 
-/// The instances of a service, in a random order where a message may not have room for all.
+/// Returns the instances of a service, shuffled if they might not all fit into one message.
 pub(super) fn sample_instances<'i>(
     service: &'i ServiceEntry,
     rng: &fastrand::Rng,
 ) -> Vec<&'i Arc<Instance>> {
     let mut instances: Vec<_> = service.instances.values().collect();
     if MESSAGE_BYTES_MAX / SRV_RECORD_BYTES_MAX < instances.len() {
-        // By a generator of its own: the message is made with the same numbers, be this Answer kept or made anew.
+        // Use a copy of the RNG, so that the response gets the same random numbers whether or not
+        // the answer was cached.
         rng.clone().fork().shuffle(&mut instances);
     }
     instances
 }
 
-/// How many records room is made for at first.
+/// Returns the number of records to preallocate.
 fn initial_capacity<'i>(instances: &impl Iterator<Item = &'i Arc<Instance>>) -> usize {
     instances.size_hint().1.unwrap_or_default().min(INITIAL_CAPACITY_MAX)
 }
 
-/// What an SRV record says of an instance.
+/// The data of an instance that its SRV record needs.
 struct SrvCandidate<'i> {
     instance: &'i Arc<Instance>,
-    /// Where it is reached.
     address: EffectiveAddress<'i>,
-    /// Its share of the traffic.
     weight: u16,
     port: u16,
 }
 
-/// An answer whose records have no order.
 fn shuffled_answer(answers: Vec<AnswerRecord>) -> Answer {
     Answer { order: AnswerOrder::Shuffled, ..Answer::authoritative(answers) }
 }
 
-/// Additional records of locations, each set made once.
+/// Builds the additional records for SRV targets, without duplicate sets.
 struct GlueBuilder<'i> {
-    /// The TTL of them all.
     ttl: Ttl,
     sets: Vec<AdditionalSet>,
-    /// Those with addresses, by what they are the addresses of.
+    /// Maps an SRV target to the index of its address records in `sets`.
     address_glue: SmallIndexMap<SrvTargetKey<'i>>,
-    /// Those with texts, by folded node name.
+    /// Maps a lowercase node name to the index of its TXT records in `sets`.
     txt_glue: SmallIndexMap<&'i str>,
 }
 
@@ -343,7 +345,8 @@ impl<'i> GlueBuilder<'i> {
         Self { ttl, sets, address_glue: SmallIndexMap::new(), txt_glue: SmallIndexMap::new() }
     }
 
-    /// The addresses of a location, if we know them.
+    /// Adds the address records of an SRV target if necessary, and returns a link to them. Returns
+    /// `None` if the target has no known addresses.
     fn address_glue(&mut self, resolved: ResolvedSrvTarget<'i>) -> Option<Glue> {
         if resolved.ips.is_empty() {
             return None;
@@ -356,7 +359,7 @@ impl<'i> GlueBuilder<'i> {
         Some(Glue { set_index: set, is_for_target: true })
     }
 
-    /// What there is to say about a machine.
+    /// Adds the TXT records for a node's metadata if necessary, and returns a link to them.
     fn txt_glue(&mut self, node: &'i Node, name: WireName, is_for_target: bool) -> Glue {
         let set = self.txt_glue.get(node.name.folded()).unwrap_or_else(|| {
             self.txt_glue.insert(node.name.folded(), self.sets.len());
@@ -379,41 +382,39 @@ fn push_additional_set(
     sets.len() - 1
 }
 
-/// What an SRV record points at.
 struct ResolvedSrvTarget<'i> {
-    /// What the name stands for.
     key: SrvTargetKey<'i>,
     name: WireName,
-    /// Its addresses, if we know them.
+    /// Empty if the target is an external host name.
     ips: DualStackAddress,
 }
 
-/// What a location's name stands for; two are the same if their names are.
+/// Identifies an SRV target, for deduplication. Equal keys mean equal target names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum SrvTargetKey<'i> {
-    /// A machine, by folded name.
+    /// A node, by its lowercase name.
     Node(&'i str),
     Addresses(DualStackAddress),
-    /// A host of somebody else's.
+    /// An external host name.
     Host(&'i str),
 }
 
-/// Longest message, in bytes (RFC 1035 §4.2.2).
+/// Maximum size of a DNS message (RFC 1035 §4.2.2).
 const MESSAGE_BYTES_MAX: usize = u16::MAX as usize;
 
-/// A record without its data, in bytes: a pointer to the question's name, type, class, TTL and length.
+/// Size of a record without RDATA: a pointer to the query name, type, class, TTL and RDLENGTH.
 const RECORD_BYTES_MIN: usize = 12;
 
-/// Priority, weight and port of an SRV record, in bytes.
+/// Size of the priority, weight and port fields of an SRV record.
 const SRV_FIXED_BYTES: usize = 6;
 
-/// Longest SRV record whose owner is a pointer, in bytes; addresses are shorter.
+/// Maximum size of an SRV record with a compressed owner. Address records are smaller.
 const SRV_RECORD_BYTES_MAX: usize = RECORD_BYTES_MIN + SRV_FIXED_BYTES + NAME_BYTES_MAX;
 
-/// Records that room is made for at first, however many instances there are: about as many SRV records fit.
+/// Maximum number of records to preallocate: about as many SRV records as fit into one message.
 const INITIAL_CAPACITY_MAX: usize = 1_500;
 
-/// Instances that are looked at before records are made of them.
+/// Number of instances to load at a time when building SRV records.
 const SRV_BATCH_SIZE: usize = 64;
 
 #[cfg(test)]

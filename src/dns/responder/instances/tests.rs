@@ -16,7 +16,8 @@ use crate::responder::{
     ResponderConfig, build_query, respond, text,
 };
 
-/// So many machines with an instance of `web` each, which share so many addresses.
+/// Builds a view with `instances` nodes, which each run `web` and share `addresses` distinct IP
+/// addresses.
 fn view_with_instances(instances: u32, addresses: u32) -> View {
     let mut catalog = Catalog::default();
     for at in 0..instances {
@@ -34,7 +35,7 @@ fn view_with_instances(instances: u32, addresses: u32) -> View {
     View::new(catalog)
 }
 
-/// What the answer section of a reply tells, and whether TC is set.
+/// Queries `web.service.consul`, and returns the answer records and whether TC is set.
 fn query_answers(
     context: &QueryContext<'_>,
     qtype: &str,
@@ -64,7 +65,8 @@ fn large_service_is_resampled_every_second() {
             assert!(is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
             answers
         };
-        // One message leaves out a few of those that were drawn.
+        // A single response omits a few of the sampled records, so the counts below allow some
+        // slack.
         let mut all = query_at(1_000);
         let sampled = all.len();
         all.extend(query_at(1_999));

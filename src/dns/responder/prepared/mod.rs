@@ -1,4 +1,4 @@
-//! A prepared query's name → what the catalog knows of it, and the Answer that it asks for.
+//! Resolves the names of prepared queries and builds their answers.
 
 use std::sync::Arc;
 
@@ -24,20 +24,19 @@ use crate::responder::resolve::{DnsClient, LookupOutcome, is_hidden};
 use crate::responder::target::InvalidNameReason;
 use crate::responder::upstream::PendingLookup;
 
-/// A prepared query that means at least one instance.
+/// A prepared query that matches at least one instance.
 #[derive(Clone, Debug)]
 pub(super) struct PreparedQueryMatch<'k> {
-    /// The query as the name means it.
+    /// The query, with any template rendered for the query name.
     pub(super) found: ResolvedQuery,
-    /// The service whose instances it means.
     pub(super) service: &'k ServiceEntry,
-    /// What it may see of them.
+    /// The permissions that the query runs with.
     acl: Authorizer,
-    /// The node that they shall be near to, if one is meant and known.
+    /// The node to sort instances by proximity to, if `Near` is set and resolves to a node.
     near: Option<NodeName>,
 }
 
-/// Executes a query by its folded name.
+/// Executes the prepared query with the given lowercase name or id.
 pub(super) fn resolve_prepared_query<'k>(
     question: &QuestionSection<'_>,
     name: &str,
@@ -51,7 +50,7 @@ pub(super) fn resolve_prepared_query<'k>(
         .map_or_else(|| view.resolve_prepared_query(name), |query| Ok(Some(query)))
     {
         Ok(Some(found)) => found,
-        // A template's own id is nobody's name.
+        // A template cannot be executed by its id.
         Ok(None) | Err(TemplateError::ById) => {
             return negative_outcome(view, name, NxDomainReason::UnknownQuery);
         }
@@ -66,7 +65,7 @@ pub(super) fn resolve_prepared_query<'k>(
     else {
         let reason = no_instances_reason(view, &found, &acl);
         if is_forwarded {
-            // The other datacenter goes on to the next one.
+            // The calling datacenter continues the failover with the next datacenter.
             return LookupOutcome::NxDomain(reason);
         }
         return resolve_failover(question, &found, client, context)
@@ -77,7 +76,8 @@ pub(super) fn resolve_prepared_query<'k>(
     LookupOutcome::Prepared(Box::new(PreparedQueryMatch { found, service, acl, near }))
 }
 
-/// What other datacenters say, where a query has no instance here; nothing where it asks none that is known.
+/// Fails over a prepared query that has no local instances. Returns `None` if it has no known
+/// failover datacenter.
 fn resolve_failover<'k>(
     question: &QuestionSection<'_>,
     found: &ResolvedQuery,
@@ -99,13 +99,13 @@ fn resolve_failover<'k>(
     })
 }
 
-/// Whether a query means an instance and may see it.
+/// Returns whether an instance matches the query's filter and is readable with `acl`.
 fn is_included(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
     filter.evaluate(instance) == FilterVerdict::Included && is_visible(instance, acl)
 }
 
-/// A name that finds nothing. `_tcp.query.consul` has `_web._tcp.query.consul` below it, and a dotted name of a query
-/// stands below another one (RFC 4592 §2.2.2).
+/// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
+/// `_tcp.query.consul` or the parent of a dotted query name.
 fn negative_outcome<'k>(view: &View, name: &str, reason: NxDomainReason) -> LookupOutcome<'k> {
     if name.starts_with('_') || view.has_prepared_query_below(name) {
         return LookupOutcome::NoData;
@@ -113,10 +113,11 @@ fn negative_outcome<'k>(view: &View, name: &str, reason: NxDomainReason) -> Look
     LookupOutcome::NxDomain(reason)
 }
 
-/// What a query may see: its own token decides, if it has one.
+/// Returns the permissions of a prepared query: those of its own token if it has one, or else the
+/// agent's.
 ///
 /// # Errors
-/// [`TokenError`], where that opens nothing.
+/// Returns a [`TokenError`] if the query's token is rejected.
 pub(super) fn query_authorizer(
     query: &PreparedQuery,
     context: &QueryContext<'_>,
@@ -127,7 +128,7 @@ pub(super) fn query_authorizer(
     }
 }
 
-/// Why a query means no instance.
+/// Determines why a prepared query matches no instance.
 fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> NxDomainReason {
     let name = &found.filter.service;
     let service = view.service(name).filter(|service| acl.can_read_service(&service.name));
@@ -152,21 +153,23 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
 }
 
 impl PreparedQueryMatch<'_> {
-    /// Whether an instance may be told.
     pub(super) fn is_included(&self, instance: &Instance) -> bool {
         is_included(instance, &self.found.filter, &self.acl)
     }
 
-    /// Whether other clients are told in another order.
+    /// Returns whether the order of the records depends on the client's address.
     fn is_client_specific(&self) -> bool {
         self.found.query.service.near == NEAR_CLIENT
     }
 
-    /// What the answer rests on, if it may be kept: not where chance ranks it anew, nor where any number of names
-    /// means the same, nor where another token than the agent's decides.
+    /// Returns the catalog data that the answer depends on, or `None` if it must not be cached.
+    ///
+    /// An answer is not cached if it is ranked for each request, if an unbounded number of names
+    /// resolve to the query, or if the query has its own token.
     pub(super) fn cache_dependency(&self, answer: &Answer, view: &View) -> Option<CacheDependency> {
         let query = &self.found.query;
-        // To rank a large service takes milliseconds: the same order holds for as long as a draw.
+        // Ranking a large service takes milliseconds, so its order is cached for as long as a
+        // sample would be.
         let is_reranked =
             !query.service.near.is_empty() && (self.is_client_specific() || !answer.is_sampled);
         let is_uncacheable = is_reranked || !query.token.is_empty();
@@ -174,7 +177,7 @@ impl PreparedQueryMatch<'_> {
             return None;
         }
         if !answer.authorities.is_empty() {
-            // The SOA tells the View's serial.
+            // The SOA serial depends on the whole catalog.
             return Some(CacheDependency::View(view.revision()));
         }
         let name = &self.service.name;
@@ -184,7 +187,7 @@ impl PreparedQueryMatch<'_> {
 }
 
 impl AnswerContext<'_> {
-    /// The instances of a prepared query, the nearest first where it asks for that.
+    /// Builds the answer for a prepared query, with the nearest instances first if `Near` is set.
     pub(super) fn prepared_query_answer(
         &self,
         executed: &PreparedQueryMatch<'_>,
@@ -208,7 +211,7 @@ impl AnswerContext<'_> {
         }
     }
 
-    /// Those of its service, with the query's own TTL if it has one.
+    /// Returns the DNS settings of the query's service, with the query's own TTL if it has one.
     pub(super) fn prepared_query_settings(
         &self,
         executed: &PreparedQueryMatch<'_>,

@@ -20,8 +20,11 @@ use crate::responder::{
     build_query, respond, text,
 };
 
-/// `SERVICE on NODE ADDRESS`, `place NODE SECONDS`, `query SERVICE [NEAR]` stores or changes the query `q`, and
-/// `delete query`.
+/// Parses one test command:
+/// - `SERVICE on NODE ADDRESS` registers an instance.
+/// - `place NODE SECONDS` sets a node's network coordinate.
+/// - `query SERVICE [NEAR]` creates or updates the prepared query `q`.
+/// - `delete query` deletes it.
 fn parse_command(line: &str, has_query: bool) -> Command {
     let id = "11111111-0000-0000-0000-000000000000";
     match *line.split(' ').collect::<Vec<&str>>() {
@@ -65,8 +68,8 @@ fn parse_command(line: &str, has_query: bool) -> Command {
     }
 }
 
-/// Applies line after line, and shows what `q.query.consul` is then; `kept` where a worker that has answered it in
-/// another round has not to make it anew, and each time the same as one that remembers nothing.
+/// Applies each line and records the answer for `q.query.consul`, marking cache hits. Also checks
+/// that a worker without a cache returns the same answer.
 fn check(lines: &str, expected: &Expect) {
     let (mut catalog, mut text) = (Catalog::default(), String::new());
     let config = Arc::new(ResponderConfig::new(test_config()));

@@ -1,7 +1,8 @@
 //! Builds the command that seeds a dynamic zone from its zone file.
 //!
-//! The command is an ordinary [`ZoneUpdate`], so every released server applies it the same way. It takes effect only if
-//! the zone is still missing or reset, so any number of servers may propose it at any time.
+//! The command is an ordinary [`ZoneUpdate`], so every released server applies it the same way. It
+//! takes effect only if the zone is still missing or reset, so any number of servers may propose it
+//! at any time.
 
 use hickory_proto::rr::{Name, RData};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
@@ -18,7 +19,7 @@ use lictor_state::catalog::zones::DynamicZone;
 use crate::responder::primary::update::UNSUPPORTED_TYPES;
 use crate::zone::{Rrset, StaticZone, fold_rdata, folded_name, type_mnemonic};
 
-/// The records of a zone file that fits into a dynamic zone.
+/// The records of a zone file, validated for import into a dynamic zone.
 #[derive(Debug)]
 pub struct ZoneImport {
     apex: String,
@@ -26,7 +27,7 @@ pub struct ZoneImport {
     records: Vec<(String, ZoneRecord)>,
 }
 
-/// Why a zone file cannot seed a dynamic zone.
+/// The reason why a zone file cannot seed a dynamic zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ZoneImportError {
     #[error("`{owner}` has a record of type {}, which dynamic zones do not support", type_mnemonic(*kind))]
@@ -43,7 +44,7 @@ impl ZoneImport {
     /// Converts the records of a zone file.
     ///
     /// # Errors
-    /// [`ZoneImportError`] if a dynamic zone cannot hold all of them.
+    /// Returns a [`ZoneImportError`] if a record type is unsupported or a size limit is exceeded.
     pub fn new(zone: &StaticZone) -> Result<Self, ZoneImportError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for (owner, set) in zone.rrsets().chain(zone.nsec_rrsets()) {
@@ -60,7 +61,8 @@ impl ZoneImport {
                 records.push((owner, record));
             }
         }
-        // The zone's iteration order is random, and the reported error should not be.
+        // The zone's iteration order is random, so sort the records to make the reported error
+        // deterministic.
         records.sort_by(|(one, _), (other, _)| one.cmp(other));
         records
             .chunk_by(|(one, _), (other, _)| one == other)
@@ -68,8 +70,8 @@ impl ZoneImport {
         Ok(Self { apex: zone.folded_apex(), records })
     }
 
-    /// Builds the command for a zone that the catalog lacks, or for one that is [reset](DynamicZone::is_reset). Its
-    /// outcome is `Done`, or `SetAbsent` if another command changed the zone first.
+    /// Builds the command that seeds a missing or [reset](DynamicZone::is_reset) zone. Its outcome
+    /// is `Done`, or `SetAbsent` if another command changed the zone first.
     #[must_use]
     pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
@@ -78,7 +80,8 @@ impl ZoneImport {
         }
     }
 
-    /// Replaces the SOA and NS records that a reset zone retains, on condition that its serial is unchanged.
+    /// Builds an update that replaces the SOA and NS records of a reset zone, provided that its
+    /// serial is unchanged.
     fn into_refill_update(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
@@ -112,7 +115,8 @@ impl ZoneImport {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
-        // The catalog uses the seed only for a new zone, so only then does the prerequisite find this marker.
+        // This marker record makes the update apply only to a new zone: the prerequisite requires
+        // it, and the catalog ignores the seed if the zone exists.
         let marker =
             ZoneRecord { kind: MARKER_TYPE, ttl: 0, data: Vec::new().into(), spelling: None };
         let remove_marker = (apex.clone(), ZoneChange::DeleteSets(Some(MARKER_TYPE)));
@@ -136,7 +140,7 @@ fn to_zone_record(
     let mut wire = Vec::new();
     let mut encoder = BinEncoder::new(&mut wire);
     encoder.set_name_encoding(NameEncoding::Uncompressed);
-    // Encoding fails only beyond the size of a message.
+    // Encoding only fails if the data exceeds the maximum message size.
     data.emit(&mut encoder).map_err(|_| ZoneImportError::NameTooLarge(owner.clone()))?;
     Ok((
         owner,
@@ -144,7 +148,7 @@ fn to_zone_record(
     ))
 }
 
-/// Checks the records of one owner.
+/// Checks the types, number and total size of the records of one owner name.
 fn validate_owner_records(records: &[(String, ZoneRecord)]) -> Result<(), ZoneImportError> {
     let mut bytes = 0;
     for (owner, ZoneRecord { kind: record_type, data, .. }) in records {

@@ -1,8 +1,11 @@
-//! The catalog → the records of its domain as a zone. They are made by the station that makes answers, but each set is
-//! whole, up to the size that BIND takes: no setting limits it, and nothing is drawn.
+//! Exports the catalog's domain as a zone, for zone transfers.
 //!
-//! Left out is what no zone can hold or list: prepared queries, other datacenters, and `addr` names that nobody points at.
-//! So are the names of DNS-SD, whose list of all services would have BIND refuse most zones.
+//! The records are built by the same code as query answers, but answer limits and sampling do not
+//! apply: each RRset is complete, up to the size that BIND accepts.
+//!
+//! The zone omits names that cannot be enumerated: prepared queries, other datacenters, and `addr`
+//! names that no record refers to. It also omits DNS-SD names, because the list of all services
+//! would make BIND reject most zones.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -41,14 +44,16 @@ impl LiveZone<'_> {
             .unwrap_or_default()
     }
 
-    /// Shows every set but the SOA; some are empty. Returns a service whose sets were cut, if there is one.
+    /// Calls `visit` with every RRset except the SOA; some may be empty. Returns the name of a
+    /// service whose RRsets were truncated, if any.
     pub(super) fn for_each_rrset(
         &self,
         visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) -> Option<&ServiceName> {
         let QueryContext { view, acl, config, .. } = self.context;
         self.visit_name_servers(visit);
-        // The other spellings of names would make the zone three times as large.
+        // Map the alternative name forms with DNAME records. Listing them would triple the size of
+        // the zone.
         let datacenter = config.datacenter.folded();
         let dnames: [(&[&str], &[&str]); _] = [
             (&["service", datacenter], &["service"]),
@@ -82,7 +87,8 @@ impl LiveZone<'_> {
         truncated
     }
 
-    /// Whether names can state the datacenter: not where it is called `service`, or like another word of their grammar.
+    /// Returns whether names can include the datacenter, which is impossible if its name is a
+    /// keyword such as `service`.
     fn has_datacenter_names(&self) -> bool {
         !target::is_keyword(self.context.config.datacenter.folded())
     }
@@ -109,7 +115,8 @@ impl LiveZone<'_> {
         );
     }
 
-    /// Under both names, since SRV and NS records point at the long one, which must not be an alias.
+    /// Visits a node's records under both its short and its datacenter-qualified name. SRV and NS
+    /// records target the latter, so it must not be an alias.
     fn visit_node(&self, node: &Node, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
         let name_kind = NameKind::Node { name: node.name.folded().into() };
         let short: Vec<_> = node.name.folded().split('.').chain(["node"]).collect();
@@ -126,7 +133,8 @@ impl LiveZone<'_> {
         }
     }
 
-    /// `spelled` has the `addr` names that were shown already. Returns whether a set was cut.
+    /// Visits the RRsets of a service, and returns whether any was truncated. `visited_addr_names`
+    /// tracks the `addr` names already emitted.
     fn visit_service(
         &self,
         service: &ServiceEntry,
@@ -161,7 +169,8 @@ impl LiveZone<'_> {
                 }) {
                     is_truncated |= answer.is_sampled;
                     self.visit_addr_names(&answer, visited_addr_names, visit);
-                    // Instances at host names: a CNAME stands alone, and their SRV records have the other name.
+                    // A CNAME cannot coexist with other records, so skip the remaining types. The
+                    // SRV records are still available under the RFC 2782 name.
                     if answer
                         .answers
                         .first()
@@ -178,7 +187,7 @@ impl LiveZone<'_> {
         is_truncated
     }
 
-    /// The instances that may be told: all of them, and those of each tag.
+    /// Groups the eligible instances of a service by tag. The key `None` holds all of them.
     fn instances_by_tag<'s>(
         &self,
         service: &'s ServiceEntry,
@@ -215,7 +224,8 @@ impl LiveZone<'_> {
         }
     }
 
-    /// Has a name answered, unless a question for it would mean something else: the tag `tcp` does in `_web._tcp`.
+    /// Builds the answer for `name`, or returns `None` if a query for it would not be classified as
+    /// `name_kind`. For example, `_web._tcp` does not select the tag `tcp`.
     fn answer_for_name(
         &self,
         name: &WireName,
@@ -226,7 +236,7 @@ impl LiveZone<'_> {
         let question =
             QuestionSection { name: QName::parse(name.bytes())?, qtype, class: CLASS_IN };
         let target = target::classify_name(&question, self.context);
-        // In a zone, a tag `*` would stand for all tags.
+        // A label `*`, such as a tag, would act as a wildcard in a zone.
         if !matches!(target.zone, MatchedZone::Domain(_))
             || target.kind != *name_kind
             || name.labels().any(|label| label == b"*")

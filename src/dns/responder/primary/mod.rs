@@ -1,14 +1,17 @@
-//! What a primary name server does beyond answers: it checks signatures, transfers zones and takes updates.
+//! Implements the functions of a primary name server: TSIG verification, zone transfers and dynamic
+//! updates.
 //!
-//! ```text
-//!   bytes ─ admit ─► Replier, and a PrimaryTask or a Refusal ─ the shell does the task ─► Replier ─► signed bytes
-//! ```
-//! Invariants
-//! - Nothing of an update is read, and no zone is walked, before the key is known to be allowed.
-//! - The reply to a message with a good signature is signed, whatever it says.
-//! - A transfer shows one View.
+//! [`admit_request`] checks a message and returns a [`ReplyBuilder`] with a [`PrimaryTask`] or an
+//! error. The caller performs the task, and uses the builder to produce the signed reply.
 //!
-//! Deliberately absent: differences for IXFR, catalog zones, SIG(0), GSS-TSIG, and updates without a key.
+//! # Invariants
+//!
+//! - No update is parsed and no zone is traversed until the key is known to be authorized.
+//! - Every reply to a validly signed message is signed, including errors.
+//! - A transfer is built from a single `View`.
+//!
+//! Incremental IXFR, catalog zones, SIG(0), GSS-TSIG and unsigned updates are deliberately not
+//! supported.
 
 mod tsig;
 
@@ -37,21 +40,21 @@ pub use self::tsig::sign_request;
 pub use self::update::outcome_to_rcode;
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext, question};
 
-/// What a message that was admitted asks for.
+/// The work that the caller must perform for an admitted request.
 pub enum PrimaryTask {
-    /// Answer this query, which is the message without its signature.
+    /// Answer this query, from which the TSIG record has been removed.
     Query(Vec<u8>),
-    /// Call [`transfer()`], which takes time.
+    /// Call [`build_transfer`], which may be slow.
     Transfer,
-    /// Have the servers agree on an update by the key of this name.
+    /// Replicate this update. The string is the name of the TSIG key that signed it.
     Update(String, Box<ZoneUpdate>),
 }
 
-/// Why a message is not carried out, or not all of it.
+/// The reason why a request was rejected or only partly applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrimaryError {
     pub rcode: ResponseCode,
-    /// For the log.
+    /// A human-readable explanation for the log.
     pub cause: String,
 }
 
@@ -61,7 +64,9 @@ impl PrimaryError {
     }
 }
 
-/// Checks a message of [`QueryDisposition::ForPrimary`](crate::responder::QueryDisposition::ForPrimary); nothing where it is none.
+/// Authenticates and authorizes a message classified as
+/// [`QueryDisposition::ForPrimary`](crate::responder::QueryDisposition::ForPrimary). Returns `None`
+/// if it cannot be parsed.
 #[must_use]
 pub fn admit_request(
     context: &QueryContext<'_>,
@@ -87,8 +92,9 @@ pub fn admit_request(
     Some((builder, task))
 }
 
-/// Checks a message that a client agent is about to forward to a server. If this agent's access lists deny the sender,
-/// returns the reason and a replier, which cannot sign: only servers have the keys.
+/// Checks a message that a client agent is about to forward to a server. If this agent's access
+/// lists deny the sender, returns the error and a reply builder. The builder cannot sign, because
+/// only servers have the keys.
 #[must_use]
 pub fn forwarding_refusal(
     context: &QueryContext<'_>,
@@ -112,10 +118,12 @@ fn check_client(
     Err(PrimaryError::new(ResponseCode::Refused, cause))
 }
 
-/// Whether an identical earlier message may have been a different update, and not a retransmission or a replay.
+/// Returns whether an identical earlier message could be a separate update rather than a
+/// retransmission or replay.
 ///
-/// Clients of HTTPS and QUIC use the id 0 (RFC 8484 §4.1, RFC 9250 §4.2.1), so equal updates within one second have equal
-/// signatures. Encryption keeps others from capturing and replaying such a message.
+/// DoH and DoQ clients use the message id 0 (RFC 8484 §4.1, RFC 9250 §4.2.1), so equal updates
+/// within one second have equal signatures. Encryption prevents third parties from capturing and
+/// replaying such a message.
 #[must_use]
 pub fn needs_nonce(incoming: &IncomingQuery<'_>) -> bool {
     let is_encrypted = match incoming.transport {

@@ -1,8 +1,10 @@
 //! Matches the `names` patterns of an update key against owner names, label by label.
 
-/// Whether `pattern` matches `name`. `zone` and `name` are absolute; all three are in lower case and zone file syntax.
+/// Returns whether `pattern` matches `name`. `zone` and `name` are absolute; all three are in
+/// lowercase zone file syntax.
 ///
-/// A pattern is absolute if it ends with a dot or with the labels of the zone, and relative to the zone otherwise.
+/// A pattern is absolute if it ends with a dot or with the labels of the zone, and relative to the
+/// zone otherwise.
 pub(super) fn is_match(pattern: &str, zone: &str, name: &str) -> bool {
     if pattern == "@" || pattern == "@." {
         return name == zone;
@@ -12,7 +14,8 @@ pub(super) fn is_match(pattern: &str, zone: &str, name: &str) -> bool {
     let is_absolute = has_final_dot || pattern.ends_with(&zone);
     let labels = if is_absolute { Some(&*name) } else { name.strip_suffix(&*zone) };
     let Some(labels) = labels else { return false };
-    // A final `*` may also match no label, so that `_acme-challenge.*` covers the challenge for the apex.
+    // A final `*` may also match no label, so that `_acme-challenge.*` covers the challenge for the
+    // apex.
     let is_open_ended = pattern.pop_if(|label| *label == [PatternSymbol::Star]).is_some();
     let mut steps = Vec::new();
     for label in &pattern {
@@ -34,7 +37,8 @@ enum PatternSymbol {
     Byte(u8),
 }
 
-/// Splits a name into labels and resolves escapes (RFC 1035 §5.1). Also returns whether it ends with a dot.
+/// Splits a name into labels and resolves escapes (RFC 1035 §5.1). Also returns whether it ends
+/// with a dot.
 fn parse_labels(text: &str) -> (Vec<Vec<PatternSymbol>>, bool) {
     let (mut labels, mut label, mut rest) = (Vec::new(), Vec::new(), text.as_bytes());
     while let Some((&first, tail)) = rest.split_first() {
@@ -55,7 +59,7 @@ fn parse_labels(text: &str) -> (Vec<Vec<PatternSymbol>>, bool) {
     (labels, has_final_dot)
 }
 
-/// The byte that the text after a backslash encodes, and the length of the encoding.
+/// Decodes the escape sequence after a backslash. Returns the byte and the length of the sequence.
 fn unescape(text: &[u8]) -> (u8, usize) {
     let digits = text.get(..3).filter(|digits| digits.iter().all(u8::is_ascii_digit));
     match digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()) {
@@ -75,13 +79,14 @@ fn is_label_match(pattern: &[PatternSymbol], label: &[PatternSymbol]) -> bool {
     })
 }
 
-/// Whether `steps` consume all `items`. `None` consumes any number of items, `Some` one that `accepts` approves.
+/// Returns whether the glob pattern `steps` matches all of `items`. A `None` step matches any
+/// number of items, and a `Some` step matches one item for which `accepts` is true.
 fn is_glob_match<S, T>(
     steps: impl IntoIterator<Item = Option<S>>,
     items: &[T],
     accepts: impl Fn(&S, &T) -> bool,
 ) -> bool {
-    // The numbers of items that the steps so far can consume, in ascending order.
+    // The lengths of the prefixes of `items` that the steps so far can match, in ascending order.
     let mut consumed = vec![0];
     for step in steps {
         let Some(&fewest) = consumed.first() else { return false };

@@ -1,4 +1,4 @@
-//! Codes, answers and records → the signed messages that a request gets back.
+//! Builds and signs the replies to updates, zone transfers and signed queries.
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::EDNS_UDP_SIZE;
@@ -11,10 +11,10 @@ use crate::responder::primary::tsig::TsigSigner;
 use crate::responder::question::{QueryHeader, Question};
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext, opt};
 
-/// What the replies to one request need of it.
+/// Builds and signs the replies to one request.
 pub struct ReplyBuilder {
     header: QueryHeader,
-    /// The question, or the zone of an update, as it was sent.
+    /// The question section (for an update, the zone section) in wire format, as received.
     question: Vec<u8>,
     has_edns: bool,
     wants_padding: bool,
@@ -56,19 +56,21 @@ impl ReplyBuilder {
         }
     }
 
-    /// A reply that has nothing but a code.
+    /// Builds a reply with an rcode and no records.
     pub fn rcode_reply(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
         self.sign(self.build_message(rcode.into(), 0, &[]), now)
     }
 
-    /// Signs an answer. Where the signature has no room, the client is sent to TCP (RFC 8945 §5.3).
+    /// Signs an answer. If the signature does not fit, returns an empty reply with TC set, so that
+    /// the client retries over TCP (RFC 8945 §5.3).
     pub fn sign_answer(&mut self, answer: Vec<u8>, now: Now) -> Vec<u8> {
         let fits = answer.len() + self.signer.as_ref().map_or(0, TsigSigner::signature_bytes)
             <= self.bytes_max;
         self.sign(if fits { answer } else { self.build_message(FLAG_TC, 0, &[]) }, now)
     }
 
-    /// One message of a transfer. Each repeats the question, which its names point at.
+    /// Builds one message of a zone transfer. Every message repeats the question, because
+    /// compression pointers refer to it.
     pub(super) fn transfer_message(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
         self.sign_answer(self.build_message(FLAG_AA, count, records), now)
     }

@@ -1,9 +1,11 @@
-//! The catalog's dynamic zones → zones that questions are looked up in.
+//! Converts the catalog's dynamic zones into the zones that queries are answered from.
 //!
-//! Readers hold a zone while the next update comes, and a new copy for each would cost as much as the zone is large. So
-//! there are two copies, which take turns: the idle one catches up with the names that changed, and is shown.
+//! Readers may still hold a zone when the next update arrives, and copying it for each update would
+//! take time proportional to its size. Each zone is therefore double-buffered: the changed names
+//! are applied to the idle copy, which then becomes the served one.
 //!
-//! A zone of `dns_zones` that also has a file is served from the file only until the file is imported.
+//! A zone in `dns_zones` that also has a file is served from the file only until the file is
+//! imported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,19 +25,20 @@ use crate::zone::{StaticZone, ZoneSet, parse_zone_name};
 /// Merges zone files and the catalog's dynamic zones into the set that DNS answers from.
 #[derive(Default)]
 pub struct ServedZones {
-    /// By lower-case apex.
+    /// The zones loaded from files, by lowercase apex.
     files: BTreeMap<String, Arc<StaticZone>>,
-    /// By apex: the copy that is served, and the idle one.
+    /// The served and the idle copy of each dynamic zone, by apex.
     copies: BTreeMap<String, [ZoneCopy; 2]>,
     zones: ZoneSet,
-    /// The inputs of `zones`; `None` forces a rebuild.
+    /// The inputs that `zones` was built from; `None` forces a rebuild.
     inputs: Option<ServedZonesInputs>,
 }
 
 /// The result of [`ServedZones::sync_with`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum ServedZonesChange {
-    /// The configuration, the files or the catalog's readiness changed, so any zone may be new or removed.
+    /// The configuration, the files or the catalog's readiness changed, so any zone may be new or
+    /// removed.
     Rebuilt,
     /// The apexes of the zones whose records changed, if any.
     Updated(Vec<String>),
@@ -59,7 +62,8 @@ impl ServedZones {
         self.inputs = None;
     }
 
-    /// Brings the zones up to date with a View. Unless it rebuilds the set, it visits only the zones that changed.
+    /// Brings the zones up to date with `view`. Unless the whole set must be rebuilt, only changed
+    /// zones are visited.
     pub fn sync_with(&mut self, view: &View, config: &Arc<ResponderConfig>) -> ServedZonesChange {
         let (is_ready, stored) = (view.is_ready(), view.dynamic_zones());
         let inputs =
@@ -91,7 +95,7 @@ impl ServedZones {
         &self.zones
     }
 
-    /// The zone files that `dns_zones` also names, by lower-case apex.
+    /// Returns the zone files whose apex is also in `dns_zones`, by lowercase apex.
     #[must_use]
     pub fn seed_files(&self, config: &ResponderConfig) -> BTreeMap<String, Arc<StaticZone>> {
         let files = self.files.iter().filter(|(apex, _)| is_dynamic_zone(apex, config));
@@ -114,7 +118,8 @@ impl ServedZones {
         view: &View,
         config: &ResponderConfig,
     ) -> Option<Arc<StaticZone>> {
-        // An empty zone or an outdated file would deny names that are only not known yet.
+        // Until the catalog is loaded, an empty zone or an outdated file would return NXDOMAIN for
+        // names that exist.
         if !view.is_ready() {
             return None;
         }
@@ -164,7 +169,8 @@ impl ZoneCopy {
     }
 }
 
-/// What a zone has before its first update: the name server and the SOA of the live domain.
+/// Returns the initial NS and SOA records of a dynamic zone, based on those of the catalog's
+/// domain.
 pub(super) fn seed_records(config: &ResponderConfig) -> Vec<ZoneRecord> {
     let (domain, SoaTimers { refresh, retry, expire, min_ttl }) =
         (config.main_domain(), config.settings.soa);

@@ -1,4 +1,5 @@
-//! A zone → the messages of its transfer (AXFR, RFC 5936; IXFR, RFC 1995), and the message that announces it (RFC 1996).
+//! Builds the messages for zone transfers (AXFR, RFC 5936; IXFR, RFC 1995) and for NOTIFY (RFC
+//! 1996).
 
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
@@ -19,23 +20,22 @@ use crate::responder::target::MatchedZone;
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
 use crate::zone::{Rrset, StaticZone, folded_name, format_name, parse_zone_name, type_mnemonic};
 
-/// A transfer that is ready to be sent.
+/// The messages of a zone transfer, ready to be sent.
 pub struct ZoneTransfer {
     pub zone: String,
     pub messages: Vec<Vec<u8>>,
     pub record_count: usize,
-    /// Why some secondaries will refuse it, or what it lacks.
+    /// Set if the zone is incomplete, or if some secondaries will reject it.
     pub warning: Option<String>,
 }
 
-/// Where the records of a zone come from.
+/// The source of a zone's records: the catalog or a stored zone.
 pub(super) enum ZoneSource<'k> {
     Live(LiveZone<'k>),
     Stored(&'k StaticZone),
 }
 
 impl<'k> ZoneSource<'k> {
-    /// The zone that has this apex.
     pub(super) fn for_apex(
         apex: &QName<'_>,
         context: &'k QueryContext<'k>,
@@ -55,7 +55,8 @@ impl<'k> ZoneSource<'k> {
         }
     }
 
-    /// The same for a transfer. Secondaries would replace their copy by an empty zone where a token was lost.
+    /// Like `for_apex`, but fails if the agent's token can read no node. Otherwise a lost token
+    /// would make secondaries replace their copy with an empty zone.
     fn for_transfer(apex: &QName<'_>, context: &'k QueryContext<'k>) -> Result<Self, PrimaryError> {
         let can_read_any_node =
             || context.view.nodes().any(|entry| context.acl.can_read_node(&entry.node.name));
@@ -107,10 +108,12 @@ pub(super) fn admit_transfer(
     }
 }
 
-/// Writes all messages for a request that was admitted, so that no slow reader holds on to the View.
+/// Builds all messages of an admitted transfer up front, so that a slow client does not keep the
+/// `View` alive.
 ///
 /// # Errors
-/// [`PrimaryError`], where the zone is gone meanwhile, or has a record that fits into no message.
+/// Returns a [`PrimaryError`] if the zone no longer exists, or if a record does not fit into a
+/// message.
 pub fn build_transfer(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
@@ -127,7 +130,8 @@ pub fn build_transfer(
     };
     let mut writer = TransferWriter::new(&question);
     writer.add_rrset(&soa);
-    // RFC 1995 §2, §4: the SOA alone says "you are current" or "use TCP", and a whole zone is a legal answer otherwise.
+    // RFC 1995 §2, §4: an IXFR reply with only the SOA means "up to date" or "retry over TCP".
+    // Otherwise the full zone is a valid reply.
     let serials = source
         .serial()
         .zip(ixfr_client_serial(incoming.bytes).filter(|_| question.qtype == RecordType::IXFR));
@@ -162,7 +166,7 @@ fn is_single_reply_transport(incoming: &IncomingQuery<'_>) -> bool {
     matches!(incoming.transport, DnsTransport::Udp | DnsTransport::Https)
 }
 
-/// The serial in the SOA record that follows the question of an IXFR.
+/// Returns the client's serial, from the SOA record that follows the question of an IXFR request.
 fn ixfr_client_serial(bytes: &[u8]) -> Option<u32> {
     let mut cursor = MessageCursor { bytes, offset: HEADER_BYTES };
     let _question = (cursor.read_name()?, cursor.read_u32()?);
@@ -185,7 +189,7 @@ fn rrset_records(owner: &Name, set: &Rrset) -> Vec<ResourceRecord> {
 
 struct TransferWriter<'a> {
     encoder: RecordEncoder<'a>,
-    /// For each message, the number of its records and their bytes.
+    /// The record count and the encoded records of each message.
     bodies: Vec<(u16, Vec<u8>)>,
     warning: Option<String>,
     has_failed: bool,
@@ -193,7 +197,8 @@ struct TransferWriter<'a> {
 
 impl<'a> TransferWriter<'a> {
     fn new(question: &'a QuestionSection<'a>) -> Self {
-        // In this order names point only at the question, so that a record may stand in any message.
+        // With `Shuffled`, compression pointers refer only to the question, so a record can be
+        // placed in any message.
         let mut encoder = RecordEncoder::new(Some(question), true, AnswerOrder::Shuffled);
         encoder.is_case_preserved = true;
         Self { encoder, bodies: Vec::new(), warning: None, has_failed: false }
@@ -243,7 +248,7 @@ impl<'a> TransferWriter<'a> {
     }
 }
 
-/// The serial of a zone, by its name in the configuration; nothing while it is not served.
+/// Returns the serial of the named zone, or `None` if the zone is not currently served.
 #[must_use]
 pub fn zone_serial(context: &QueryContext<'_>, zone: &str) -> Option<u32> {
     ZoneSource::for_apex(&QName::parse(&canonical_wire_name(&parse_zone_name(zone)?))?, context)
@@ -251,7 +256,7 @@ pub fn zone_serial(context: &QueryContext<'_>, zone: &str) -> Option<u32> {
         .serial()
 }
 
-/// A NOTIFY for a zone, signed if a key is named.
+/// Builds a NOTIFY message for a zone, signed if `key_name` is given.
 #[must_use]
 pub fn build_notify(
     context: &QueryContext<'_>,
@@ -273,10 +278,10 @@ pub fn build_notify(
     }
 }
 
-/// The records of one message, unless a single one is longer.
+/// Maximum size of the records in one transfer message. A larger record gets a message of its own.
 const BODY_BYTES: usize = 16 * 1024;
 
-/// What a message has room for beside the longest question and signature.
+/// Size of the largest record that fits into a message with the longest question and signature.
 const RECORD_BYTES_MAX: usize = 64_800;
 
 /// BIND's default for `max-records-per-type`.

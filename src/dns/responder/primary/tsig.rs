@@ -1,5 +1,7 @@
-//! Signatures of messages by a shared key (TSIG, RFC 8945). hickory's lack SHA-1, the later messages of a transfer, and the
-//! server's time in BADTIME.
+//! Signs and verifies messages with TSIG (RFC 8945).
+//!
+//! hickory's implementation is not used because it lacks SHA-1, multi-message transfers and the
+//! server time in BADTIME replies.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
@@ -16,30 +18,31 @@ use crate::responder::question::CLASS_ANY;
 use crate::responder::wire_name::WireName;
 use crate::zone::{folded_name, parse_zone_name};
 
-/// A message whose signature is good.
+/// A message with a valid TSIG signature.
 pub(super) struct VerifiedMessage<'k> {
     pub(super) key_name: String,
     pub(super) key: &'k TsigKeyConfig,
-    /// The message without the signature.
+    /// The message without its TSIG record.
     pub(super) message: Vec<u8>,
     pub(super) receipt: UpdateReceipt,
 }
 
-/// Signs the messages of one exchange, each behind the one before.
+/// Signs the messages of one exchange, chaining each MAC to the previous one.
 pub(super) struct TsigSigner {
-    /// Nothing where the client's signature was wrong: such a reply has a record without a MAC (§5.3.2).
+    /// `None` if the client's key or signature was invalid. The reply then has a TSIG record
+    /// without a MAC (RFC 8945 §5.3.2).
     key: Option<hmac::Key>,
-    /// The record of the message before, with the error that the next one reports.
+    /// The TSIG record of the previous message, with the error code to report in the next one.
     last: TsigRecord,
     is_first: bool,
 }
 
-/// The record at the end of a message that carries its signature (§4.2).
+/// The TSIG record at the end of a signed message (RFC 8945 §4.2).
 #[derive(Clone, Default)]
 struct TsigRecord {
     key_name: Name,
     algorithm: Name,
-    /// Seconds since 1970, in 48 bits.
+    /// Unix time in seconds; 48 bits on the wire.
     time: u64,
     fudge: u16,
     mac: Vec<u8>,
@@ -48,8 +51,8 @@ struct TsigRecord {
     other: Vec<u8>,
 }
 
-/// Checks the signature that begins `at` a place of a message: key, MAC, time, truncation (§5.2). Leaves in `signer` what
-/// the reply is signed with, also where it is a refusal.
+/// Verifies the TSIG record at `offset`, checking key, MAC, time and truncation in that order (RFC
+/// 8945 §5.2). Stores the signer for the reply in `signer`, even if the request is refused.
 pub(super) fn verify<'k>(
     bytes: &[u8],
     offset: usize,
@@ -85,13 +88,15 @@ pub(super) fn verify<'k>(
     let (sent, full) = (record.mac.len(), expected.as_ref().len());
     let length_message = || format!("the MAC has {sent} bytes instead of {full}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
-        // §5.2.2.1: a MAC that is too long, or shorter than half, is a fault of form.
+        // RFC 8945 §5.2.2.1: a MAC that is too long, or less than half the full length, is a
+        // FORMERR.
         return Err(PrimaryError::new(
             ResponseCode::FormErr,
             format!("key `{key_name}`: {}", length_message()),
         ));
     };
-    // ring compares only whole MACs in constant time, so it compares a MAC of each of the two.
+    // `ring` can only compare full-length MACs in constant time, so compare an HMAC of each of the
+    // two values.
     if hmac::verify(&secret, &record.mac, hmac::sign(&secret, expected).as_ref()).is_err() {
         return refuse(
             None,
@@ -122,12 +127,14 @@ pub(super) fn verify<'k>(
     })
 }
 
-/// The message id that the signature at offset `at` covers. Unlike the id in the header, it cannot be forged.
+/// Returns the original message id from the TSIG record at `offset`. Unlike the id in the header,
+/// it is covered by the signature.
 pub(super) fn original_id_at(bytes: &[u8], offset: usize) -> Option<u16> {
     TsigRecord::parse(MessageCursor { bytes, offset }).map(|record| record.original_id)
 }
 
-/// Signs a request of ours; nothing where it has no id, or the key's name is no name.
+/// Signs an outgoing request. Returns `None` if the message is too short to have an id, or if the
+/// key name is invalid.
 #[must_use]
 pub fn sign_request(
     mut message: Vec<u8>,
@@ -147,7 +154,7 @@ pub fn sign_request(
 }
 
 impl TsigSigner {
-    /// How much longer a signature makes a reply.
+    /// Returns the number of bytes that signing adds to a reply.
     pub(super) fn signature_bytes(&self) -> usize {
         self.last.to_bytes().len()
     }
@@ -155,14 +162,15 @@ impl TsigSigner {
     pub(super) fn sign(&mut self, message: &mut Vec<u8>, now: Now) {
         let record = &mut self.last;
         if record.error == u16::from(ResponseCode::BADTIME) {
-            // §5.2.3: the client's own time stays, so that it can verify the reply.
+            // RFC 8945 §5.2.3: keep the client's time, so that the client can verify the reply.
             record.other = u48_to_be_bytes(now.0 / 1_000).into();
         } else {
             record.time = now.0 / 1_000;
         }
         let previous_mac = std::mem::take(&mut record.mac);
         if let Some(key) = &self.key {
-            // §4.3.1: a request has no MAC before it. §5.3.1: later messages digest only the timers.
+            // A request has no previous MAC (RFC 8945 §4.3.1). Messages after the first digest only
+            // the timers (§5.3.1).
             let previous_mac =
                 if previous_mac.is_empty() { previous_mac } else { length_prefixed(&previous_mac) };
             let tail = if std::mem::take(&mut self.is_first) {
@@ -218,12 +226,13 @@ impl TsigRecord {
         .concat()
     }
 
-    /// §4.3.2: a forwarder may have given the message another id.
+    /// Returns the bytes to sign. They use the original message id, since a forwarder may have
+    /// changed it (RFC 8945 §4.3.2).
     fn digest_input(&self, message: &[u8], tail: &[u8]) -> Vec<u8> {
         [&self.original_id.to_be_bytes(), message.get(2..).unwrap_or_default(), tail].concat()
     }
 
-    /// The fields of this record that the MAC covers (§4.3.3).
+    /// Returns the fields of this record that the MAC covers (RFC 8945 §4.3.3).
     fn variables(&self) -> Vec<u8> {
         let (key, algorithm) =
             (canonical_wire_name(&self.key_name), canonical_wire_name(&self.algorithm));
@@ -247,7 +256,7 @@ fn hmac_key(key: &TsigKeyConfig) -> hmac::Key {
     hmac::Key::new(key.algorithm.1, &key.secret.0)
 }
 
-/// A name in wire form, uncompressed and in lower case.
+/// Returns a name in uncompressed, lowercase wire format.
 pub(super) fn canonical_wire_name(name: &Name) -> Vec<u8> {
     WireName::from(name).folded().into_vec()
 }

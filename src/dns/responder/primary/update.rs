@@ -1,4 +1,4 @@
-//! A signed UPDATE message → the command for the catalog, and its outcome → a code (RFC 2136 §3).
+//! Converts signed UPDATE messages to catalog commands, and their outcomes to rcodes (RFC 2136 §3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,14 +25,15 @@ use crate::zone::{
     decode_rdata, decompress_rdata, fold_rdata, folded_name, is_valid_rdata, type_mnemonic,
 };
 
-/// A record of the message, whose class says what it stands for.
+/// A record from the prerequisite or update section. Its class selects the operation.
 struct UpdateRecord {
     name: String,
     class: u16,
     record: ZoneRecord,
 }
 
-/// Rights are checked before prerequisites, unlike in §3.3: a client without them must not cost a write.
+/// Validates and authorizes an update. Unlike in RFC 2136 §3.3, permissions are checked before
+/// prerequisites, so that an unauthorized client cannot cause a write.
 pub(super) fn admit_update(
     question: &QuestionSection<'_>,
     signed: Option<VerifiedMessage<'_>>,
@@ -82,10 +83,11 @@ pub(super) fn admit_update(
     ))
 }
 
-/// The code of a reply.
+/// Returns the rcode for the outcome of an update.
 ///
 /// # Errors
-/// [`PrimaryError`], where the log should say something too. Unmet prerequisites are the daily life of DHCP servers.
+/// Returns a [`PrimaryError`] if the outcome should also be logged. Unmet prerequisites are not
+/// logged, since they are routine for DHCP servers.
 pub fn outcome_to_rcode(
     update: &ZoneUpdate,
     outcome: UpdateOutcome,
@@ -102,7 +104,8 @@ pub fn outcome_to_rcode(
         UpdateOutcome::NamePresent => Ok(ResponseCode::YXDomain),
         UpdateOutcome::SetAbsent => Ok(ResponseCode::NXRRSet),
         UpdateOutcome::SetPresent => Ok(ResponseCode::YXRRSet),
-        // §3.4.2.2: ignored, without an error.
+        // RFC 2136 §3.4.2.2: a record that conflicts with a CNAME is ignored, and the reply is
+        // NOERROR.
         UpdateOutcome::DoneWithout(number) => {
             let name = update.changes.get(number).map_or("", |(name, _)| name);
             Err(PrimaryError::new(
@@ -119,7 +122,7 @@ pub fn outcome_to_rcode(
     }
 }
 
-/// The records of the prerequisite section, and those of the update section.
+/// Parses the prerequisite section and the update section, and returns them in that order.
 fn parse_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
     let unreadable = || format_error("a record of the update cannot be read");
     let mut cursor = MessageCursor { bytes, offset: 6 };
@@ -156,10 +159,11 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
     Some((owner, class, ZoneRecord::new(kind, ttl, fold_rdata(kind, &wire).into(), &wire)))
 }
 
-/// Rewrites records to the exact bytes of the stored records that they equal.
+/// Rewrites records to the exact bytes of the stored records that they match case-insensitively.
 ///
-/// The catalog compares bytes, and so do older servers. Those fold names only in NS, CNAME, PTR, SOA, MX and SRV data,
-/// so they may have stored a NAPTR record, for example, with upper-case names, even in several spellings.
+/// The catalog compares bytes, and so do older servers. Those lowercase names only in NS, CNAME,
+/// PTR, SOA, MX and SRV data, so they may have stored a NAPTR record, for example, with uppercase
+/// names, even in several case variants.
 fn match_stored_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> Vec<UpdateRecord> {
     let Some(zone) = zone else { return section };
     let mut unfolded_by_name = BTreeMap::new();
@@ -189,7 +193,8 @@ fn match_stored_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> 
     matched
 }
 
-/// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
+/// Parses the prerequisites. Records with data are grouped by name and type, because they specify
+/// complete RRsets (RFC 2136 §3.2).
 fn parse_prerequisites(
     section: Vec<UpdateRecord>,
 ) -> Result<Vec<(String, UpdatePrerequisite)>, PrimaryError> {
@@ -216,7 +221,7 @@ fn parse_prerequisites(
     Ok(all)
 }
 
-/// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
+/// Parses a record of the update section. Its class determines whether it adds or deletes (RFC 2136 §3.4.1).
 fn parse_change(
     UpdateRecord { name, class, record }: &UpdateRecord,
 ) -> Result<ZoneChange, PrimaryError> {
@@ -236,7 +241,7 @@ fn parse_change(
                 type_mnemonic(kind)
             )))
         }
-        // RFC 2181 §8: a TTL with the top bit set counts as 0.
+        // RFC 2181 §8: a TTL with the top bit set is treated as 0.
         (CLASS_IN, _) if is_parsable => Ok(ZoneChange::Add(ZoneRecord {
             kind,
             ttl: if ttl.cast_signed() < 0 { 0 } else { ttl },
@@ -254,13 +259,15 @@ fn parse_change(
     }
 }
 
-/// Whether the key may change `name`.
+/// Returns whether the key may change `name`.
 fn can_update_name(permission: &UpdatePermission, zone: &str, name: &str) -> bool {
     let patterns = permission.names.as_ref();
     patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
 }
 
-/// A change as far as the key's types go. DHCP servers end a lease by deleting all sets, which then means all of theirs.
+/// Restricts a change to the record types that the key may update, or returns `None` if it is
+/// forbidden. DHCP servers end a lease by deleting all RRsets, which is narrowed to the allowed
+/// types.
 fn restrict_to_allowed_types(
     permission: &UpdatePermission,
     change: ZoneChange,
@@ -290,6 +297,8 @@ fn format_error(cause: impl Into<String>) -> PrimaryError {
 
 const CLASS_NONE: u16 = 254;
 
-/// The mail types that RFC 1035 compresses and nobody uses; DNAME, below which secondaries take no names; and RRSIG, NSEC,
-/// NSEC3 and NSEC3PARAM, which the next update would make wrong.
+/// Record types that dynamic zones reject:
+/// - the obsolete mail types of RFC 1035, which use name compression;
+/// - DNAME, because secondaries reject names below it;
+/// - RRSIG, NSEC, NSEC3 and NSEC3PARAM, which the next update would invalidate.
 pub(super) const UNSUPPORTED_TYPES: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];

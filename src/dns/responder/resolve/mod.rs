@@ -1,7 +1,7 @@
-//! Target × what is known → Outcome: what the catalog, a zone or somebody else knows, and whether anything of the
-//! catalog is healthy enough to be told. `dns/instances` picks what.
+//! Looks up a `Target` in the catalog, a zone or the upstream results.
 //!
-//! Outcomes borrow: nothing of the catalog or of a zone is copied.
+//! For a service, this stage only determines whether any instance is eligible; the `instances`
+//! module selects them. Outcomes borrow from the catalog and the zones instead of copying.
 
 mod reverse_zone;
 
@@ -32,56 +32,49 @@ use crate::responder::wire_name::WireName;
 use crate::responder::{dns_sd, remote};
 use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
 
-/// What is known about a name.
+/// The result of looking up one name.
 #[derive(Clone, Debug)]
 pub(super) enum LookupOutcome<'k> {
-    /// Nothing that may be told: ask again.
+    /// The name cannot be answered at the moment (SERVFAIL); the client should retry.
     NotReady(ExtendedErrorKind),
-    /// The name is not ours, and others are not asked.
+    /// The name is not served here, and the query is not forwarded (REFUSED).
     Refused(ExtendedErrorKind),
-    /// The name does not exist (NXDOMAIN).
     NxDomain(NxDomainReason),
-    /// The name exists and has no data of any type.
+    /// The name exists, but has no records of any type.
     NoData,
-    /// The suffix, with the machines that serve it.
+    /// The zone apex, with the nodes that are its name servers.
     Apex(Vec<&'k Arc<Node>>),
-    /// A reverse name that others may take for a zone.
+    /// The reverse name of a network, which resolvers may treat as a zone apex.
     Network,
-    /// The machines that serve the suffix.
+    /// The name `ns.DOMAIN`, with the nodes that are the domain's name servers.
     NameServers(Vec<&'k Arc<Node>>),
-    /// A service of which at least one instance may be told.
+    /// A service with at least one eligible instance.
     Instances(&'k ServiceEntry),
-    /// What a prepared query means.
     Prepared(Box<PreparedQueryMatch<'k>>),
     Node(&'k Arc<Node>),
-    /// The addresses that the name spells.
+    /// The addresses encoded in an `addr` name.
     Addresses(DualStackAddress),
-    /// The machine that has the address.
+    /// The node found by a reverse lookup.
     NodeAt(&'k Arc<Node>),
-    /// The service that has the address.
+    /// The service found by a reverse lookup.
     ServiceAt(&'k ServiceName),
-    /// The names that DNS-SD lists there.
+    /// The targets of DNS-SD PTR records.
     DnsSdNames(Vec<WireName>),
-    /// What a zone says.
     InZone(&'k StaticZone, ZoneAnswer<'k>),
-    /// What somebody else says.
     FromRecursor(UpstreamResult),
-    /// What a server says that has the whole catalog.
+    /// The result of querying a server, which has the full catalog.
     FromServer(UpstreamResult),
-    /// Somebody else has to be asked first.
+    /// An upstream lookup must finish first.
     Pending(PendingLookup),
 }
 
-/// What a client wants of others, should they have to be asked.
+/// The address of a DNS client and the flags of its query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DnsClient {
-    /// That they are asked (RD).
     pub(super) recursion_desired: bool,
-    /// DNSSEC records too (DO).
     pub(super) dnssec_ok: bool,
-    /// What does not validate all the same (CD).
     pub(super) checking_disabled: bool,
-    /// Whom the answer is for.
+    /// The address from the EDNS Client Subnet option, or else the source address.
     pub(super) address: IpAddr,
 }
 
@@ -95,7 +88,6 @@ impl DnsClient {
         }
     }
 
-    /// The question as others are asked.
     pub(super) fn to_upstream_query(&self, question: &QuestionSection<'_>) -> UpstreamQuery {
         UpstreamQuery {
             name: question.name.to_name(),
@@ -107,7 +99,7 @@ impl DnsClient {
 }
 
 impl LookupOutcome<'_> {
-    /// Whether it rests on something that is registered under the name.
+    /// Returns whether the name resolved to data registered in the catalog.
     pub(super) fn is_in_catalog(&self) -> bool {
         match self {
             Self::Instances(_)
@@ -132,7 +124,6 @@ impl LookupOutcome<'_> {
     }
 }
 
-/// Looks a Target up.
 pub(super) fn resolve<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
@@ -156,7 +147,8 @@ fn resolve_by_zone<'k>(
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
     if context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some()) {
-        // Its name means something in the other datacenter only.
+        // A prepared query forwarded by another datacenter. Its name is only meaningful there, so
+        // it is ignored.
         return resolve_prepared_query(question, "", client, context);
     }
     match target.zone {
@@ -173,11 +165,11 @@ fn resolve_by_zone<'k>(
         MatchedZone::Unloaded(_) => remote::resolve_in_dynamic_zone(question, client, context),
         MatchedZone::Outside if target.kind == NameKind::Resolver => LookupOutcome::NoData,
         MatchedZone::Outside => resolve_via_recursors(question, client, context),
-        // Another datacenter knows its names, whatever is known here.
+        // Names in another datacenter do not depend on the state of the local catalog.
         MatchedZone::Domain(_) if remote::is_in_remote_datacenter(target, context) => {
             resolve_in_catalog(question, target, client, context)
         }
-        // What is not known yet is never denied.
+        // Never return NXDOMAIN before the catalog is loaded.
         MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6
             if !context.view.is_ready() =>
         {
@@ -198,7 +190,7 @@ fn resolve_by_zone<'k>(
         }
         MatchedZone::Reverse4 | MatchedZone::Reverse6 => {
             let outcome = resolve_in_catalog(question, target, client, context);
-            // Most addresses are somebody else's.
+            // Most addresses are not in the catalog, so fall back to recursors.
             let can_recurse = context.config.is_recursive && client.recursion_desired;
             if can_recurse
                 && !outcome.is_in_catalog()
@@ -211,8 +203,8 @@ fn resolve_by_zone<'k>(
     }
 }
 
-/// Whether others are not to say what zone this is, or whether it is signed: it is the one that our answers about
-/// addresses in it name.
+/// Returns whether this is an SOA or DS query for a reverse zone that contains catalog addresses.
+/// It must not be forwarded, because local answers for those addresses use this zone's SOA.
 fn is_local_reverse_zone(
     question: &QuestionSection<'_>,
     target: &Target<'_>,
@@ -223,14 +215,16 @@ fn is_local_reverse_zone(
     is_about_zone && has_visible_address_in(context, network)
 }
 
-/// What a zone says, as far as its aliases lead through it alone: a domain of ours or another zone may stand below.
+/// Looks up a name in a zone, following CNAMEs only while they stay in that zone. A catalog domain
+/// or another zone may be nested in it.
 fn resolve_in_zone<'k>(
     zone: &'k StaticZone,
     question: &QuestionSection<'_>,
     context: &QueryContext<'k>,
 ) -> ZoneAnswer<'k> {
     let name = question.name.to_name();
-    // RFC 8020: another zone makes its name be there, and RFC 4592 §2.2.1: no wildcard stands for what is there.
+    // A name above another zone exists (RFC 8020), and wildcards do not match existing names (RFC
+    // 4592 §2.2.1).
     if target::is_above_zone(&question.name, context) && !zone.has_name(&name) {
         return ZoneAnswer::new(name, ZoneOutcome::NoData);
     }
@@ -244,7 +238,7 @@ fn resolve_in_zone<'k>(
         let next = QuestionSection { name: QName::parse(wire.bytes())?, ..*question };
         let is_same_zone = match target::classify_name(&next, context).zone {
             MatchedZone::Static(other) => other.apex() == zone.apex(),
-            // The zone itself says that it leads out.
+            // The zone lookup itself already reports targets outside the zone.
             MatchedZone::Outside => true,
             MatchedZone::Unloaded(_)
             | MatchedZone::Domain(_)
@@ -308,7 +302,8 @@ pub(super) fn resolve_via_recursors<'k>(
     if !context.config.is_recursive {
         return LookupOutcome::Refused(ExtendedErrorKind::NotAuthoritative);
     }
-    // RFC 6895 §3.1: other numbers of this range ask for something else than records.
+    // RFC 6895 §3.1: apart from ANY, the types in this range are meta types and do not query
+    // records.
     let is_meta = matches!(u16::from(question.qtype), 0 | 128..=255);
     if is_meta && question.qtype != RecordType::ANY {
         return LookupOutcome::Refused(ExtendedErrorKind::NotAuthoritative);
@@ -323,7 +318,8 @@ pub(super) fn resolve_via_recursors<'k>(
     }
 }
 
-/// Whether a name may not be seen, be it there or not: who asks must not find out which.
+/// Returns whether `acl` denies reading a name. The result does not depend on whether the name
+/// exists, so that clients cannot find that out.
 pub(super) fn is_hidden<N>(
     acl: &Authorizer,
     name: impl Fn() -> Result<N, NameError>,
@@ -332,7 +328,8 @@ pub(super) fn is_hidden<N>(
     !acl.allows_all() && name().is_ok_and(|name| !can_read(acl, &name))
 }
 
-/// The machine wins over services; of several, the first by name, so that the answer stays the same.
+/// Finds the node or service with an IP address. Nodes take precedence over services, and ties are
+/// broken by name to keep the answer stable.
 fn resolve_reverse<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOutcome<'k> {
     let (view, acl) = (context.view, context.acl);
     if let Some(entry) = view.nodes_by_ip(ip).find(|entry| acl.can_read_node(&entry.node.name)) {
@@ -345,17 +342,18 @@ fn resolve_reverse<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOutcome<
     }
 }
 
-/// Whether a machine or a service that may be seen has an address there.
+/// Returns whether a node or service that the agent's token may read has an address in `network`.
 fn has_visible_address_in(context: &QueryContext<'_>, network: IpNet) -> bool {
     let (view, acl) = (context.view, context.acl);
     view.nodes_in_network(network).any(|entry| acl.can_read_node(&entry.node.name))
         || view.services_in_network(network).any(|(name, node)| acl.can_read_instance(node, name))
 }
 
-/// The machines that run a healthy server; without one, the agent's own.
+/// Returns the nodes that run a healthy server, or else the agent's own node.
 pub(super) fn name_server_nodes<'k>(context: &QueryContext<'k>) -> Vec<&'k Arc<Node>> {
     let QueryContext { view, config, acl, .. } = context;
-    // A name server must have a plain name and an address of its own (RFC 2181 §10.3: no alias).
+    // A name server needs a valid host name and an IP address, since an NS target must not be a
+    // CNAME (RFC 2181 §10.3).
     let is_usable = |node: &Node| node.name.is_host_label() && node.address.ip().is_some();
     let mut nodes: Vec<&Arc<Node>> = Vec::new();
     let instances = view.service(CONSUL_SERVICE).into_iter().flat_map(|s| s.instances.values());

@@ -1,4 +1,5 @@
-//! Answers from the catalog for addresses that a reverse zone covers but has no name for.
+//! Answers reverse lookups from the catalog if a reverse zone covers the address but has no record
+//! for it.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
@@ -13,7 +14,8 @@ use crate::responder::upstream::UpstreamResult;
 use crate::responder::{QueryContext, remote};
 use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
 
-/// Completes the result of a lookup in any zone. The zone's own records take precedence over the catalog.
+/// Falls back to the catalog if a zone lookup found no record for a reverse name. The zone's own
+/// records take precedence.
 pub(super) fn fall_back_to_catalog<'k>(
     zone: &'k StaticZone,
     found: ZoneAnswer<'k>,
@@ -24,7 +26,7 @@ pub(super) fn fall_back_to_catalog<'k>(
     let wants_ptr = matches!(question.qtype, RecordType::PTR | RecordType::ANY);
     let is_missing = match found.outcome {
         ZoneOutcome::NxDomain => true,
-        // DHCP servers leave DHCID records behind.
+        // The name may exist without a PTR record, because DHCP servers leave DHCID records behind.
         ZoneOutcome::NoData => wants_ptr,
         _ => false,
     };
@@ -63,9 +65,9 @@ pub(super) fn fall_back_to_catalog<'k>(
     )
 }
 
-/// The address or network that a reverse name stands for.
+/// Parses a reverse name into the address or network that it represents.
 fn parse_reverse_name(name: &Name) -> Option<IpNet> {
     let network = name.parse_arpa_name().ok()?;
-    // The parser also accepts `01` for `1`.
+    // Reject non-canonical names: hickory's parser also accepts `01` for `1`.
     Name::from(network.addr()).trim_to(name.iter().len()).eq(name).then_some(network)
 }

@@ -1,4 +1,4 @@
-//! The name of a service or of one instance → whether any instance may be told, and else why not.
+//! Looks up a service or a single instance, and determines the reason if no instance is eligible.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) fn resolve_service<'k>(
     let QueryContext { view, config, acl, .. } = context;
     let Some(service) = view.service(name).filter(|service| acl.can_read_service(&service.name))
     else {
-        // `_tcp.service.consul` has `_web._tcp.service.consul` below it (RFC 4592 §2.2.2).
+        // `_tcp.service.consul` is an empty non-terminal above `_web._tcp.service.consul` (RFC 4592 §2.2.2).
         return if tag.is_none() && name.starts_with('_') {
             LookupOutcome::NoData
         } else if is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service) {
@@ -34,7 +34,8 @@ pub(super) fn resolve_service<'k>(
     let mut warning = 0;
     for instance in service.instances.values() {
         match evaluate_instance(instance, tag, config, acl) {
-            // The others are judged as far as the answer has room for them.
+            // One eligible instance is enough here. The others are evaluated when the records are
+            // built.
             Eligibility::Eligible => return LookupOutcome::Instances(service),
             Eligibility::Hidden => hidden += 1,
             Eligibility::OtherTag => {}
@@ -63,7 +64,7 @@ pub(super) fn resolve_service<'k>(
     }))
 }
 
-/// One instance, by its label in DNS-SD.
+/// Looks up one instance by its DNS-SD label.
 pub(super) fn resolve_instance<'k>(
     context: &QueryContext<'k>,
     service: &str,
@@ -83,8 +84,8 @@ pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryCont
     evaluate_instance(instance, None, context.config, context.acl) == Eligibility::Eligible
 }
 
-/// Whether an instance has a tag such as `a.b`, whose name stands below that of the tag `b`. One that is too long
-/// for DNS has no name.
+/// Returns whether an instance has a tag whose DNS name is below that of `folded_tag`, as `a.b` is
+/// below `b`. Tags that are too long for a DNS name are ignored.
 fn has_tag_below(instance: &Instance, folded_tag: &str) -> bool {
     instance
         .service

@@ -2,7 +2,8 @@ use super::*;
 use crate::responder::config::ResponderConfig;
 use crate::responder::tests::{query_context, test_config, view_with_instances};
 
-/// Whether a network is ours for who may see all, and for who may see nothing.
+/// Checks whether `network` has a visible catalog address, first with an allow-all ACL and then
+/// with a deny-all ACL.
 fn check(network: &str, expected: (bool, bool)) {
     let (view, config) = (view_with_instances(1), Arc::new(ResponderConfig::new(test_config())));
     let (network, deny_all) = (network.parse().unwrap(), Authorizer::deny_all());
@@ -14,7 +15,7 @@ fn check(network: &str, expected: (bool, bool)) {
 
 #[test]
 fn network_is_local_only_if_an_address_in_it_is_visible() {
-    // The only machine has 10.0.0.1.
+    // The only node has the address 10.0.0.1.
     check("10.0.0.0/24", (true, false));
     check("9.255.255.0/24", (false, false));
     check("10.0.1.0/24", (false, false));

@@ -1,4 +1,4 @@
-//! Question → Target: what a name means in our name grammar, before anybody looks into the catalog.
+//! Classifies a query name according to lictor's name grammar, without consulting the catalog.
 //!
 //! ```text
 //! [TAG.]SERVICE.service[.DC]      _SERVICE._TAG[.service][.DC]      NODE.node[.DC]      HEX[-HEX].addr[.DC]
@@ -6,8 +6,10 @@
 //! DC is `dc1` or `dc1.dc`         4.3.2.1.in-addr.arpa              32 nibbles.ip6.arpa
 //! _TAG._sub._SERVICE._tcp[.service][.DC]    ID@NODE._SERVICE._tcp[.service][.DC]    WORD._dns-sd._udp[.service][.DC]
 //! ```
-//! Labels are read from the right, and the first keyword decides; what stands left of a service is one
-//! tag, dots included; what stands left of `query` is a prepared query's name, dots included too.
+//!
+//! Labels are read from the right, and the first keyword determines the kind of name. All labels to
+//! the left of a service name form one tag, and all labels to the left of `query` form the name of
+//! a prepared query. Both may therefore contain dots.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -29,90 +31,88 @@ mod subzone;
 
 pub(super) use self::zone::{MatchedZone, is_above_zone};
 
-/// A name's place and meaning.
+/// The zone that a query name belongs to, and what the name refers to.
 #[derive(Clone, Debug)]
 pub(super) struct Target<'a> {
-    /// The suffix that it stands below.
     pub(super) zone: MatchedZone<'a>,
-    /// What it means there.
     pub(super) kind: NameKind<'a>,
-    /// How many labels the name has that owns the SOA.
+    /// Number of trailing labels of the query name that form the owner of the SOA record.
     pub(super) soa_labels: usize,
 }
 
-/// What a name means. Names are folded.
+/// The kind of object that a query name refers to. All strings are case-folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NameKind<'a> {
     Apex,
-    /// `ns` below it: the servers.
+    /// `ns.DOMAIN`, which resolves to the servers.
     NameServer,
-    /// A network of addresses: others may take it for a zone.
+    /// The reverse name of a /24 or /64 network, which resolvers may treat as a zone apex.
     Network(IpNet),
-    /// What such networks are part of: others may take that for a zone too.
+    /// A reverse name above a /24 or /64 network, which resolvers may also treat as a zone apex.
     Supernet,
-    /// A name without data that has names below it (RFC 4592 §2.2.2).
+    /// An empty non-terminal: a name without records that has names below it (RFC 4592 §2.2.2).
     Empty,
-    /// Instances of a service.
     Service {
         name: Cow<'a, str>,
-        /// The tag that they must carry.
+        /// If set, only instances with this tag match.
         tag: Option<Cow<'a, str>>,
     },
-    /// One instance of a service, by its label in DNS-SD.
+    /// One instance of a service, identified by its DNS-SD label.
     Instance {
         service: Cow<'a, str>,
         label: Cow<'a, str>,
     },
-    /// All services, as DNS-SD lists them.
+    /// The DNS-SD list of all services.
     ServiceTypes,
-    /// The domain that DNS-SD is to browse.
+    /// The DNS-SD query for the domain to browse.
     BrowseDomain,
     Node {
         name: Cow<'a, str>,
     },
     Query {
-        /// Its name or id.
+        /// The name or id of the prepared query.
         name: Cow<'a, str>,
     },
-    /// The addresses that the name spells.
+    /// An `addr` name, with the addresses that it encodes.
     Addresses(DualStackAddress),
-    /// Who has an address.
+    /// A reverse lookup of an address.
     Reverse(IpAddr),
-    /// A name of another datacenter.
+    /// A name in another datacenter.
     InDatacenter {
         name: Cow<'a, str>,
-        /// Why the name cannot exist, if there is no such datacenter.
+        /// The NXDOMAIN reason to use if the datacenter does not exist.
         otherwise: InvalidNameReason,
     },
     /// A name that cannot exist.
     Absent(InvalidNameReason),
-    /// `resolver.arpa`, where clients ask which encrypted servers to use instead of this one.
+    /// `resolver.arpa`, which clients query to discover encrypted resolvers.
     Resolver,
-    /// A name of a zone, or of somebody else.
+    /// A name in a static or dynamic zone, or outside all served zones.
     Elsewhere,
 }
 
-/// Why a name cannot exist.
+/// The reason why a name cannot exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNameReason {
-    /// It has none of the forms above.
+    /// The name does not match the name grammar.
     Form,
-    /// It names a datacenter that nobody knows.
+    /// The name refers to an unknown datacenter.
     Datacenter,
-    /// What stands before `addr` or `in-addr.arpa` spells no address.
+    /// The labels before `addr` or `in-addr.arpa` do not encode an address.
     Address,
-    /// `connect`, `ingress` and `virtual`: there is no mesh.
+    /// The name uses `connect`, `ingress` or `virtual`, and lictor has no service mesh.
     Mesh,
 }
 
-/// Finds out what a name means.
+/// Determines the zone of the query name and what the name refers to.
 pub(super) fn classify_name<'a>(
     question: &'a QuestionSection<'_>,
     context: &QueryContext<'a>,
 ) -> Target<'a> {
     let (name, config) = (&question.name, context.config);
     let zone = MatchedZone::for_question(question, context);
-    // RFC 9462 §6.1: a recursor would name its own server, which does not know our names.
+    // RFC 9462 §6.1: never forward `resolver.arpa`. A recursor would advertise its own server,
+    // which cannot resolve catalog names.
     if matches!(zone, MatchedZone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
         return Target { zone, kind: NameKind::Resolver, soa_labels: 2 };
     }
@@ -130,7 +130,7 @@ pub(super) fn classify_name<'a>(
         (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
             NameKind::Elsewhere
         }
-        // Names of the catalog are UTF-8: no other can be registered.
+        // Catalog names are UTF-8, so a name with any other label cannot exist.
         (None, MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6) => {
             NameKind::Absent(InvalidNameReason::Form)
         }
@@ -159,18 +159,19 @@ fn subzone_label_count(
     }
 }
 
-/// A label as names of the catalog are folded, which goes beyond ASCII.
+/// Lowercases a label with the same Unicode rules as catalog names. Returns `None` if it is not
+/// UTF-8.
 fn fold_label(label: &[u8]) -> Option<Cow<'_, str>> {
     let text = std::str::from_utf8(label).ok()?;
     Some(if text.is_ascii() { Cow::Borrowed(text) } else { Cow::Owned(text.to_lowercase()) })
 }
 
-/// What the labels left of our domain mean.
+/// Classifies the labels to the left of the catalog domain.
 fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     match labels {
         [] => return NameKind::Apex,
         [word] if word == "ns" => return NameKind::NameServer,
-        // `dc` has the datacenters below it, and a datacenter the keywords.
+        // `dc.DOMAIN` is an empty non-terminal above the `DC.dc.DOMAIN` names.
         [word] if word == "dc" => return NameKind::Empty,
         _ => {}
     }
@@ -184,7 +185,7 @@ fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKi
     let after = after.get(1..).unwrap_or_default();
     match parse_datacenter_suffix(after, config) {
         DatacenterSuffix::None | DatacenterSuffix::Local => {}
-        // An address is the same everywhere.
+        // An `addr` name resolves to the same address in every datacenter.
         DatacenterSuffix::Remote(_) if keyword == NameKeyword::Addr => {}
         DatacenterSuffix::Remote(name) => {
             return NameKind::InDatacenter { name, otherwise: InvalidNameReason::Datacenter };
@@ -201,7 +202,7 @@ fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKi
     }
 }
 
-/// Labels as one text, dots between them.
+/// Joins labels with dots.
 fn join_labels<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
     match labels {
         [label] => label.clone(),
@@ -209,7 +210,7 @@ fn join_labels<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
     }
 }
 
-/// Whether a name has the labels `_SERVICE._PROTOCOL` of RFC 2782.
+/// Returns whether a name contains the labels `_SERVICE._PROTOCOL` of RFC 2782.
 pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
     let mut pairs = name.labels().zip(name.labels().skip(1));
     pairs.any(|(service, protocol)| service.starts_with(b"_") && protocol.starts_with(b"_"))
@@ -219,14 +220,14 @@ pub(super) fn is_keyword(word: &str) -> bool {
     NameKeyword::from_label(word).is_some()
 }
 
-/// The words that say what kind of thing is asked for.
+/// A label that selects the kind of lookup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NameKeyword {
     Service,
     Node,
     Addr,
     Query,
-    /// Anything of the service mesh.
+    /// `connect`, `ingress` or `virtual`.
     Mesh,
 }
 
@@ -243,7 +244,7 @@ impl NameKeyword {
     }
 }
 
-/// What stands right of the keyword.
+/// The datacenter named by the labels between the keyword and the domain.
 enum DatacenterSuffix<'a> {
     None,
     Local,
@@ -268,7 +269,8 @@ fn parse_datacenter_suffix<'a>(
     }
 }
 
-/// A datacenter alone, `_web._tcp` without `service`, or nothing that we know.
+/// Classifies a name without a keyword: a bare datacenter, `_web._tcp` without `service`, or an
+/// invalid name.
 fn classify_without_keyword<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     if let Some(at) = labels.iter().rposition(|word| word.starts_with('_')) {
         let (before, after) = labels.split_at(at + 1);
@@ -299,14 +301,15 @@ fn classify_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind
     if let ([first], Some(tag)) = (before, strip_underscore(last))
         && let Some(name) = strip_underscore(first)
     {
-        // `tcp` is the transport of nearly everything and says nothing; any other word is a tag.
+        // `_tcp` is the default transport and does not filter instances. Any other protocol label
+        // is a tag.
         return NameKind::Service { name, tag: Some(tag).filter(|tag| tag != "tcp") };
     }
     let tag = (!before.is_empty()).then(|| join_labels(before));
     NameKind::Service { name: last.clone(), tag }
 }
 
-/// The names that DNS-SD has beside those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
+/// Classifies the names that DNS-SD adds to those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
 fn classify_dns_sd<'a>(labels: &[Cow<'a, str>]) -> Option<NameKind<'a>> {
     let [before @ .., service_type, transport] = labels else { return None };
     let name =
@@ -327,7 +330,8 @@ fn classify_dns_sd<'a>(labels: &[Cow<'a, str>]) -> Option<NameKind<'a>> {
     })
 }
 
-/// A name, or one with its transport in the form of RFC 2782, which says nothing.
+/// Classifies the labels before `query`: either `NAME`, or `_NAME._PROTOCOL` (RFC 2782), whose
+/// protocol is ignored.
 fn classify_prepared_query<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     match labels {
         [] => NameKind::Empty,
@@ -338,7 +342,8 @@ fn classify_prepared_query<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     }
 }
 
-/// What stands behind an underscore (RFC 2782), if anything does.
+/// Strips the leading underscore of an RFC 2782 label. Returns `None` if there is none, or if the
+/// rest is empty.
 fn strip_underscore<'a>(label: &Cow<'a, str>) -> Option<Cow<'a, str>> {
     let word = match label {
         Cow::Borrowed(label) => Cow::Borrowed(label.strip_prefix('_')?),

@@ -1,4 +1,4 @@
-//! Reverse names → addresses, or the networks that they stand for.
+//! Parses reverse lookup names into addresses and networks.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -8,20 +8,21 @@ use ipnet::{IpNet, PrefixLenError};
 
 use crate::responder::target::{InvalidNameReason, MatchedZone, NameKind};
 
-/// What labels left of `in-addr.arpa` mean.
+/// Classifies the labels to the left of `in-addr.arpa`.
 pub(super) fn classify_v4<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     classify_with(labels, parse_reverse_v4)
 }
 
-/// What labels left of `ip6.arpa` mean.
+/// Classifies the labels to the left of `ip6.arpa`.
 pub(super) fn classify_v6<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     classify_with(labels, parse_reverse_v6)
 }
 
-/// How many labels of a reverse name, from the right, name a network or what it is part of.
+/// Counts the rightmost `labels` of a reverse name that form the apex of its reverse zone.
 ///
-/// A resolver may have been told that any reverse zone is ours, and does not believe an SOA from above the one
-/// that it knows of. So each network is a zone, and so is what stands above it.
+/// A resolver may be configured to forward any reverse zone to this agent, and it rejects an SOA
+/// from above that zone. Every /24 or /64 network, and every name above one, is therefore treated
+/// as a zone.
 pub(super) fn network_label_count(labels: &[Cow<'_, str>], zone: MatchedZone<'_>) -> usize {
     let (labels_max, is_part): (usize, fn(&str) -> bool) = match zone {
         MatchedZone::Static(_)
@@ -34,14 +35,14 @@ pub(super) fn network_label_count(labels: &[Cow<'_, str>], zone: MatchedZone<'_>
     labels.iter().rev().take(labels_max).take_while(|label| is_part(label)).count()
 }
 
-/// What a part of a reverse name spells.
+/// The address or prefix that the labels of a reverse name encode.
 enum ReverseName {
     Address(IpAddr),
-    /// A network of them.
+    /// A /24 (IPv4) or /64 (IPv6) prefix.
     Network(IpNet),
-    /// The beginning of one that is shorter than a network's.
+    /// A prefix shorter than /24 (IPv4) or /64 (IPv6).
     ShortPrefix,
-    /// The beginning of one that is longer.
+    /// A prefix longer than /24 (IPv4) or /64 (IPv6), but not a full address.
     LongPrefix,
     Invalid,
 }
@@ -62,7 +63,7 @@ fn classify_with<'a>(
     }
 }
 
-/// `4.3.2.1` → 1.2.3.4 (RFC 1035 §3.5).
+/// Parses up to four octets in reverse order, so that `4.3.2.1` is 1.2.3.4 (RFC 1035 §3.5).
 fn parse_reverse_v4(labels: &[Cow<'_, str>]) -> ReverseName {
     let mut octets = [0u8; 4];
     if octets.len() < labels.len() {
@@ -79,7 +80,7 @@ fn parse_reverse_v4(labels: &[Cow<'_, str>]) -> ReverseName {
     classify_prefix(labels.len(), REVERSE4_ZONE_LABELS, || IpNet::new(address, REVERSE4_ZONE_BITS))
 }
 
-/// Thirty-two nibbles, the last first (RFC 3596 §2.5).
+/// Parses up to 32 nibbles in reverse order (RFC 3596 §2.5).
 fn parse_reverse_v6(labels: &[Cow<'_, str>]) -> ReverseName {
     let mut bits: u128 = 0;
     if NIBBLES < labels.len() {
@@ -97,7 +98,7 @@ fn parse_reverse_v6(labels: &[Cow<'_, str>]) -> ReverseName {
     })
 }
 
-/// What the beginning of an address spells.
+/// Classifies an incomplete reverse name by its number of labels.
 fn classify_prefix(
     labels: usize,
     zone_labels: usize,
@@ -105,7 +106,7 @@ fn classify_prefix(
 ) -> ReverseName {
     match labels.cmp(&zone_labels) {
         Ordering::Less => ReverseName::ShortPrefix,
-        // No network has more bits than its addresses.
+        // `network` cannot fail, because the prefix is never longer than the address.
         Ordering::Equal => network().map_or(ReverseName::Invalid, ReverseName::Network),
         Ordering::Greater => ReverseName::LongPrefix,
     }
@@ -122,17 +123,17 @@ fn parse_nibble(label: &str) -> Option<u32> {
     character.to_digit(16)
 }
 
-/// Octets that name a network of IPv4.
+/// Number of octets in the name of an IPv4 reverse zone.
 const REVERSE4_ZONE_LABELS: usize = 3;
 
-/// Bits that they are.
+/// Prefix length of an IPv4 reverse zone.
 const REVERSE4_ZONE_BITS: u8 = 24;
 
-/// Nibbles that name a network of IPv6.
+/// Number of nibbles in the name of an IPv6 reverse zone.
 const REVERSE6_ZONE_LABELS: usize = 16;
 
-/// Bits that they are: half of an address.
+/// Prefix length of an IPv6 reverse zone.
 const REVERSE6_ZONE_BITS: u8 = 64;
 
-/// Nibbles of an IPv6 address.
+/// Number of nibbles in an IPv6 address.
 const NIBBLES: usize = 32;

@@ -1,18 +1,22 @@
-//! Finds the subzone of a name in the catalog's domain: the suffix that owns the SOA record of its negative answers.
+//! Finds the subzone of a name in the catalog's domain: the suffix that owns the SOA record of its
+//! negative answers.
 //!
-//! A resolver may forward only a part of the domain, such as `service.consul` or `dc1.consul`, and it discards an SOA
-//! record from above that part. BIND then answers SERVFAIL instead of NODATA, and no resolver caches the answer. The
-//! agent cannot know what is forwarded, so the owner is the longest suffix of the form `[KEYWORD.][DC.][dc.]DOMAIN`.
+//! A resolver may forward only a part of the domain, such as `service.consul` or `dc1.consul`, and
+//! it discards an SOA record from above that part. BIND then answers SERVFAIL instead of NODATA,
+//! and no resolver caches the answer. The agent cannot know what is forwarded, so the owner is the
+//! longest suffix of the form `[KEYWORD.][DC.][dc.]DOMAIN`.
 //!
-//! Subzones have no NS records: a resolver that minimizes query names (RFC 9156) would follow them as a delegation to
-//! port 53. They are not part of a zone transfer either, which has the whole domain as one zone.
+//! Subzones have no NS records: a resolver that minimizes query names (RFC 9156) would follow them
+//! as a delegation to port 53. They are not part of a zone transfer either, which has the whole
+//! domain as one zone.
 
 use std::borrow::Cow;
 
 use crate::responder::QueryContext;
 use crate::responder::target::{DatacenterSuffix, NameKeyword, parse_datacenter_suffix};
 
-/// Counts the labels that the subzone adds to the domain. `labels` are those left of the domain.
+/// Counts the labels that the subzone adds to the domain. `labels` are the query name's labels to
+/// the left of the domain.
 pub(super) fn label_count(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
     let mut suffixes = (1..=LABELS_MAX).rev().filter_map(|count| {
         let start = labels.len().checked_sub(count)?;
@@ -23,7 +27,8 @@ pub(super) fn label_count(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -
 
 fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
     let Some((first, rest)) = labels.split_first() else { return false };
-    // The rightmost keyword decides what a name means.
+    // Only the rightmost keyword determines the kind of name, so a keyword to its left does not
+    // start a subzone.
     if rest.iter().any(|label| NameKeyword::from_label(label).is_some()) {
         return false;
     }
@@ -39,8 +44,8 @@ fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
         // Every datacenter answers for the `addr` names of all others.
         (Some(_), DatacenterSuffix::None | DatacenterSuffix::Local)
         | (Some(NameKeyword::Addr), DatacenterSuffix::Remote(_)) => true,
-        // A prepared query that fails over to this datacenter keeps its name. Any other name is either answered by its
-        // own datacenter, or does not exist.
+        // A prepared query that fails over to this datacenter keeps its original name. Any other
+        // name with a remote datacenter is either answered there or does not exist.
         (Some(_), DatacenterSuffix::Remote(_)) => {
             context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some())
         }

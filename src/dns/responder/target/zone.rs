@@ -1,4 +1,5 @@
-//! Names → the suffix of ours that answers for each: a zone from a file, a domain of ours, the reverse trees.
+//! Finds the zone that a name belongs to: a static or dynamic zone, a catalog domain, or a reverse
+//! tree.
 
 use hickory_proto::rr::RecordType;
 
@@ -9,26 +10,26 @@ use crate::responder::question::QuestionSection;
 use crate::responder::wire_name::WireName;
 use crate::zone::{StaticZone, ZoneSet};
 
-/// A suffix that we answer for.
+/// The served zone that contains a name, if any.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::responder) enum MatchedZone<'c> {
-    /// A zone from a file, or one of `dns_zones` at a server.
+    /// A zone loaded from a file or, on a server, a zone in `dns_zones`.
     Static(&'c StaticZone),
-    /// The apex of one of `dns_zones` whose records are not here: only servers have them, a moment after their start.
+    /// The apex of a zone in `dns_zones` whose records are not available locally. Only servers load
+    /// them, shortly after startup.
     Unloaded(&'c WireName),
-    /// A domain of ours.
     Domain(&'c CatalogDomain),
-    /// The addresses of IPv4, backwards.
+    /// The `in-addr.arpa` tree.
     Reverse4,
-    /// The addresses of IPv6, backwards.
+    /// The `ip6.arpa` tree.
     Reverse6,
-    /// None of them.
+    /// The name is not in any served zone.
     Outside,
 }
 
 impl<'c> MatchedZone<'c> {
-    /// The longest of our suffixes that a question's name ends with. DS is told by the zone above the name
-    /// (RFC 4035 §3.1.4.1), if that is here.
+    /// Returns the most specific zone that contains the query name. A DS query uses the parent zone
+    /// instead, if that is served too (RFC 4035 §3.1.4.1).
     pub(super) fn for_question(question: &QuestionSection<'_>, context: &QueryContext<'c>) -> Self {
         let labels = question.name.label_count();
         let above = match (question.qtype, labels.checked_sub(1)) {
@@ -37,14 +38,15 @@ impl<'c> MatchedZone<'c> {
         };
         match above {
             Self::Static(_) | Self::Unloaded(_) | Self::Domain(_) => above,
-            // The reverse trees are told of for lack of anybody else, and are nobody's parents.
+            // The reverse trees are only served as a fallback, so they never act as a parent zone.
             Self::Reverse4 | Self::Reverse6 | Self::Outside => {
                 Self::longest_match(&question.name, labels, context)
             }
         }
     }
 
-    /// The longest suffix, of so many labels at most.
+    /// Returns the most specific zone that contains `name` and whose apex has at most `labels`
+    /// labels.
     pub(in crate::responder) fn longest_match(
         name: &QName<'_>,
         labels: usize,
@@ -62,12 +64,12 @@ impl<'c> MatchedZone<'c> {
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
         let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);
-        // Of suffixes that are equally long, the last one counts.
+        // On a tie, `max_by_key` returns the last zone in this list.
         let all = [unloaded, loaded, domain.or(tree)].into_iter().flatten();
         all.max_by_key(|zone| zone.label_count()).unwrap_or(Self::Outside)
     }
 
-    /// How many labels the suffix has.
+    /// Returns the number of labels in the zone's apex.
     pub(in crate::responder) fn label_count(self) -> usize {
         match self {
             Self::Static(zone) => zone.apex().iter().len(),
@@ -79,8 +81,8 @@ impl<'c> MatchedZone<'c> {
     }
 }
 
-/// Whether one of our suffixes is a name or stands below it. Such a name is there, whoever answers for it
-/// (RFC 8020).
+/// Returns whether the apex of a served zone is at or below `name`. Such a name exists, whichever
+/// zone answers for it (RFC 8020).
 pub(in crate::responder) fn is_above_zone(name: &QName<'_>, context: &QueryContext<'_>) -> bool {
     let (zones, trees) = (context.zones, [REVERSE4, REVERSE6]);
     context.config.has_apex_below(name)
@@ -88,8 +90,6 @@ pub(in crate::responder) fn is_above_zone(name: &QName<'_>, context: &QueryConte
         || !zones.is_empty() && zones.has_at_or_below(&name.to_name())
 }
 
-/// Where the addresses of IPv4 stand backwards, in wire form.
 const REVERSE4: &[u8] = b"\x07in-addr\x04arpa\0";
 
-/// Where those of IPv6 do.
 const REVERSE6: &[u8] = b"\x03ip6\x04arpa\0";

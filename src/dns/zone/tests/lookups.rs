@@ -1,4 +1,4 @@
-//! Questions against zones.
+//! Tests for lookups in a zone.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use super::{name, parse_zone, query_zone};
 use crate::zone::token::format_name;
 use crate::zone::{NoIncludes, ZoneSet, parse};
 
-/// Asks questions, one a line, of a zone that has an SOA and an NS.
+/// Builds a zone from `records` plus an SOA and an NS, looks up each line of `questions`, and
+/// compares the answers.
 fn check(records: &str, questions: &str, expect: &Expect) {
     let zone = parse_zone(&format!(
         "@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n{records}"

@@ -1,4 +1,4 @@
-//! Zone files against their listings and faults, and questions against what a zone knows.
+//! Tests for zone file parsing and zone lookups.
 
 #![allow(clippy::needless_raw_string_hashes, reason = "expect-test writes every expectation so")]
 
@@ -17,7 +17,7 @@ mod read;
 
 mod size;
 
-/// The zone of a text; its origin is `example.test.`, and its TTL an hour.
+/// Parses a zone with the origin `example.test.` and a default TTL of one hour.
 fn parse_zone(text: &str) -> StaticZone {
     let text = format!("$TTL 1h\n{text}");
     match parse("zone", text.as_bytes(), parse_zone_name("example.test").as_ref(), &mut NoIncludes)
@@ -64,7 +64,7 @@ fn format_answer(answer: &ZoneAnswer<'_>) -> String {
     text
 }
 
-/// A question as `NAME TYPE`.
+/// Looks up a question of the form `NAME TYPE` and formats the answer.
 fn query_zone(zone: &StaticZone, question: &str) -> String {
     let (name_text, qtype) = question.split_once(' ').expect("a name and a type");
     let qtype = match qtype {

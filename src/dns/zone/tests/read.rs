@@ -1,4 +1,5 @@
-//! Texts of any kind: limits, places in included texts, and texts that are cut and mangled.
+//! Tests the zone parser's limits, its error locations, and its handling of truncated or corrupt
+//! files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,7 +27,7 @@ impl IncludeResolver for MemoryFiles {
     }
 }
 
-/// What is said of a text and of those that it includes.
+/// Parses a zone and its includes. Returns the formatted zone, or the formatted errors.
 fn parse_and_format(text: &[u8], includes: &[(&str, Vec<u8>)]) -> String {
     let includes = includes.iter().map(|(name, bytes)| ((*name).to_owned(), bytes.clone()));
     let mut files = MemoryFiles(includes.collect());

@@ -1,4 +1,4 @@
-//! What large zones cost, counted and not timed.
+//! Tests the cost of lookups in large zones by counting hash probes instead of measuring time.
 
 use super::{parse_zone, query_zone};
 use crate::zone::tree::probes;
@@ -16,7 +16,8 @@ fn lookup_cost_is_independent_of_zone_size() {
         &format!("{deep}example.test A"),
     ];
     let costs = |names: u32| {
-        // A lookup in the middle of the map's growth would hide what growth costs.
+        // Build the whole zone first: a lookup while the map is still growing would hide the cost
+        // of growth.
         let zone = parse_zone(&format!("{head}$GENERATE 1-{names} host-$ A 192.0.2.1\n"));
         assert_eq!(zone.name_count(), usize::try_from(names).unwrap() + 3);
         questions.map(|question| {
@@ -27,7 +28,7 @@ fn lookup_cost_is_independent_of_zone_size() {
     };
     let (few, many) = (costs(10), costs(1_000_000));
     assert_eq!(few, many);
-    // A name; that and its wildcard; a name, the one below it and its wildcard.
+    // Each label visited costs one probe, and a missing label costs one more for the wildcard.
     assert_eq!(few.map(|(_, probes)| probes), [1, 1, 2, 3, 3, 2]);
 }
 

@@ -29,16 +29,17 @@ use crate::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
 mod order;
 
-/// What one recursor does: for each query over UDP, and for each over TCP.
+/// A recursor's scripted actions for each successive UDP query and TCP query.
 type RecursorScript = (&'static [&'static [ScriptedAction]], &'static [&'static [ScriptedAction]]);
 
-/// Longer than any answer on the loopback takes, however busy the machine.
+/// Longer than any loopback response takes, even on a busy machine.
 const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Short, for recursors that are silent.
+/// Timeout for tests with recursors that do not respond.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Where nobody answers, and no socket of another test can come to be: the system hands out no such port.
+/// An address with no listener. Other tests cannot take it, because port 1 is never assigned as an
+/// ephemeral port.
 const UNREACHABLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 fn a_query(name: &str) -> UpstreamQuery {
@@ -66,7 +67,7 @@ fn forwarder(config: &ForwardConfig, options: ForwarderOptions) -> Forwarder {
     Forwarder::with_options(config, hosts, Vec::new(), 1, (options, clock)).unwrap()
 }
 
-/// Turns the clock of what is kept.
+/// Advances the clock that the cache uses.
 fn advance_clock(forwarder: &Forwarder, duration: Duration) {
     let ms = u64::try_from(duration.as_millis()).unwrap();
     let MonotonicClock::Manual(clock) = &forwarder.shared.clock else {
@@ -75,7 +76,7 @@ fn advance_clock(forwarder: &Forwarder, duration: Duration) {
     clock.fetch_add(ms, Ordering::Relaxed);
 }
 
-/// Waits for a fetch that nobody else waits for.
+/// Waits for the background fetch of `query`, starting one if necessary.
 async fn wait_for_fetch(forwarder: &Forwarder, query: &UpstreamQuery) {
     let upstreams = forwarder.shared.upstreams.load_full();
     join_or_start_fetch(&forwarder.shared, &upstreams, query).ok().unwrap().completion().await;
@@ -96,8 +97,8 @@ fn format_fetched(fetched: &UpstreamResult) -> String {
     text
 }
 
-/// Asks the same question twice, the second time after what is kept is over, and shows what each time came, and
-/// what each recursor was asked.
+/// Fetches the same query twice, letting the cache expire in between. Asserts both results and the
+/// queries that each recursor received.
 async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) {
     let recursors = start_recursors(script).await;
     let forwarder = forwarder(&config(&recursors, timeout), test_options());
@@ -264,7 +265,7 @@ async fn each_query_has_random_port_id_and_case() {
         values.len()
     };
     assert_eq!(received.len(), 20);
-    // Of 16 bits and 20 draws, more than two pairs are as good as impossible.
+    // With 20 random 16-bit IDs, more than two collisions are practically impossible.
     assert!(
         18 <= count(
             received.iter().map(|received| received.query.metadata.id.to_string()).collect()
@@ -399,7 +400,7 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
 
 #[tokio::test]
 async fn looped_query_joins_its_own_fetch() {
-    // A loop that no probe found: whatever the recursor is asked, it asks us.
+    // Simulate an undetected loop: the recursor forwards every query back to the forwarder.
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let recursors = vec![Recursor::Address(socket.local_addr().unwrap())];
     let config = ForwardConfig { recursors, timeout: SHORT_TIMEOUT, ..Default::default() };

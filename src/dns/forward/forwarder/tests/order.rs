@@ -1,4 +1,4 @@
-//! Who of several recursors is asked, and whose word counts.
+//! Tests the order in which recursors are queried, and which answer is used.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::forward::{ForwardError, RecursorStatus, prober};
 
 #[tokio::test]
 async fn error_fails_over_to_next_recursor() {
-    // An error is about the name or the moment, so the first is asked first again.
+    // An error response may be specific to the name or transient, so the first recursor keeps its
+    // position.
     check(
         LONG_TIMEOUT,
         &[(&[&[Code(ResponseCode::ServFail)]], &[&[Silence]]), (&[&[Answer]], &[&[Silence]])],
@@ -57,7 +58,8 @@ async fn error_fails_over_to_next_recursor() {
 
 #[tokio::test]
 async fn timeout_fails_over_to_next_recursor() {
-    // The query is sent again at half time, so each is heard twice. Its late answer meets a closed port.
+    // Each unresponsive recursor sees the query twice because of the retransmission. The late
+    // answer arrives at a closed port.
     check(
         SHORT_TIMEOUT,
         &[
@@ -129,7 +131,7 @@ async fn recovered_recursor_is_queried_first_again() {
 
 #[tokio::test]
 async fn negative_answer_from_fallback_is_not_trusted() {
-    // Names of a company that the public recursor behind its own one does not know.
+    // The first recursor knows internal names that the public fallback recursor does not.
     let public: RecursorScript = (&[&[NxDomain]], &[&[Silence]]);
     let refuses_once: RecursorScript =
         (&[&[Code(ResponseCode::Refused)], &[Answer]], &[&[Silence]]);
@@ -143,7 +145,7 @@ async fn negative_answer_from_fallback_is_not_trusted() {
         let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 60 A", "{pause}");
     }
-    // What the first one said before counts for more than that another one does not know the name.
+    // A stale answer from the first recursor takes precedence over NXDOMAIN from the fallback.
     let script: RecursorScript = (&[&[Answer], &[Code(ResponseCode::ServFail)]], &[&[Silence]]);
     let recursors = start_recursors(&[script, public]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
@@ -164,7 +166,7 @@ async fn recursor_hostnames_use_system_resolver() {
     let forwarder = Forwarder::new(&named("localhost"), Vec::new(), 10, 1).await.unwrap();
     let fetched = forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
-    // A name of which nothing is known yet may be known later: nobody is told that there are no recursors.
+    // A host name that does not resolve now may resolve later, so it still counts as a recursor.
     forwarder.reconfigure(&named("not a host")).await.unwrap();
     assert!(forwarder.has_recursors() && forwarder.stats().recursors.is_empty());
     let fetched = forwarder.fetch(a_query("other.example.")).await;

@@ -9,11 +9,11 @@ use lictor_state::acl::{
 
 use super::*;
 
-/// Two nodes that serve `web`, and one that serves `db` at an address of its own.
+/// Two nodes that run `web`, and one that runs `db` with a separate service address.
 const REGISTRATIONS: &[&str] =
     &["n1 10.0.0.1", "n2 10.0.0.2 service=critical", "n3 10.0.0.3 id=db name=db own=10.0.9.9"];
 
-/// Knows the secret `master`, which opens everything.
+/// A token resolver that accepts only the secret `master`, which has all permissions.
 struct MasterTokenOnly;
 
 impl TokenResolver for MasterTokenOnly {
@@ -36,13 +36,13 @@ const QUESTIONS: &[&str] = &[
     "0a000001.addr.consul A",
 ];
 
-/// What the agent's token sees: to each question the code, the answers, the extended error, and what is said of
-/// instances to a viewer.
+/// Runs `QUESTIONS` under a given ACL and summarizes the rcode, answers, extended errors and
+/// instance verdicts.
 struct AclFixture {
     view: View,
     config: Arc<ResponderConfig>,
     zones: Arc<ZoneSet>,
-    /// One for all policies: what it remembers from one must not be told under the next.
+    /// Shared across ACLs, to check that answers cached under one ACL are not served under another.
     worker: DnsWorker,
 }
 
@@ -178,7 +178,7 @@ fn names_hidden_by_acl_return_nxdomain() {
         9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]]);
-    // What was kept under the others is not told to this one, and the other way round.
+    // Answers cached under the restrictive ACLs must not be served under this one, and vice versa.
     fixture.check(
         &all,
         &all,

@@ -1,4 +1,4 @@
-//! Catalog, settings and zones → the text that `lictor dig -explain` prints.
+//! Tests the output of `lictor dig -explain` for a given catalog and configuration.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -34,8 +34,11 @@ mod acl;
 
 mod prepared;
 
-/// What is registered: `NODE ADDRESS`, then `id=`, `name=`, `tags=`, `own=` of its service, and checks as
-/// `node=STATUS` and `service=STATUS`; with `awaited=TIME`, that of the node is about an agent that is awaited until then.
+/// Registers an instance from a line of the form `NODE ADDRESS [KEY=VALUE ...]`.
+///
+/// `id=`, `name=`, `tags=` and `own=` (the service address) describe the service. `node=STATUS` and
+/// `service=STATUS` add checks. `awaited=TIME` makes the node check wait for the node's agent until
+/// that time.
 fn register(catalog: &mut Catalog, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
     if words[0] == "query" {
@@ -96,7 +99,7 @@ fn register(catalog: &mut Catalog, line: &str) {
     let _ = apply(catalog, revision, Now(0), &Command::Register(Box::new(registration)));
 }
 
-/// What is asked, and by which settings it is answered.
+/// A query, and the catalog and configuration to answer it from.
 struct ExplainCase<'c> {
     lines: &'c [&'c str],
     question: &'c str,
@@ -118,7 +121,7 @@ impl Default for ExplainCase<'_> {
     }
 }
 
-/// Explains a query, and holds the explanation against what is sent.
+/// Explains a query, and checks the explanation against `expected` and against the real response.
 fn check(case: ExplainCase<'_>, expected: &Expect) {
     let mut catalog = Catalog::default();
     for line in case.lines {
@@ -182,7 +185,8 @@ fn restored_node_is_reported_as_awaiting_agent() {
     );
 }
 
-/// Three machines: one whose agent is dead, one whose service warns, and one that is well, with two instances.
+/// Three nodes: one with a critical node check, one whose service check warns, and a healthy one
+/// with two instances.
 const WEB: &[&str] = &[
     "n1 192.0.2.1 tags=v1 node=critical service=passing",
     "n2 192.0.2.2 tags=v1,v2 node=passing service=warning",

@@ -5,7 +5,8 @@ use lictor_base::model::prepared_query::{
 
 use super::*;
 
-/// Stores a prepared query: `query NAME SERVICE`, then `template`, `near=`, `tags=`, `ignore=`, `rack=`, `token=`.
+/// Stores a prepared query given as `query NAME SERVICE`, optionally followed by `template`,
+/// `near=`, `tags=`, `ignore=`, `rack=` and `token=`.
 pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
     let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
     let list = |key: &str| value(key).into_iter().map(str::to_owned).collect();
@@ -35,7 +36,7 @@ pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
     let _ = apply(catalog, revision, Now(0), &Command::PreparedQueryCreate(Box::new(query)));
 }
 
-/// The instances of [`WEB`], and a query about them.
+/// Checks an explanation against a catalog with the [`WEB`] instances and one prepared query.
 fn check_query(query: &str, question: &str, expected: &Expect) {
     let lines: Vec<&str> = WEB.iter().copied().chain([query]).collect();
     check(ExplainCase { lines: &lines, question, ..ExplainCase::default() }, expected);

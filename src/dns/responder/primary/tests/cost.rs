@@ -1,4 +1,4 @@
-//! The cost of updates and queries, counted in allocations and hash probes.
+//! Tests the cost of updates and queries, measured in allocations and hash probes.
 
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
@@ -8,7 +8,7 @@ use crate::responder::primary::served::seed_records;
 use crate::responder::{DnsWorker, QueryOptions, build_query, respond};
 use crate::zone::probes;
 
-/// A primary that has stored `count` other zones beside `z.`.
+/// Creates a primary with `count` dynamic zones in addition to `z.`.
 fn primary_with_zones(count: u64) -> TestPrimary {
     let mut primary = TestPrimary::new();
     let mut config = DnsConfig::clone(&primary.config);
@@ -43,7 +43,7 @@ fn update_cost_is_independent_of_zone_count() {
         (1..4).for_each(&mut update);
         allocation_counter::measure(|| update(4))
     });
-    // The trees of the catalog gain a level or two.
+    // Allow a factor of two, because the catalog's trees grow by a level or two.
     assert!(many.count_total < 2 * few.count_total, "{few:?} {many:?}");
     assert!(many.bytes_total < 2 * few.bytes_total, "{few:?} {many:?}");
 }
@@ -55,7 +55,7 @@ fn query_cost_is_independent_of_zone_count() {
         let view = View::new(primary.catalog.clone());
         primary.served.sync_with(&view, &primary.config);
         let zones = Arc::new(primary.served.zones().clone());
-        // Without loaded zones, as at a client agent, only the index of the configuration is probed.
+        // Without loaded zones, as on a client agent, only the configuration's index is probed.
         let unloaded = query_context(&view, &primary.config);
         [QueryContext { zones: &zones, ..unloaded }, unloaded].map(|context| {
             ["z1.test", "none.z1.test", "web.service.consul"].map(|name| {

@@ -1,4 +1,5 @@
-//! Seeding a dynamic zone from its file. `tests/compat/names` covers clusters, reloads and snapshots.
+//! Tests seeding a dynamic zone from its zone file. `tests/compat/names` covers clusters, reloads
+//! and snapshots.
 
 use lictor_base::model::limits::{
     COMMAND_BYTES_MAX, IMPORT_BYTES_MAX, IMPORT_RECORD_OVERHEAD_BYTES,
@@ -68,7 +69,8 @@ fn unsupported_or_oversized_file_is_not_imported() {
 
 #[test]
 fn largest_import_fits_into_one_command() {
-    // A spelling and a large TTL have the longest encoding. Each owner has 8 bytes, and the data has 3, twice.
+    // Uppercase data and a large TTL give the longest encoding. Each owner name takes 8 bytes, and
+    // the 3 bytes of data are stored twice (lowercase and original).
     let count = IMPORT_BYTES_MAX / (8 + 2 * 3 + IMPORT_RECORD_OVERHEAD_BYTES) - 10;
     let lines = format!("$GENERATE 10000-{} $ 99999 CNAME A.", 9_999 + count);
     let command = Command::ZoneUpdate(Box::new(import_update(&lines, 1)));

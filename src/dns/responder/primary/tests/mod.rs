@@ -1,4 +1,5 @@
-//! Other programs check the signatures and zones, in `tests/compat`. Here messages are damaged at every byte.
+//! Tests dynamic updates by corrupting every byte of a message. `tests/compat` checks signatures
+//! and zones against other DNS software.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ mod import;
 
 mod name_case;
 
-/// Zone `z`: if `x.z` is not in use, add an MX record to `a.b.z`, and delete all of `c.z`.
+/// An update of zone `z`: if the name `x.z` is not in use, add an MX record to `a.b.z` and delete
+/// all records of `c.z`.
 const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
     \x01x\xc0\x0c\0\xff\0\xfe\0\0\0\0\0\0\
     \x01a\x01b\xc0\x0c\0\x0f\0\x01\0\0\0\x3c\0\x04\0\x0a\xc0\x0c\
@@ -59,12 +61,12 @@ impl TestPrimary {
         }
     }
 
-    /// Empty, where the bytes are too few for an id.
+    /// Signs a message, or returns an empty vector if it is too short to have an id.
     fn sign(&self, bytes: Vec<u8>) -> Vec<u8> {
         sign_request(bytes, "k", &self.config.primary.keys["k."], Now(1_000)).unwrap_or_default()
     }
 
-    /// Applies the update, if the message is admitted as one.
+    /// Handles a message and, if it is admitted as an update, applies and returns the update.
     fn handle_message(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
         let view = View::new(self.catalog.clone());
         self.served.sync_with(&view, &self.config);
@@ -91,7 +93,7 @@ impl TestPrimary {
         prerequisites: Vec<Record>,
         changes: Vec<Record>,
     ) -> (ZoneUpdate, UpdateOutcome) {
-        // Equal messages would count as retransmissions.
+        // Use a new message id, or identical updates would be treated as retransmissions.
         self.last_id += 1;
         let mut message = Message::query();
         (message.metadata.id, message.metadata.op_code) = (self.last_id, OpCode::Update);
@@ -104,25 +106,25 @@ impl TestPrimary {
         (*update, outcome)
     }
 
-    /// Applies a command that did not come from a message.
+    /// Applies an update directly to the catalog, without a DNS message.
     fn apply(&mut self, update: ZoneUpdate) -> Reply {
         apply(&mut self.catalog, Revision(1), Now(1_000), &Command::ZoneUpdate(Box::new(update))).0
     }
 
-    /// The records that are served for `z.`.
+    /// Formats the records that are served for the zone `z.`.
     fn listing(&mut self) -> String {
         self.served.sync_with(&View::new(self.catalog.clone()), &self.config);
         fixture::format_zone(self.served.zones().find(&parse_zone_name("z").unwrap()).unwrap())
     }
 }
 
-/// Parses a zone file of `z.` with these lines.
+/// Parses a zone file for `z.` that consists of an SOA record, an NS record and `lines`.
 fn zone_file(lines: &str) -> StaticZone {
     let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
     parse("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes).unwrap().zone
 }
 
-/// A record of `x.z.` from its type and data, for the update section.
+/// Builds an update record that adds `text` (type and RDATA) to `x.z.`.
 fn addition_record(text: &str) -> Record {
     let zone = zone_file(&format!("x {text}"));
     let (owner, set) = zone.rrsets().find(|(owner, _)| owner != zone.apex()).unwrap();

@@ -1,4 +1,4 @@
-//! Names in record data keep their case, and compare without it.
+//! Tests that names in record data preserve their case but compare case-insensitively.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::*;
 use crate::responder::primary::served::seed_records;
 use crate::zone::{fold_rdata, format_rdata};
 
-/// One record of each layout that has names; `NAME` marks them.
+/// One record for each RDATA layout that contains names. `NAME` is the placeholder for a name.
 const RECORDS: [&str; 24] = [
     "NS NAME",
     "CNAME NAME",
@@ -37,7 +37,7 @@ const RECORDS: [&str; 24] = [
     "TYPE260 \\# 6 4183 HEX",
 ];
 
-/// Fills in a name of two letters.
+/// Replaces the placeholders in `template` with a two-letter name.
 fn fill_template(template: &str, name: &str) -> String {
     let hex = name.bytes().fold(String::new(), |mut text, byte| {
         write!(text, "{byte:02x}").unwrap();
@@ -46,7 +46,7 @@ fn fill_template(template: &str, name: &str) -> String {
     template.replacen(" NAME", &format!(" {name}."), 2).replace("HEX", &format!("02{hex}00"))
 }
 
-/// The stored records of `x.z.`, as they are served.
+/// Returns the stored RDATA of `x.z.`, in the letter case in which it is served.
 fn stored_rdata(primary: &TestPrimary) -> Vec<String> {
     let records = primary.catalog.dynamic_zone("z.").unwrap().records_at("x.z.").iter();
     records.map(|record| format_rdata(record.kind, record.original_data())).collect()
