@@ -1,6 +1,7 @@
-//! How agents find each other and servers agree: calls, gossip, Raft, and what the leader does by itself.
+//! Implements clustering: RPC, gossip, Raft, the client agent's catalog cache and the leader's
+//! background work.
 //!
-//! `src/lib.rs` has the map of all floors and rooms.
+//! See `src/lib.rs` for an overview of all crates and modules.
 
 mod outbound;
 

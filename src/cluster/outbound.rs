@@ -1,8 +1,8 @@
 //! Opens TCP connections to other agents from the address that this agent is bound to.
 //!
-//! Firewalls and `rpc_max_conns_per_client` identify an agent by its source address. The bound address is only preferred:
-//! a peer in another datacenter may be reachable through another interface alone, and its replies to the bound address may
-//! be lost without any error.
+//! Firewalls and `rpc_max_conns_per_client` identify an agent by its source address. The bound
+//! address is only preferred: a peer in another datacenter may be reachable through another
+//! interface alone, and its replies to the bound address may be lost without any error.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,8 +14,8 @@ use lictor_base::model::address::wildcard_bind_address;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-/// Connects from `bound` if that is a specific address from which the peer can be reached, and otherwise from the address
-/// that the system chooses.
+/// Connects from `bound` if it is a specific address that can reach the peer, and otherwise from
+/// the source address that the OS chooses.
 pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let bound = bound.filter(|ip| !ip.is_unspecified() && ip.is_ipv4() == to.is_ipv4());
     match bound {
@@ -26,7 +26,8 @@ pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result
     }
 }
 
-/// The source address that the routing table has for a peer. Connecting a UDP socket sends nothing.
+/// Returns the source address that the routing table selects for a peer. Connecting a UDP socket
+/// sends no packets.
 async fn default_source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
@@ -39,7 +40,8 @@ async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(to).await
 }
 
-/// Returns the first success. `fallback` starts when `preferred` fails, or after [`HEAD_START`] (as in RFC 8305 §5).
+/// Returns the first success. `fallback` starts when `preferred` fails, or after [`HEAD_START`] (as
+/// in RFC 8305 §5).
 async fn race_with_fallback<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
@@ -51,7 +53,8 @@ async fn race_with_fallback<T>(
         Err(_elapsed) => match select(preferred, fallback).await {
             Either::Left((Ok(connected), _)) | Either::Right((Ok(connected), _)) => Ok(connected),
             Either::Left((Err(_), fallback)) => fallback.await,
-            // The peer is down: waiting for a reply that may never come would hide that.
+            // The peer is down. Fail now instead of waiting for the preferred attempt, which may
+            // never get a reply.
             Either::Right((Err(error), _)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 Err(error)
             }
@@ -60,7 +63,8 @@ async fn race_with_fallback<T>(
     }
 }
 
-/// A distant peer needs no longer one, because both attempts take the same round trip.
+/// Delay before the fallback attempt starts. It is enough for distant peers too, because both
+/// attempts have the same round-trip time.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
-//! The room's clock: Tokio's, which measures distances.
+//! Provides the monotonic clock of the gossip pool, based on Tokio's.
 
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
 use tokio::time::{Instant, sleep_until};
 
-/// Moments since a start.
+/// A monotonic clock that measures the time since it was started.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::gossip) struct GossipClock {
-    /// What counts as [`Now`] zero.
+    /// The instant that corresponds to [`Now`] zero.
     started: Instant,
 }
 
@@ -21,15 +21,16 @@ impl GossipClock {
         Now::default().after(self.started.elapsed())
     }
 
-    /// The time since the start, as exact as it can be measured.
+    /// Returns the time since the start, without rounding to milliseconds.
     pub(in crate::gossip) fn elapsed(self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Waits until a moment; for ever without one.
+    /// Sleeps until `deadline`, or forever if it is `None`.
     pub(in crate::gossip) async fn wait_until(self, deadline: Option<Now>) {
         match deadline {
-            // A millisecond more, since `now` rounds down and must not find itself too early.
+            // Add a millisecond: `now` rounds down, and must not be before the deadline after the
+            // wakeup.
             Some(deadline) => {
                 let offset = deadline.since(Now::default()) + Duration::from_millis(1);
                 sleep_until(self.started + offset).await;

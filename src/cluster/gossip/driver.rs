@@ -1,4 +1,5 @@
-//! Sockets and time → calls of [`Membership`]; what it wants done → datagrams, streams and lines of the log.
+//! Drives the [`Membership`] state machine: feeds it datagrams and timeouts, and executes the
+//! actions that it returns.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -33,7 +34,7 @@ use crate::gossip::wire::{
     DatagramError, MemberFilter, MemberRecord, StreamFrame, WireFormatError, WireUserEvent,
 };
 
-/// What others want of the pool's task.
+/// A request to the task that owns the pool's state.
 pub(in crate::gossip) enum PoolRequest {
     Join {
         address: SocketAddr,
@@ -46,43 +47,43 @@ pub(in crate::gossip) enum PoolRequest {
         reply: oneshot::Sender<Result<(), GossipError>>,
     },
     Probe(NodeName),
-    /// Answered with the Lamport time of the event.
+    /// Fires a user event. The reply is the event's Lamport time.
     FireEvent {
         event: WireUserEvent,
         reply: oneshot::Sender<Result<u64, GossipError>>,
     },
-    /// Answered when the agent has left.
+    /// Leaves the pool. The reply is sent once the agent has left.
     Leave(oneshot::Sender<()>),
-    /// Another agent told a part of its state over a stream.
+    /// Handles a frame that another agent sent over a stream.
     HandleFrame {
         frame: StreamFrame,
         source: IpAddr,
         reply: oneshot::Sender<FrameResponse>,
     },
-    /// Somebody sent over a stream what cannot be understood.
+    /// Logs an invalid message received over a stream.
     LogRejected {
         source: IpAddr,
         reason: String,
     },
 }
 
-/// Takes the name of the agent that answered.
+/// Receives the result of a join: the name of the agent that responded.
 pub(in crate::gossip) type JoinReplySender = oneshot::Sender<Result<NodeName, GossipError>>;
 
 /// The task that owns the pool's state.
 pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) membership: Membership,
     pub(in crate::gossip) datacenter: Datacenter,
-    /// The networks that other agents may speak from.
+    /// Source networks from which gossip is accepted. Empty allows all.
     pub(in crate::gossip) allowed: Arc<[IpNet]>,
     pub(in crate::gossip) clock: GossipClock,
     pub(in crate::gossip) socket: Box<dyn DatagramSocket>,
     pub(in crate::gossip) keyring: Keyring,
     pub(in crate::gossip) requests: mpsc::Receiver<PoolRequest>,
     pub(in crate::gossip) members: watch::Sender<Arc<Vec<Member>>>,
-    /// User events of other agents.
+    /// Delivers user events fired by other agents.
     pub(in crate::gossip) events: mpsc::Sender<WireUserEvent>,
-    /// Nothing where this agent tells nobody where it is.
+    /// `None` if network coordinates are disabled.
     pub(in crate::gossip) coordinate_tracker: Option<CoordinateTracker>,
     pub(in crate::gossip) coordinates: watch::Sender<PoolCoordinates>,
     pub(in crate::gossip) exchanges: StateExchanges,
@@ -91,27 +92,27 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) file: Option<MemberFileWriter>,
 }
 
-/// Exchanges of states that are under way.
+/// The outgoing state exchanges in progress.
 pub(in crate::gossip) struct StateExchanges {
     running: JoinSet<FinishedExchange>,
     dialer: Arc<dyn StreamDialer>,
-    /// Lets so many run at one time.
+    /// Limits the number of concurrent exchanges.
     permits: Arc<Semaphore>,
-    /// Joins that wait until it is known whether this agent may take part.
+    /// Joins that are deferred until any name or node ID conflict is resolved.
     pub(in crate::gossip) deferred_joins: Vec<(SocketAddr, JoinReplySender)>,
 }
 
-/// How an exchange ended.
 struct FinishedExchange {
     to: SocketAddr,
     origin: ExchangeOrigin,
     result: Result<(MemberIdentity, Vec<MemberRecord>), ExchangeError>,
 }
 
-/// Who wanted an exchange.
+/// The initiator of a state exchange.
 pub(in crate::gossip) enum ExchangeOrigin {
     Membership(ExchangePurpose),
-    /// `is_last` says whether the other one then knows this agent.
+    /// A join request. `is_last` is set if this exchange announces the local agent, so that no
+    /// second exchange is needed.
     Join {
         reply: JoinReplySender,
         is_last: bool,
@@ -145,7 +146,7 @@ impl StateExchanges {
             }
         };
         self.running.spawn(in_current_process(async move {
-            // Nobody closes it.
+            // Cannot fail: the semaphore is never closed.
             let _permit = permits.acquire().await;
             let exchange = stream::exchange_state(to, message, time_limit, &*dialer, &keyring);
             let result = supervise::catch_panic_async(exchange).await;
@@ -156,18 +157,20 @@ impl StateExchanges {
 }
 
 impl PoolDriver {
-    /// Runs until `stop`, or until the agent has left.
+    /// Runs until `stop` is cancelled or the agent has left the pool.
     pub(in crate::gossip) async fn run(&mut self, stop: &CancellationToken) {
         let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
         loop {
             self.execute_actions();
             self.resume_joins();
             tokio::select! {
-                // Datagrams go last, since anybody can send any number of them.
+                // Poll the socket last, so that a flood of datagrams cannot starve the other
+                // branches.
                 biased;
                 () = stop.cancelled() => return,
                 () = self.clock.wait_until(self.membership.next_deadline()) => {
-                    // What has arrived counts before silence does.
+                    // Process pending datagrams first, so that a probe does not time out while its
+                    // ack is queued.
                     self.receive_batch(&mut buffer, DATAGRAMS_BEFORE_TICK_MAX);
                     self.membership.tick(self.clock.now());
                 }
@@ -185,17 +188,17 @@ impl PoolDriver {
                     Some(request) => self.handle_request(request),
                     None => return,
                 },
-                // Several at once: where many agents join, each datagram has news, and the list of members is made anew
-                // after each step.
+                // Read in batches: when many agents join, every datagram carries updates, and the
+                // member list is rebuilt after each iteration.
                 () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
             }
         }
     }
 
-    /// Takes datagrams that have arrived, up to so many.
+    /// Processes up to `count_max` pending datagrams.
     fn receive_batch(&mut self, buffer: &mut [u8], count_max: usize) {
         for _ in 0..count_max {
-            // What befell a datagram that was sent says nothing about the next one.
+            // Ignore errors: one caused by an earlier send does not affect the next datagram.
             let Ok((length, source)) = self.socket.try_receive(buffer) else { return };
             self.handle_datagram(buffer.get(..length).unwrap_or_default(), source);
         }
@@ -214,12 +217,13 @@ impl PoolDriver {
         {
             self.coordinates.send_replace(tracker.coordinates());
         }
-        // An empty one only asks whether the port is open.
+        // An empty datagram only tests whether the port is open.
         if !datagram.is_empty()
             && let Err(error) = self.membership.receive(&datagram, self.clock.now())
         {
             match error {
-                // While agents are brought up to date, or encryption is introduced, many of them come.
+                // Log at debug level: these are frequent during a rolling upgrade or while
+                // encryption is being enabled.
                 DatagramError::Version(WireFormatError::UnsupportedVersion(_)) => {
                     tracing::debug!(%source, reason = %error, "ignored a datagram");
                 }
@@ -228,9 +232,11 @@ impl PoolDriver {
         }
     }
 
-    /// Does what the membership wants done, and shows the members if they changed.
+    /// Publishes the member list if it has changed, and executes the state machine's pending
+    /// actions.
     fn execute_actions(&mut self) {
-        // First, so that whoever hears from this agent finds the same in its list.
+        // Publish before sending, so that the local member list never lags behind what peers
+        // receive from this agent.
         if let Some(members) = self.membership.take_members() {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
@@ -338,12 +344,12 @@ impl PoolDriver {
             PoolRequest::LogRejected { source, reason } => {
                 self.log.log_rejected(source, &reason, now)
             }
-            // `run` does that itself.
+            // Handled in `run`.
             PoolRequest::Leave(_) => {}
         }
     }
 
-    /// Writes down what the next run has to know.
+    /// Saves the members to the member file for the next start.
     pub(in crate::gossip) async fn flush_member_file(&mut self) {
         let (members, has_left) = (self.membership.members_to_save(), self.membership.has_left());
         if let Some(file) = &mut self.file {
@@ -351,7 +357,7 @@ impl PoolDriver {
         }
     }
 
-    /// Says goodbye, and goes once others have heard it.
+    /// Announces that this agent is leaving, and waits for the other members to acknowledge it.
     async fn leave(&mut self, stop: &CancellationToken) {
         let now = self.clock.now();
         self.membership.start_leave(now);
@@ -375,25 +381,24 @@ impl PoolDriver {
     }
 }
 
-/// Waits until a datagram has arrived.
 async fn wait_readable(socket: &dyn DatagramSocket) {
     poll_fn(|context| socket.poll_readable(context)).await;
 }
 
-/// Exchanges that run at one time; others wait.
+/// Maximum number of concurrent state exchanges. Further exchanges wait.
 const EXCHANGES_MAX: usize = 128;
 
-/// How long a member may take that is asked whether it is alive.
+/// Timeout for a liveness check over TCP.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same for one that has the name or node id of this agent, which may be far away.
+/// Timeout for polling an agent that has this agent's name or node ID. That agent may be far away.
 const RIVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a goodbye may take to spread.
+/// Maximum time to wait for other members to acknowledge a leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Datagrams that are taken before others have their turn.
+/// Maximum number of datagrams to process before handling other events.
 const DATAGRAM_BATCH_MAX: usize = 64;
 
-/// Datagrams that are taken before a timer has its turn.
+/// Maximum number of pending datagrams to process before firing an expired timer.
 const DATAGRAMS_BEFORE_TICK_MAX: usize = 1_024;

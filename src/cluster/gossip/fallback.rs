@@ -1,4 +1,4 @@
-//! Carries datagrams over TCP for the fallback; `membership/fallback.rs` decides which ones.
+//! Carries datagrams over TCP while UDP is blocked. `membership/fallback.rs` selects the datagrams.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +26,7 @@ pub struct BlockedUdp {
     pub members: Vec<SocketAddr>,
 }
 
-/// The outgoing connections of the fallback.
+/// The outgoing connections of the TCP fallback.
 pub(in crate::gossip) struct FallbackStreams {
     pub(in crate::gossip) running: JoinSet<(SocketAddr, FallbackReply)>,
     dialer: Arc<dyn StreamDialer>,
@@ -44,7 +44,8 @@ impl FallbackStreams {
 
 impl PoolDriver {
     pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
-        // A version without the fallback reads this as a query for one member, which is cheap to answer.
+        // Versions without the TCP fallback treat this frame as a query for one member, which is
+        // cheap to answer.
         let filter = MemberFilter::One(self.membership.identity().name.clone());
         let request = StreamFrame { filter, ..self.wrap_datagrams(vec![datagram]) };
         let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
@@ -125,5 +126,5 @@ async fn send_fallback_request(
     }
 }
 
-/// Addresses that a message lists.
+/// Maximum number of addresses listed in the blocked-UDP warning.
 const MEMBERS_LISTED_MAX: usize = 3;

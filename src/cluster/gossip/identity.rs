@@ -1,4 +1,4 @@
-//! Name, address and start of an agent → what SWIM tells members apart by.
+//! Defines the identity by which SWIM distinguishes members: name, address and generation.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -6,21 +6,23 @@ use std::net::SocketAddr;
 use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// One run of an agent. SWIM never takes back that an identity is down, so an agent that restarts, moves to another
-/// address, or was declared dead by mistake gets a new one, of a higher generation.
+/// Identifies one run of an agent. SWIM never revives an identity that is down, so an agent that
+/// restarts, changes its address or is wrongly declared dead takes a new identity with a higher
+/// generation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "WireIdentity", into = "WireIdentity")]
 pub(in crate::gossip) struct MemberIdentity {
     pub(in crate::gossip) name: NodeName,
-    /// Where its gossip is reached.
+    /// The agent's gossip address.
     pub(in crate::gossip) address: SocketAddr,
-    /// Of two identities with one name the higher one counts. In milliseconds since 1970 at first.
+    /// Of two identities with the same name, the higher generation wins. Initially the start time,
+    /// in milliseconds since the Unix epoch.
     pub(in crate::gossip) generation: u64,
-    /// Stands for the name where members are compared, which foca does for each of them again and again.
+    /// Used instead of the name to compare members, which foca does very frequently.
     name_hash: u64,
 }
 
-/// The form that travels: short keys, since each datagram carries many.
+/// The wire format of an identity. Keys are short because each datagram carries many identities.
 #[derive(Serialize, Deserialize)]
 struct WireIdentity {
     #[serde(rename = "n")]
@@ -38,7 +40,7 @@ impl MemberIdentity {
         Self { name, address, generation, name_hash: hasher.finish() }
     }
 
-    /// The same agent, after it had to give up the identity that it had.
+    /// Returns a copy with another generation, for an agent that must replace its identity.
     pub(in crate::gossip) fn with_generation(&self, generation: u64) -> Self {
         Self { generation, ..self.clone() }
     }
@@ -57,7 +59,8 @@ impl Eq for MemberIdentity {}
 impl foca::Identity for MemberIdentity {
     type Addr = u64;
 
-    /// Nothing: an agent that is declared dead first asks why, since its name may have a new owner.
+    /// Disables automatic renewal: an agent that is declared dead must first check whether another
+    /// agent has taken its name.
     fn renew(&self) -> Option<Self> {
         None
     }
@@ -84,7 +87,8 @@ impl From<MemberIdentity> for WireIdentity {
     }
 }
 
-/// Addresses as text, which is shorter than what serde makes of them in MessagePack.
+/// Serializes socket addresses as strings, which is shorter than serde's default MessagePack
+/// encoding.
 mod address_string {
     use std::net::SocketAddr;
 

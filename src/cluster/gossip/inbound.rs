@@ -1,4 +1,4 @@
-//! Streams that other agents open → what they tell, and the answer.
+//! Accepts streams from other agents and responds to their frames.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -28,7 +28,8 @@ use crate::gossip::wire::{
     self, ENCRYPTED_BYTE, FrameError, MemberFilter, StreamFrame, VERSION_BYTE, WireFormatError,
 };
 
-/// Serves streams until `stop`. One beyond the limits is closed at once: its agent comes again.
+/// Serves incoming streams until `stop` is cancelled. Streams over the connection limits are closed
+/// immediately; the peer retries.
 pub(in crate::gossip) async fn serve_streams(
     incoming: IncomingStreams,
     allowed: Arc<[IpNet]>,
@@ -68,14 +69,16 @@ async fn handle_stream(
     match timed.await {
         Ok(Ok(()) | Err(FrameError::Io(_))) | Err(_) => {}
         Ok(Err(FrameError::Version(WireFormatError::UnsupportedVersion(_)))) => {
-            // The other agent learns the version from it, and says to its user what is wrong.
+            // Reply with the local protocol version, so that the peer can report the mismatch to
+            // its user.
             let _ = stream.write_u8(VERSION_BYTE).await;
             lingering_close(stream, LINGER_TIME, &stop).await;
         }
         Ok(Err(error)) => {
             let (source, reason) = (source.ip(), error.to_string());
             let _ = requests.send(PoolRequest::LogRejected { source, reason }).await;
-            // So it learns that it lacks the key.
+            // Reply with an empty frame whose first byte lets the peer detect the encryption
+            // mismatch.
             let first = match error {
                 FrameError::Version(WireFormatError::MissingKey) => VERSION_BYTE,
                 FrameError::Version(WireFormatError::Unencrypted | WireFormatError::WrongKey) => {
@@ -89,7 +92,7 @@ async fn handle_stream(
     }
 }
 
-/// Merges each part as it comes, so that a large state takes no memory here, then answers.
+/// Merges each frame on arrival, so that a large state is never buffered, then sends the response.
 async fn process_frames(
     stream: &mut GossipStream,
     source: SocketAddr,
@@ -114,14 +117,15 @@ async fn process_frames(
             Ok(FrameResponse::Refused(frame) | FrameResponse::Datagrams(frame)) => {
                 return wire::write_frame(stream, &frame, keyring).await;
             }
-            // The pool stops.
+            // The pool is shutting down.
             Err(_) => return Ok(()),
         }
     }
 }
 
 impl PoolDriver {
-    /// Merges a part of another agent's state.
+    /// Handles one frame from another agent: merges its member records, or processes its fallback
+    /// datagram.
     pub(in crate::gossip) fn handle_frame(
         &mut self,
         frame: StreamFrame,
@@ -172,20 +176,20 @@ fn describe_pool(datacenter: &Datacenter) -> String {
     }
 }
 
-/// What the pool says to a part of another agent's state.
+/// The pool's response to an incoming frame.
 pub(in crate::gossip) enum FrameResponse {
-    /// More of it is to come.
+    /// More frames follow, so nothing is sent yet.
     Continue,
-    /// It was the last one; here is the answer.
+    /// The last frame has been merged; respond with this state.
     State(StateMessage),
-    /// It does not count.
+    /// The frame was rejected; the response carries the reason.
     Refused(StreamFrame),
-    /// It carried a datagram of the TCP fallback; this is the response.
+    /// The response to a datagram sent over the TCP fallback.
     Datagrams(StreamFrame),
 }
 
 const METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
 
-/// How long an agent of another version may take to read the answer.
+/// Time allowed for an incompatible agent to read the response before the stream is closed.
 const LINGER_TIME: Duration = Duration::from_secs(1);

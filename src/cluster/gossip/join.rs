@@ -1,4 +1,4 @@
-//! Addresses of agents → this agent in their pool, or why it may not take part.
+//! Joins this agent to a pool, unless another agent has its name or node ID.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,8 @@ use crate::gossip::membership::Claimant;
 use crate::gossip::wire::MemberFilter;
 
 impl PoolDriver {
-    /// Tells an agent of this one, and hears what it knows. The first agent that this one meets hears nothing yet.
+    /// Starts a state exchange to join the agent at `to`. A new agent only pulls the state, and
+    /// announces itself in a second exchange.
     pub(in crate::gossip) fn join(
         &mut self,
         to: SocketAddr,
@@ -21,7 +22,8 @@ impl PoolDriver {
         self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);
     }
 
-    /// Tells those that this agent joins of it, as soon as it may take part.
+    /// Resumes the deferred joins once no identity conflict is pending, or fails them if a conflict
+    /// is confirmed.
     pub(in crate::gossip) fn resume_joins(&mut self) {
         if self.exchanges.deferred_joins.is_empty() || self.membership.is_conflict_pending() {
             return;

@@ -1,4 +1,5 @@
-//! Keys of a pool ⇄ a file in Consul's form, which nobody else may read.
+//! Reads and writes a pool's keyring file, which uses Consul's format and is readable only by its
+//! owner.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +8,7 @@ use fs_err as fs;
 use lictor_base::durable;
 use lictor_base::model::gossip_key::GossipKey;
 
-/// The keys of a file, the first one first; none where there is no file.
+/// Loads the keys, primary key first. Returns an empty list if the file is missing or invalid.
 pub(super) fn load_keys(path: &Path) -> Vec<GossipKey> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,

@@ -1,8 +1,8 @@
-//! Messages between agents ⇄ encrypted ones: AES-GCM with a key that all agents of the pool share.
+//! Encrypts and decrypts gossip messages with AES-GCM, using keys shared by all agents of the pool.
 //!
-//! A sealed message is a nonce, the encrypted bytes and a tag that proves the key. While encryption is introduced, an agent
-//! may accept plain messages too, and send them. While the key changes, it has several: the first encrypts, and all of them
-//! decrypt.
+//! An encrypted message consists of a nonce, the ciphertext and an authentication tag. While
+//! encryption is being enabled, an agent may also accept and send plaintext. During key rotation it
+//! has several keys: the first (primary) key encrypts, and all keys decrypt.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,17 +18,17 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use crate::gossip::key_file;
 use crate::gossip::wire::{ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError};
 
-/// How the messages of a pool are encrypted; clones share the keys.
+/// The encryption keys and settings of a pool. Clones share the keys.
 #[derive(Clone, Default)]
 pub struct Keyring(Option<Arc<KeyringInner>>);
 
 struct KeyringInner {
-    /// At least one.
+    /// Never empty. The first is the primary key.
     keys: ArcSwap<Vec<KeyringEntry>>,
     random: SystemRandom,
     accepts_plain: bool,
     sends_plain: bool,
-    /// Where changes are kept for the next start, if anywhere. Locked while keys change.
+    /// The file in which key changes are persisted, if any. The lock also serializes key changes.
     file: Mutex<Option<PathBuf>>,
 }
 
@@ -41,21 +41,22 @@ struct KeyringEntry {
 impl KeyringEntry {
     fn new(key: &GossipKey) -> Option<Self> {
         let algorithm = if key.as_bytes().len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
-        // Keys have one of these two lengths.
+        // A `GossipKey` is always 16 or 32 bytes long.
         let cipher = UnboundKey::new(algorithm, key.as_bytes()).ok().map(LessSafeKey::new)?;
         Some(Self { secret: key.clone(), cipher: Arc::new(cipher) })
     }
 }
 
 impl Keyring {
-    /// Encrypts with a key. Plain messages are accepted and sent as the two flags say.
+    /// Creates a keyring with one key. The flags control whether plaintext messages are accepted
+    /// and sent.
     #[must_use]
     pub fn new(key: &GossipKey, accepts_plain: bool, sends_plain: bool) -> Self {
         Self::with_file(key, accepts_plain, sends_plain, None)
     }
 
-    /// The same with the keys of a file, if it is there: they were changed while agents ran. Further changes are written to
-    /// it.
+    /// Creates a keyring that persists key changes in `file`. Keys already in the file take
+    /// precedence over `key`, since they result from changes at runtime.
     #[must_use]
     pub fn with_file(
         key: &GossipKey,
@@ -81,13 +82,13 @@ impl Keyring {
         Self(Some(Arc::new(KeyringInner { keys, random, accepts_plain, sends_plain, file })))
     }
 
-    /// Whether messages are encrypted, or may be.
+    /// Returns whether a key is configured, even if plaintext is still allowed.
     #[must_use]
     pub fn has_keys(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Shows or changes the keys. The texts of refusals are Consul's.
+    /// Lists or changes the keys. The error messages match Consul's.
     pub(in crate::gossip) fn execute(&self, operation: &KeyringOperation) -> KeyringReport {
         let Some(encryption) = &self.0 else {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
@@ -126,7 +127,7 @@ impl Keyring {
         KeyringReport { keys: secrets, refusal }
     }
 
-    /// A datagram as it is sent.
+    /// Encrypts an outgoing datagram, or returns it unchanged if this agent sends plaintext.
     pub(in crate::gossip) fn encrypt_datagram(&self, datagram: Vec<u8>) -> Vec<u8> {
         let encrypted = datagram.get(1..).and_then(|rest| self.encrypt_if_enabled(rest));
         match encrypted {
@@ -135,7 +136,7 @@ impl Keyring {
         }
     }
 
-    /// A datagram as it was before it was sealed.
+    /// Decrypts an incoming datagram. A plaintext datagram is returned unchanged, if allowed.
     pub(in crate::gossip) fn decrypt_datagram<'a>(
         &self,
         datagram: &'a [u8],
@@ -149,13 +150,15 @@ impl Keyring {
         }
     }
 
-    /// Seals what follows the version; nothing where messages are sent as they are.
+    /// Encrypts the bytes that follow the version byte. Returns `None` if this agent sends
+    /// plaintext.
     pub(in crate::gossip) fn encrypt_if_enabled(&self, body: &[u8]) -> Option<Vec<u8>> {
         let sends_plain = self.0.as_ref().is_none_or(|encryption| encryption.sends_plain);
         if sends_plain { None } else { self.encrypt_body(body) }
     }
 
-    /// Seals what must not be seen, if there is a key.
+    /// Encrypts `body` even if this agent normally sends plaintext. Returns `None` if there is no
+    /// key.
     pub(in crate::gossip) fn encrypt_body(&self, body: &[u8]) -> Option<Vec<u8>> {
         let encryption = self.0.as_ref()?;
         let mut nonce = [0; NONCE_LEN];
@@ -174,7 +177,7 @@ impl Keyring {
         let encryption = self.0.as_ref().ok_or(WireFormatError::MissingKey)?;
         let (nonce, body) = encrypted.split_first_chunk().ok_or(WireFormatError::WrongKey)?;
         for key in &**encryption.keys.load() {
-            // A key that does not fit leaves nothing of the bytes.
+            // Decrypt a copy, since a failed attempt overwrites the buffer.
             let mut body = body.to_vec();
             let nonce = Nonce::assume_unique_for_key(*nonce);
             if let Ok(plaintext) = key.cipher.open_in_place(nonce, Aad::empty(), &mut body) {
@@ -186,7 +189,7 @@ impl Keyring {
         Err(WireFormatError::WrongKey)
     }
 
-    /// Refuses a plain message where only sealed ones count.
+    /// Returns an error if this agent accepts only encrypted messages.
     pub(in crate::gossip) fn check_plaintext_allowed(&self) -> Result<(), WireFormatError> {
         match &self.0 {
             Some(encryption) if !encryption.accepts_plain => Err(WireFormatError::Unencrypted),
@@ -250,7 +253,8 @@ mod tests {
             for agent in [&one, &persisted, &other] {
                 let report = agent.execute(operation);
                 assert_eq!((report.keys.len(), report.refusal), (count, None), "{operation:?}");
-                // Whoever has carried it out and who has not understand each other.
+                // Agents that have applied the operation can still communicate with those that have
+                // not.
                 for (from, to) in [(&one, &other), (&other, &persisted), (&persisted, &one)] {
                     let datagram = vec![VERSION_BYTE, 1];
                     assert_eq!(

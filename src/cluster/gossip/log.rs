@@ -1,4 +1,4 @@
-//! What happens in the pool → lines of the log. A stranger who sends much gets few lines.
+//! Logs pool events. Repeated messages are suppressed, so that a remote host cannot flood the log.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use lictor_base::model::time::Now;
 
 use crate::gossip::membership::{Claimant, ConflictKind, IdentityConflict};
 
-/// What the log said until now.
+/// Logs pool events, suppressing repeats.
 #[derive(Default)]
 pub(in crate::gossip) struct GossipLogger {
     repeats: RepeatSuppressor<GossipLogSubject>,
@@ -23,7 +23,7 @@ enum GossipLogSubject {
 }
 
 impl GossipLogger {
-    /// Tells of something from another machine that does not count.
+    /// Logs that a message from `source` was rejected.
     pub(in crate::gossip) fn log_rejected(
         &mut self,
         source: IpAddr,
@@ -71,9 +71,9 @@ impl GossipLogger {
         );
     }
 
-    /// Tells which members came, went, or answer no more.
+    /// Logs the members that have joined, left or failed.
     pub(in crate::gossip) fn log_status_changes(before: &[Member], after: &[Member]) {
-        // The first one is this agent, and the others stand in the order of their names.
+        // The first entry is this agent; the rest are sorted by name.
         let before = before.get(1..).unwrap_or_default();
         for member in after.iter().skip(1) {
             let Member { name, address, port, status, .. } = member;
@@ -99,7 +99,8 @@ impl GossipLogger {
     }
 
     fn should_log(&mut self, subject: &GossipLogSubject, now: Now) -> bool {
-        // Those that are not told are only counted: how often a stranger tries is of no interest.
+        // Discard the counts of suppressed messages: how often a remote host retries is not worth
+        // logging.
         let _ = self.repeats.poll(now);
         self.repeats.record(subject, now)
     }

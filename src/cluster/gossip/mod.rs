@@ -1,13 +1,15 @@
-//! The agents of one datacenter × the network → who is alive: Consul's LAN pool.
+//! Tracks which agents of a datacenter are alive, like Consul's LAN gossip pool.
 //!
-//! Agents find each other over any one of them, pass on what they learn, and notice within seconds who does not answer.
-//! [`membership`] decides, without sockets or a clock, and `run.rs` does what it wants done. [`coordinates`] measures.
-//! Datagrams carry probes and news; streams carry whole states, and ask the members that datagrams do not reach.
-//! While UDP is blocked, TCP carries the datagrams too (`fallback.rs`).
+//! An agent can join through any member. Members propagate updates and detect failures within
+//! seconds. [`membership`] holds the state machine, which has no sockets or clock, and `driver.rs`
+//! performs its I/O. [`coordinates`] estimates round-trip times. UDP datagrams carry probes and
+//! updates. TCP streams carry full state exchanges, and liveness checks of members that do not
+//! answer probes. While UDP is blocked, TCP also carries the datagrams (`fallback.rs`).
 //!
-//! The servers of all datacenters form a pool of their own in the same way, Consul's WAN pool.
+//! The servers of all datacenters form a separate pool in the same way, like Consul's WAN pool.
 //!
-//! Messages are encrypted if the agents have a key ([`keyring`]). Limits stand in `model/limits/gossip.rs`.
+//! Messages are encrypted if the agents have a key ([`keyring`]). Limits are defined in
+//! `model/limits/gossip.rs`.
 
 mod pool;
 

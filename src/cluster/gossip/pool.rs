@@ -1,4 +1,4 @@
-//! The pool as the rest of the program uses it.
+//! Provides `GossipPool`, the public handle to a gossip pool.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,30 +33,28 @@ use crate::gossip::timing::GossipTiming;
 use crate::gossip::wire::{StreamFrame, WireUserEvent};
 use crate::gossip::{GossipError, inbound};
 
-/// What the pool has to know.
 #[derive(Clone, Debug)]
 pub struct PoolOptions {
-    /// This agent, with the address and port that others reach its gossip at, and its tags.
+    /// This agent, with its advertised gossip address, port and tags.
     pub local_member: Member,
-    /// Agents of other datacenters are refused. [`Datacenter::all`] is the pool of all servers.
+    /// Agents of other datacenters are rejected. [`Datacenter::all`] selects the WAN pool.
     pub datacenter: Datacenter,
-    /// The networks that other agents may speak from; all, where it is empty.
+    /// Source networks from which gossip is accepted. Empty allows all.
     pub allowed_networks: Vec<IpNet>,
-    /// How often agents speak to each other.
     pub timing: GossipTiming,
-    /// Where the members are remembered for the next start, if anywhere.
+    /// The file in which members are persisted across restarts, if any.
     pub member_file: Option<MemberFile>,
-    /// Whether this agent measures where it is in the network, and tells the others.
+    /// Whether this agent computes and advertises its network coordinate.
     pub has_coordinates: bool,
-    /// How messages are encrypted.
     pub keyring: Keyring,
-    /// For all that is left to chance.
+    /// Seed for the random number generators.
     pub seed: u64,
-    /// The time of the start in milliseconds since 1970, by which this run of the agent is newer than the one before it.
+    /// The start time in milliseconds since the Unix epoch, which makes this run of the agent
+    /// supersede earlier runs.
     pub generation: u64,
 }
 
-/// The pool of agents; clones are the same one.
+/// A handle to a gossip pool. Clones refer to the same pool.
 #[derive(Clone)]
 pub struct GossipPool {
     requests: mpsc::Sender<PoolRequest>,
@@ -66,25 +64,26 @@ pub struct GossipPool {
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
-    /// This agent, as it presents itself.
+    /// The identity and datacenter that this agent sends in keyring requests.
     local: (MemberIdentity, Datacenter),
     tasks: TaskTracker,
 }
 
-/// How a join went.
 #[derive(Debug, Default)]
 pub struct JoinOutcome {
-    /// Agents that answered. This agent's own address may be among those that were asked, and counts like others.
+    /// The agents that responded. This includes the local agent if its own address was among the
+    /// join addresses.
     pub joined: Vec<NodeName>,
-    /// Why the others did not.
+    /// One error for each address that could not be joined.
     pub errors: Vec<GossipError>,
 }
 
 impl GossipPool {
-    /// Starts a pool of this agent alone, which others can join. It ends with `stop`. To be called on a Tokio runtime.
+    /// Starts a pool whose only member is this agent. It runs until `stop` is cancelled. Must be
+    /// called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`GossipError::TagsTooLong`].
+    /// Returns [`GossipError::TagsTooLong`] if the tags exceed the size limit.
     pub fn start(
         options: &PoolOptions,
         sockets: PoolSockets,
@@ -152,34 +151,35 @@ impl GossipPool {
         })
     }
 
-    /// All members whatever their status, this agent first. Wakes the receiver when they change.
+    /// Returns a watch on the list of all members of any status, this agent first.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Vec<Member>>> {
         self.members.clone()
     }
 
-    /// The members to which UDP is blocked, if any. Wakes the receiver when they change.
+    /// Returns a watch on the members to which UDP is blocked, if any.
     #[must_use]
     pub fn blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
         self.blocked_udp.clone()
     }
 
-    /// Where this agent is in the network, as far as it has measured.
+    /// Returns this agent's current network coordinate.
     #[must_use]
     pub fn coordinate(&self) -> Coordinate {
         self.coordinates.borrow().local
     }
 
-    /// Where the members are that answered this agent's probes; only in the pool of all datacenters.
+    /// Returns the coordinates of the members that have answered this agent's probes. Empty except
+    /// in the WAN pool.
     #[must_use]
     pub fn peer_coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
         self.coordinates.borrow().peers.clone()
     }
 
-    /// Where a machine of this name is now.
+    /// Resolves a host name to socket addresses.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the error of the system resolver.
     pub async fn resolve_host(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.dialer.resolve_host(host, port).await
     }
@@ -202,19 +202,19 @@ impl GossipPool {
         outcome
     }
 
-    /// Replaces what this agent says of itself.
+    /// Replaces this agent's tags.
     ///
     /// # Errors
-    /// [`GossipError::TagsTooLong`] and [`GossipError::Left`].
+    /// Returns [`GossipError::TagsTooLong`] or [`GossipError::Left`].
     pub async fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), GossipError> {
         validate_tags(&tags)?;
         self.requests.send(PoolRequest::SetTags(tags)).await.map_err(|_| GossipError::Left)
     }
 
-    /// Fires a user event for all agents that are in the pool now, and returns the Lamport time that it got.
+    /// Broadcasts a user event to the current members, and returns its Lamport time.
     ///
     /// # Errors
-    /// [`GossipError::Left`].
+    /// Returns [`GossipError::Left`] if this agent has left the pool.
     pub async fn fire_event(&self, event: &UserEvent) -> Result<u64, GossipError> {
         let (reply, response) = oneshot::channel();
         let _ = self
@@ -224,8 +224,8 @@ impl GossipPool {
         response.await.unwrap_or(Err(GossipError::Left))
     }
 
-    /// Waits for the next user event of another agent; nothing once the pool has stopped. Each event comes once,
-    /// whichever clone asks.
+    /// Waits for the next user event from another agent. Returns `None` once the pool has stopped.
+    /// Each event is delivered to only one clone of this handle.
     pub async fn next_event(&self) -> Option<UserEvent> {
         let mut events = self.events.lock().await;
         loop {
@@ -237,8 +237,8 @@ impl GossipPool {
         }
     }
 
-    /// Has all members that are there list or change their keys, this agent first. Without encryption only this one is
-    /// asked: nothing could be kept secret.
+    /// Runs a keyring operation on all live members, this agent first. Without encryption it runs
+    /// only locally, since keys cannot be sent securely.
     pub async fn execute_keyring_op(
         &self,
         operation: &KeyringOperation,
@@ -256,7 +256,7 @@ impl GossipPool {
         responses
     }
 
-    /// Lists or changes this agent's own keys.
+    /// Runs a keyring operation on this agent only.
     #[must_use]
     pub fn execute_local_keyring_op(&self, operation: &KeyringOperation) -> MemberKeyringReport {
         MemberKeyringReport {
@@ -282,18 +282,20 @@ impl GossipPool {
         MemberKeyringReport { node: member.name, report: report.unwrap_or_else(failed) }
     }
 
-    /// Leaves the pool: says so, waits up to 3 s until others have heard it, and is silent from then on.
+    /// Leaves the pool: announces the leave, waits up to 3 s for acknowledgements, then stops
+    /// gossiping.
     pub async fn leave(&self) {
         let (reply, response) = oneshot::channel();
         let _ = self.requests.send(PoolRequest::Leave(reply)).await;
-        // No answer means that it has left before.
+        // A dropped sender means that the agent has already left.
         let _ = response.await;
     }
 
-    /// Has a failed member count as one that left; pruned, it vanishes from all lists.
+    /// Marks a failed member as left. If `is_pruned` is set, also removes it from all member lists.
     ///
     /// # Errors
-    /// [`GossipError::UnknownMember`], [`GossipError::Alive`] and [`GossipError::Left`].
+    /// Returns [`GossipError::UnknownMember`], [`GossipError::MemberAlive`] or
+    /// [`GossipError::Left`].
     pub async fn force_leave(&self, name: &NodeName, is_pruned: bool) -> Result<(), GossipError> {
         let (reply, response) = oneshot::channel();
         let _ = self
@@ -303,9 +305,11 @@ impl GossipPool {
         response.await.unwrap_or(Err(GossipError::Left))
     }
 
-    /// Probes a member at once, out of turn: a connection to it broke. The list of members tells the result.
+    /// Probes a member immediately, e.g. because a connection to it broke. The result appears in
+    /// the member list.
     pub fn probe(&self, name: &NodeName) {
-        // Where so much is to be done that it is lost, the member's turn comes soon anyway.
+        // If the queue is full, drop the request: the regular probe cycle reaches the member soon
+        // anyway.
         let _ = self.requests.try_send(PoolRequest::Probe(name.clone()));
     }
 
@@ -315,7 +319,7 @@ impl GossipPool {
     }
 }
 
-/// Whether an agent may speak from an address.
+/// Returns whether gossip is accepted from `source`. An empty list allows all addresses.
 pub(in crate::gossip) fn is_source_allowed(allowed: &[IpNet], source: IpAddr) -> bool {
     allowed.is_empty() || allowed.iter().any(|network| network.contains(&source.to_canonical()))
 }
@@ -325,8 +329,8 @@ fn validate_tags(tags: &BTreeMap<String, String>) -> Result<(), GossipError> {
     if MEMBER_TAGS_BYTES_MAX < bytes { Err(GossipError::TagsTooLong(bytes)) } else { Ok(()) }
 }
 
-/// Members that are asked about keys at one time.
+/// Maximum number of concurrent keyring requests to other members.
 const KEYRING_CONCURRENCY: usize = 32;
 
-/// Requests that may wait for the pool's task.
+/// Capacity of the pool task's request queue.
 const REQUESTS_MAX: usize = 256;

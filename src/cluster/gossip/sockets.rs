@@ -1,4 +1,4 @@
-//! What the messages of a pool travel on: the sockets of the system, or those of a simulated network.
+//! Abstracts the pool's transport, so that it can run on system sockets or on a simulated network.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,64 +15,64 @@ use tokio::time::timeout;
 
 use crate::outbound;
 
-/// Sockets on one port, bound and silent.
+/// The bound UDP and TCP sockets of a pool, which share one port.
 pub struct PoolSockets {
-    /// For probes and news.
+    /// Carries probes and broadcasts.
     pub(in crate::gossip) datagrams: Box<dyn DatagramSocket>,
-    /// For states that others send.
+    /// Accepts streams from other agents.
     pub(in crate::gossip) incoming: IncomingStreams,
-    /// For states that are sent to others.
+    /// Opens streams to other agents.
     pub(in crate::gossip) dialer: Arc<dyn StreamDialer>,
     port: Option<u16>,
 }
 
-/// Sends and takes datagrams.
 pub trait DatagramSocket: Send + Sync {
-    /// Waits until a datagram has arrived. Only the last task that asked is woken.
+    /// Polls for a received datagram. Only the waker from the most recent call is woken.
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()>;
 
-    /// Takes a datagram that has arrived.
+    /// Receives a datagram without blocking.
     ///
     /// # Errors
-    /// Where none has; also what befell one that was sent.
+    /// Returns an error if no datagram is pending, or if an earlier send failed.
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
 
-    /// Sends one, or loses it.
+    /// Sends a datagram on a best-effort basis.
     fn send(&self, datagram: &[u8], to: SocketAddr);
 }
 
-/// A connection on which two agents exchange states.
+/// A connection on which two agents exchange state.
 pub type GossipStream = Box<dyn ByteStream>;
 
-/// What other machines are asked for: a stream that is about to open, or why it does not.
+/// A boxed future for a network operation, such as opening a stream.
 pub type IoFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// Where other agents open streams to this one.
+/// Accepts streams from other agents.
 pub trait StreamListener: Send + Sync {
-    /// Waits for the next one, and says who opened it.
+    /// Waits for the next stream, and returns it with the peer's address.
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)>;
 }
 
 pub trait StreamDialer: Send + Sync {
-    /// Where a machine of this name is now, or of this address.
+    /// Resolves a host name or IP address to socket addresses.
     fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>>;
 
-    /// Opens a stream, and waits for as long as the system does.
+    /// Opens a stream. Only the operating system's connect timeout applies.
     fn dial(&self, to: SocketAddr) -> IoFuture<'_, GossipStream>;
 
-    /// Whether a machine says that nothing takes datagrams on a port of it.
+    /// Returns whether the remote host reports the UDP port as closed.
     fn is_udp_port_closed(&self, to: SocketAddr)
     -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
 }
 
 impl PoolSockets {
-    /// Those of the system, bound to one port.
+    /// Wraps a UDP socket and a TCP listener that are bound to the same port.
     #[must_use]
     pub fn new(udp: UdpSocket, tcp: TcpListener) -> Self {
         Self::per_family(vec![udp], TcpListeners::new(vec![tcp]))
     }
 
-    /// Sockets of the system on one port, at most one of each kind per address family.
+    /// Wraps system sockets bound to the same port, at most one UDP socket and one TCP listener per
+    /// address family.
     #[must_use]
     pub fn per_family(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
@@ -83,7 +83,7 @@ impl PoolSockets {
         Self::from_parts(Box::new(udp), Box::new(tcp), Arc::new(dialer), port)
     }
 
-    /// Any that do the same.
+    /// Builds the transport from custom implementations, such as a simulated network.
     #[must_use]
     pub fn from_parts(
         datagrams: Box<dyn DatagramSocket>,
@@ -94,7 +94,7 @@ impl PoolSockets {
         Self { datagrams, incoming: IncomingStreams(listener), dialer, port }
     }
 
-    /// The port that others reach.
+    /// Returns the port on which the pool listens.
     #[must_use]
     pub fn port(&self) -> Option<u16> {
         self.port
@@ -111,7 +111,7 @@ impl DatagramSocket for UdpSocket {
     }
 
     fn send(&self, datagram: &[u8], to: SocketAddr) {
-        // One that cannot be sent is lost, as others are.
+        // Treat a send error as packet loss.
         let _ = self.try_send_to(datagram, to);
     }
 }
@@ -155,7 +155,7 @@ impl StreamListener for TcpListeners {
     }
 }
 
-/// Streams that others open, as all servers of streams take them.
+/// Adapts a `StreamListener` to the `Accept` trait of the shared accept loop.
 pub(in crate::gossip) struct IncomingStreams(Box<dyn StreamListener>);
 
 impl Accept for IncomingStreams {
@@ -167,9 +167,9 @@ impl Accept for IncomingStreams {
     }
 }
 
-/// The sockets of the system.
+/// Opens streams using the operating system's sockets.
 struct SystemDialer {
-    /// The address that the pool listens on. It has several only if they are wildcards.
+    /// The pool's bind address. Several addresses are bound only if they are all wildcards.
     bound: Option<IpAddr>,
 }
 
@@ -192,18 +192,18 @@ impl StreamDialer for SystemDialer {
     }
 }
 
-/// Asks for the message "port unreachable" of ICMP.
+/// Tests whether a UDP port is closed by provoking an ICMP "port unreachable" error.
 async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
     let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
-    // Agents ignore an empty datagram.
+    // Agents ignore empty datagrams.
     socket.send(&[]).await?;
     let received = timeout(UNREACHABLE_WAIT, socket.recv(&mut [0])).await;
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     Ok(received.is_ok_and(|result| result.is_err_and(is_refused)))
 }
 
-/// How long a machine may take to say that a port is closed.
+/// Time to wait for an ICMP "port unreachable" error.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

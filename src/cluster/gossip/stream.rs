@@ -1,4 +1,4 @@
-//! An agent's address × what is known here → what is known there, over a stream.
+//! Implements the client side of state exchanges and keyring requests over a stream.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::sockets::{GossipStream, StreamDialer};
 use crate::gossip::wire::{self, FrameError, MemberFilter, MemberRecord, StreamFrame};
 
-/// What one agent tells another, before it is divided into frames.
+/// One side of a state exchange, before it is split into frames.
 #[derive(Clone, Debug)]
 pub(in crate::gossip) struct StateMessage {
     pub(in crate::gossip) sender: MemberIdentity,
@@ -23,7 +23,6 @@ pub(in crate::gossip) struct StateMessage {
     pub(in crate::gossip) records: Vec<MemberRecord>,
 }
 
-/// Why an agent did not answer.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::gossip) enum ExchangeError {
     #[error("no agent listens there")]
@@ -38,12 +37,12 @@ pub(in crate::gossip) enum ExchangeError {
     Frame(#[from] FrameError),
     #[error("it sent more members than an agent can know")]
     TooManyMembers,
-    /// The words of the other agent.
+    /// The remote agent rejected the request with this message.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Tells an agent what is known here; who it is, and what it knows.
+/// Sends `message` to the agent at `to`, and returns that agent's identity and member records.
 pub(in crate::gossip) async fn exchange_state(
     to: SocketAddr,
     message: StateMessage,
@@ -60,7 +59,8 @@ pub(in crate::gossip) async fn exchange_state(
     });
     match result.await.unwrap_or(Err(ExchangeError::TimedOut)) {
         Err(ExchangeError::Connect(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            // A firewall may refuse streams to an agent that is well: both ports have to be closed.
+            // A firewall may reject TCP to a healthy agent, so the agent is considered gone only if
+            // its UDP port is closed too.
             Err(if dialer.is_udp_port_closed(to).await {
                 ExchangeError::Closed
             } else {
@@ -71,7 +71,7 @@ pub(in crate::gossip) async fn exchange_state(
     }
 }
 
-/// Has an agent list or change its keys.
+/// Sends a keyring operation to another agent, and returns its report.
 pub(in crate::gossip) async fn send_keyring_request(
     to: SocketAddr,
     frame: StreamFrame,
@@ -89,7 +89,7 @@ pub(in crate::gossip) async fn send_keyring_request(
     result.await.unwrap_or(Err(ExchangeError::TimedOut))
 }
 
-/// Sends a statement in as many frames as it takes.
+/// Writes a state message, split into as many frames as needed.
 pub(in crate::gossip) async fn write_state(
     stream: &mut GossipStream,
     message: StateMessage,
@@ -130,9 +130,10 @@ async fn read_state(
     }
 }
 
-/// How long a machine may take to accept a connection. The system asks a silent one ever more seldom: a new connection
-/// finds it sooner once it is back.
+/// Connect timeout. The kernel retransmits SYNs with increasing backoff, so a fresh connection
+/// reaches a recovered host sooner.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Members of one frame: even those with the longest names and tags fit.
+/// Number of member records per frame, chosen so that they fit even with the longest names and
+/// tags.
 const RECORDS_PER_FRAME: usize = 48;

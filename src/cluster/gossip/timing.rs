@@ -1,25 +1,27 @@
-//! How often agents speak to each other, and how long they wait.
+//! Defines the intervals and timeouts of the gossip protocol.
 
 use std::time::Duration;
 
-/// The rhythm of a pool. The default suits one network of up to some thousand agents.
+/// The intervals and timeouts of a pool. The defaults suit a LAN of up to a few thousand agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipTiming {
-    /// Time between two probes of this agent; each goes to another member.
+    /// Interval between this agent's probes. Each probe targets a different member.
     pub probe_period: Duration,
-    /// How long a probe waits until other members are asked to try. Less than half of `probe_period`.
+    /// Time to wait for an ack before probing indirectly through other members. Must be less than
+    /// half of `probe_period`.
     pub probe_timeout: Duration,
-    /// How long a member that does not answer may prove that it is alive.
+    /// Time that a suspected member has to refute the suspicion.
     pub suspicion_timeout: Duration,
-    /// Time between two rounds in which news is passed on.
+    /// Interval between gossip rounds, which propagate updates.
     pub gossip_period: Duration,
-    /// Time between two exchanges of all that is known with any member. It grows with the pool.
+    /// Base interval between full state syncs with a random member. The actual interval grows with
+    /// the pool size.
     pub sync_period: Duration,
-    /// Time between two attempts to reach failed members again.
+    /// Interval between attempts to reach failed members.
     pub reconnect_period: Duration,
-    /// How long failed members are kept and tried again (Consul's `reconnect_timeout`).
+    /// How long failed members are retained and retried (Consul's `reconnect_timeout`).
     pub failed_retention: Duration,
-    /// How long members that left are kept.
+    /// How long members that have left are retained.
     pub left_retention: Duration,
 }
 
@@ -39,7 +41,7 @@ impl Default for GossipTiming {
 }
 
 impl GossipTiming {
-    /// The rhythm between datacenters, where answers take longer.
+    /// Returns the timing for the WAN pool, which has higher latency.
     #[must_use]
     pub fn wan() -> Self {
         Self {

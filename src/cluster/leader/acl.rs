@@ -1,4 +1,5 @@
-//! What a cluster's tokens need of its leader: the first one, and the end of those that have expired.
+//! Implements the leader's ACL tasks: creating the initial management token and deleting expired
+//! tokens.
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
@@ -8,7 +9,8 @@ use lictor_state::acl::stored::{AclToken, INITIAL_MANAGEMENT_DESCRIPTION, Secret
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::{Command, View};
 
-/// Stores the management token that the configuration states, unless it is there. `accessor` is for a new one.
+/// Returns a command that creates the configured management token with ID `accessor`, or `None` if
+/// the token already exists.
 #[must_use]
 pub fn create_initial_management_token(
     view: &View,
@@ -31,7 +33,7 @@ pub fn create_initial_management_token(
     })
 }
 
-/// Deletes the tokens that open nothing any more.
+/// Returns commands that delete all expired tokens.
 #[must_use]
 pub fn delete_expired_tokens(view: &View, now: Now) -> Vec<Command> {
     let tokens = view.acl_tokens();

@@ -1,12 +1,12 @@
-//! View → the autopilot's first settings, where there are none.
+//! Initializes the autopilot configuration in the catalog.
 
 use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::catalog::{Command, View};
 
-/// What to propose so that the catalog has settings: those of the leader's configuration, unless an operator or
-/// another leader was first.
+/// Returns a command that stores the leader's configured autopilot settings, or `None` if an
+/// operator or an earlier leader has already stored settings.
 #[must_use = "there are no settings until the Command is proposed"]
 pub fn init_autopilot_config(view: &View, configured: &AutopilotConfig) -> Option<Command> {
     if view.autopilot().is_some() {

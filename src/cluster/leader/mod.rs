@@ -1,12 +1,14 @@
-//! `View × Members × Now → Commands` and changes of the servers: what the leader does by itself. Pure.
+//! Computes the leader's background work as pure functions of the catalog, the gossip members and
+//! the time. The results are commands and changes to the set of servers.
 //!
-//! Invariants
-//! - The leader owns a node's `serfHealth` and its service `consul`, nothing else: what a machine is
-//!   (UUID, addresses, metadata) its agent says, so the two never undo each other's writes. Only a node
-//!   that nobody registered yet, or whose name somebody else took over, is written here.
-//! - What already agrees costs no Command.
+//! Invariants:
+//! - The leader owns only a node's `serfHealth` check and its `consul` service. The node's agent
+//!   owns its attributes (ID, addresses, metadata), so the two never undo each other's writes. The
+//!   leader writes attributes only for a node that is not registered yet, or whose name another
+//!   node has taken over.
+//! - No command is produced for state that is already up to date.
 //!
-//! Deliberately absent: tokio, clocks, and the sending of what is returned.
+//! This module does not use tokio or clocks, and the caller proposes the returned commands.
 
 mod reconcile;
 
@@ -39,7 +41,7 @@ pub use self::sessions::SessionTimers;
 pub use self::staging::StagedRestoreReaper;
 pub use self::tombstones::{SAMPLE_INTERVAL, TombstoneReaper};
 
-/// Whether a member is of this datacenter. One that does not say is taken for a local one.
+/// Returns whether a member belongs to `datacenter`. A member without a `dc` tag is assumed to.
 fn is_in_datacenter(member: &Member, datacenter: &Datacenter) -> bool {
     member.tags.get("dc").is_none_or(|dc| dc.to_lowercase() == datacenter.folded())
 }

@@ -1,19 +1,20 @@
-//! Views over time → the restore that nobody goes on with, to be forgotten: who restored went away in the middle.
+//! Aborts a staged snapshot restore whose client has stopped uploading parts.
 
 use lictor_base::model::limits::STAGED_RESTORE_IDLE_MAX;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::AbortRestore;
 use lictor_state::catalog::{Command, View};
 
-/// Remembers since when a restore has been where it is.
+/// Tracks the progress of a staged snapshot restore, in order to abort it if it stalls.
 #[derive(Debug, Default)]
 pub struct StagedRestoreReaper {
-    /// Which restore, how many parts it had, and since when.
+    /// The restore's ID, its part count, and when that count was first seen.
     last_progress: Option<(String, u32, Now)>,
 }
 
 impl StagedRestoreReaper {
-    /// Looks; what to propose, if a restore got no further part for [`STAGED_RESTORE_IDLE_MAX`].
+    /// Returns a command that aborts the staged restore if it has received no part for
+    /// [`STAGED_RESTORE_IDLE_MAX`].
     #[must_use = "nothing is forgotten until the Command is proposed"]
     pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.staged_restore() else {

@@ -1,7 +1,7 @@
-//! File `cluster` of a data dir ⇄ the cluster that the server belongs to.
+//! Persists the cluster ID in the file `cluster` of the data dir.
 //!
-//! A cluster is called after the server that founded it, by that server's number in Raft. A server learns it from the
-//! first message of its cluster, and refuses messages of any other one from then on.
+//! The cluster ID is the Raft ID of the server that bootstrapped the cluster. A server learns it
+//! from the first message it receives, and then rejects messages from other clusters.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,21 +13,22 @@ use lictor_base::supervise::spawn_blocking;
 
 use crate::raft::data_dir::{random_node_id, write_file_atomic};
 
-/// The cluster of a server, once it has one.
+/// Stores the ID of the cluster that this server belongs to, once it is known.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ClusterIdStore {
     id: Arc<OnceLock<u64>>,
-    /// Held while the file is written.
+    /// Serializes writes to the cluster ID file.
     write_lock: Arc<Mutex<()>>,
-    /// Where the file is; without a data dir the process remembers the cluster.
+    /// `None` if the cluster ID is kept only in memory.
     data_dir: Option<PathBuf>,
 }
 
 impl ClusterIdStore {
-    /// Reads the file. A damaged one counts as missing: the next message of the cluster writes it anew.
+    /// Reads the cluster ID file. A corrupt file is treated as missing, and is rewritten when the
+    /// next message from the cluster arrives.
     ///
     /// # Errors
-    /// The file system's.
+    /// Returns an error if the file cannot be read.
     pub(in crate::raft) fn open(data_dir: PathBuf) -> io::Result<Self> {
         let id: Option<u64> = match fs::read_to_string(data_dir.join(CLUSTER_ID_FILE)) {
             Ok(text) => text.trim().parse().ok(),
@@ -38,24 +39,26 @@ impl ClusterIdStore {
         Ok(Self { id, write_lock: Arc::default(), data_dir: Some(data_dir) })
     }
 
-    /// Makes the server of a data dir the founder of a new cluster, which no server of its old one belongs to.
+    /// Writes a new random cluster ID, which separates this server from the servers of its old
+    /// cluster.
     ///
     /// # Errors
-    /// The file system's.
+    /// Returns an error if the file cannot be written.
     pub(in crate::raft) fn regenerate(data_dir: &Path) -> io::Result<()> {
         write_file_atomic(data_dir, CLUSTER_ID_FILE, &random_node_id().to_string())
     }
 
-    /// The cluster, if the server belongs to one.
     pub(in crate::raft) fn id(&self) -> Option<u64> {
         self.id.get().copied()
     }
 
-    /// Makes a server that belongs to no cluster a member of this one, durably. Returns the cluster that the server
-    /// belongs to. Goes on when its caller leaves: a candidate waits less long than a slow disk takes.
+    /// Returns the stored cluster ID, first persisting `cluster` if there is none.
+    ///
+    /// The write completes even if the caller is cancelled, because a slow disk can take longer
+    /// than a candidate waits for a vote.
     ///
     /// # Errors
-    /// The file system's.
+    /// Returns an error if the file cannot be written.
     pub(in crate::raft) async fn get_or_persist(&self, cluster: u64) -> io::Result<u64> {
         if let Some(id) = self.id() {
             return Ok(id);
@@ -75,7 +78,6 @@ impl ClusterIdStore {
     }
 }
 
-/// The name of the file.
 const CLUSTER_ID_FILE: &str = "cluster";
 
 #[cfg(test)]
@@ -97,7 +99,8 @@ mod tests {
         assert_eq!(open().id(), None);
     }
 
-    /// Calls of a candidate end after 300 ms, and each would begin anew.
+    /// Vote requests time out after 300 ms, so on a slow disk a write that was cancelled with its
+    /// request would never complete.
     #[tokio::test]
     async fn cluster_id_is_persisted_after_caller_cancels() {
         let dir = tempfile::tempdir().unwrap();

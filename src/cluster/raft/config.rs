@@ -1,21 +1,22 @@
-//! openraft's settings, and the times that follow from them.
+//! Defines the openraft configuration and the heartbeat and election timeouts.
 
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// How slow the network and the disks of the servers are: heartbeats and elections take so many times as long as on a
-/// fast network, from 1 to [`RaftTiming::MAX`].
+/// A multiplier, from 1 to 10, that scales heartbeat and election timeouts for slow networks and
+/// disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) struct RaftTiming(u32);
 
 impl RaftTiming {
     const MULTIPLIER_MAX: u32 = 10;
 
-    /// The paces that are chosen by measurement: few, so that the pace seldom changes.
+    /// The multipliers that latency measurements can select. There are only a few, so that the
+    /// timing rarely changes.
     const STEPS: [Self; 5] = [Self(1), Self(2), Self(4), Self(7), Self(Self::MULTIPLIER_MAX)];
 
-    /// The pace of this factor, or the nearest that there is.
+    /// Creates a timing from `multiplier`, clamped to the valid range.
     pub(in crate::raft) fn new(multiplier: u32) -> Self {
         Self(multiplier.clamp(1, Self::MULTIPLIER_MAX))
     }
@@ -24,8 +25,10 @@ impl RaftTiming {
         self.0
     }
 
-    /// The first step at which a leader outlives round trips and writes to disk that take so long: a heartbeat is
-    /// answered before the next one is due, and a vote, which waits for the write before it and for its own, in time.
+    /// Returns the fastest timing that keeps a leader stable at the given network and disk latency.
+    ///
+    /// A heartbeat must be answered before the next one is due. A vote, which waits for the
+    /// preceding disk write and then its own, must be answered within the election timeout.
     pub(in crate::raft) fn for_latency(round_trip: Duration, write_latency: Duration) -> Self {
         let is_enough = |timing: &Self| {
             round_trip.mul_f64(1.1) + NETWORK_MARGIN <= timing.heartbeat_interval()
@@ -34,23 +37,24 @@ impl RaftTiming {
         Self::STEPS.into_iter().find(is_enough).unwrap_or(Self(Self::MULTIPLIER_MAX))
     }
 
-    /// Time between a leader's heartbeats, and for an answer to one.
+    /// Returns the interval between heartbeats, which is also their response timeout.
     pub(in crate::raft) fn heartbeat_interval(self) -> Duration {
         HEARTBEAT_INTERVAL * self.0
     }
 
-    /// Shortest silence that starts an election: well above a slow sync.
+    /// Returns the minimum election timeout, which is well above the duration of a slow sync.
     pub(in crate::raft) fn election_timeout_min(self) -> Duration {
         ELECTION_TIMEOUT_MIN * self.0
     }
 
-    /// Longest silence that starts an election. For so long servers refuse their votes after they heard a leader.
+    /// Returns the maximum election timeout. Servers also refuse to vote for this long after
+    /// contact with a leader.
     pub(in crate::raft) fn election_timeout_max(self) -> Duration {
         LEADER_LEASE * self.0
     }
 }
 
-/// openraft's settings; what is not named is as openraft has it.
+/// Builds the openraft configuration for `timing`.
 pub(in crate::raft) fn openraft_config(
     timing: RaftTiming,
 ) -> Result<Config, openraft::ConfigError> {
@@ -59,19 +63,25 @@ pub(in crate::raft) fn openraft_config(
         heartbeat_interval: to_millis(timing.heartbeat_interval()),
         election_timeout_min: to_millis(timing.election_timeout_min()),
         election_timeout_max: to_millis(timing.election_timeout_max()),
-        // The start begins the first election itself where it can; `run` allows the others after it.
+        // Startup triggers the first election explicitly if it can. `enable_elections` allows
+        // timeout-driven elections afterwards.
         enable_elect: false,
-        // Without it, a peer that was cut off brings down a healthy leader when it returns.
+        // Without pre-vote, a server that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
-        // A leader that reaches only one voter must not keep the others from electing (openraft#2080).
+        // A leader that can reach only one voter must not prevent the others from electing a new
+        // leader (openraft#2080).
         quorum_loss_probe_interval: Some(to_millis(2 * timing.election_timeout_max())),
-        // A restarted leader would resume with a state that may be older than what it showed before.
+        // A restarted leader could otherwise resume with older state than it served before the
+        // restart.
         enable_leader_restore: Some(false),
-        // "Saving a state" is a sync of the mirror: the keeper knows when.
+        // Building a snapshot syncs the on-disk catalog, and `MirrorWriter` decides when to do
+        // that.
         snapshot_policy: SnapshotPolicy::Never,
-        // `node/retention` says what the log forgets: openraft counts entries, and not their bytes.
+        // `node::retention` decides when to purge the log, because openraft counts entries rather
+        // than bytes.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // What waits is bounded by bytes before it comes here; these only bound the number.
+        // Pending commands are limited by size before they reach openraft. These settings limit
+        // only their number.
         api_channel_size: Some(4_096),
         notification_channel_size: Some(4_096),
         max_append_entries: Some(1_024),
@@ -84,17 +94,17 @@ fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long a leader may answer reads by itself after it sent what a quorum answered. Every server refuses its vote for at
-/// least as long after it heard a leader, whatever its pace; so nobody has to know the pace of another server.
+/// How long a leader may serve reads locally after sending a request that a quorum acknowledged.
+///
+/// Every server refuses to vote for at least this long after contact with a leader, regardless of
+/// its timing multiplier. The leader therefore does not need to know the other servers' timing.
 pub(in crate::raft) const LEADER_LEASE: Duration = Duration::from_millis(500);
 
-/// [`RaftTiming::heartbeat_interval`] on a fast network.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// [`RaftTiming::election_timeout_min`] on a fast network.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
-/// What a heartbeat takes besides the round trip.
+/// Allowance for heartbeat overhead on top of the round-trip time.
 const NETWORK_MARGIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -1,22 +1,24 @@
-//! A folder of a database → a new one in its place, whole or not at all.
+//! Replaces a database directory atomically.
 //!
-//! The new one is written beside it as `NAME.new`. Then the old one is renamed to `NAME.old` and the new one to `NAME`;
-//! a start that finds no `NAME` does the second renaming, and removes whatever else is left. The first one has no old
-//! one to replace.
+//! The replacement is written to `NAME.new`. Then the old directory, if any, is renamed to
+//! `NAME.old`, and the new one to `NAME`. If startup finds no `NAME`, it completes the second
+//! rename. It then removes any leftovers.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
 
-/// Where a replacement for the folder `path` is written. What an earlier one left there is gone.
+/// Returns the path at which to write a replacement for `path`, after removing any leftover from an
+/// earlier attempt.
 pub(in crate::raft) fn prepare(path: &Path) -> io::Result<PathBuf> {
     let new = sibling_path(path, "new");
     remove_dir_if_exists(&new)?;
     Ok(new)
 }
 
-/// Puts the replacement in place, durably. Nobody may have a file of either open, and all of the new one must be durable.
+/// Durably moves the replacement to `path`. The replacement must be fully synced, and no file in
+/// either directory may be open.
 pub(in crate::raft) fn commit(path: &Path) -> io::Result<()> {
     let old = sibling_path(path, "old");
     remove_dir_if_exists(&old)?;
@@ -30,7 +32,8 @@ pub(in crate::raft) fn commit(path: &Path) -> io::Result<()> {
     remove_dir_if_exists(&old)
 }
 
-/// Completes or undoes a replacement that a crash interrupted. Call it before the folder is opened.
+/// Completes or rolls back a replacement that a crash interrupted. Must be called before the
+/// directory is opened.
 pub(in crate::raft) fn recover(path: &Path) -> io::Result<()> {
     let (new, old) = (sibling_path(path, "new"), sibling_path(path, "old"));
     if !path.exists() && old.exists() {
@@ -58,7 +61,8 @@ fn remove_dir_if_exists(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// What is in `state` after a start that finds these folders, and what is beside it.
+    /// Creates the `found` directories and runs `recover`. `expected` lists each remaining
+    /// directory with its original name.
     #[track_caller]
     fn check_recovery(found: &[&str], expected: &[(&str, &str)]) {
         let dir = tempfile::tempdir().unwrap();

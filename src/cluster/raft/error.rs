@@ -1,4 +1,4 @@
-//! What can be wrong with a data dir, each with what to do about it.
+//! Defines the errors of Raft startup and storage, with recovery advice for the operator.
 
 use std::any::Any;
 use std::error::Error;
@@ -10,17 +10,16 @@ use crate::raft::health::is_storage_full;
 use crate::raft::log::entry::EntryDecodeError;
 use crate::raft::watermark::WatermarkError;
 
-/// Why a server cannot take part.
+/// An error that prevents a Raft node from starting or from stopping cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftNodeError {
-    /// Another process writes there.
     #[error(
         "the data dir `{}` is owned by another process (pid {pid}): stop that one, or choose another `-data-dir`",
         path.display()
     )]
     Locked {
         path: PathBuf,
-        /// What the owner wrote into the lock file.
+        /// The PID that the lock holder wrote to the lock file.
         pid: String,
     },
     #[error(
@@ -29,71 +28,54 @@ pub enum RaftNodeError {
         .0.display()
     )]
     ConsulDataDir(PathBuf),
-    /// Written by a newer version.
     #[error(
         "the data dir `{}` has format {found}, this version knows formats up to {supported}: \
          start the newer version that wrote it, or choose an empty `-data-dir`",
         path.display()
     )]
     NewerFormat { path: PathBuf, found: u64, supported: u64 },
-    /// Its format cannot be told.
+    /// The `format` file is missing or unreadable.
     #[error(
         "`{}` does not say which format the data dir has: it is damaged, or this is no data dir of lictor; \
          choose an empty `-data-dir`, or put the file back from a backup",
         .0.display()
     )]
     InvalidFormat(PathBuf),
-    /// The file system refuses.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The system gives no thread for the log.
     #[error("cannot start the log's thread")]
     SpawnThread(#[source] io::Error),
-    /// The mirror does not take the last changes.
+    /// The final changes could not be written to the on-disk catalog.
     #[error("cannot write the state in `{}`", path.display())]
     MirrorWrite { path: PathBuf, source: io::Error },
-    /// A database cannot be opened.
     #[error(
         "cannot open `{}`: it is damaged, or another program has it open; if it is damaged: {CORRUPTION_ADVICE}",
         path.display()
     )]
     OpenDatabase { path: PathBuf, source: Box<dyn Error + Send + Sync> },
-    /// A database does not understand its own files.
+    /// fjall panicked while opening its files.
     #[error("the database in `{}` is damaged: {CORRUPTION_ADVICE}", path.display())]
     CorruptDatabase { path: PathBuf, source: Box<dyn Error + Send + Sync> },
-    /// The log is not what was acknowledged.
+    /// The log is corrupt or has lost acknowledged data.
     #[error("the log in `{}` is damaged: {CORRUPTION_ADVICE}", path.display())]
-    CorruptLog {
-        path: PathBuf,
-        /// How it is damaged.
-        source: Box<CorruptionError>,
-    },
-    /// The mirror is not what was written.
+    CorruptLog { path: PathBuf, source: Box<CorruptionError> },
+    /// The on-disk catalog is corrupt.
     #[error("the state in `{}` is damaged: {CORRUPTION_ADVICE}", path.display())]
-    CorruptMirror {
-        path: PathBuf,
-        /// How it is damaged.
-        source: Box<CorruptionError>,
-    },
-    /// `raft/peers.json` cannot be obeyed.
+    CorruptMirror { path: PathBuf, source: Box<CorruptionError> },
+    /// `raft/peers.json` is invalid.
     #[error(
         "`{}` {reason}; correct the file, or remove it to start with the same servers as before",
         path.display()
     )]
-    PeersFile {
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// openraft does not start.
+    PeersFile { path: PathBuf, reason: String },
+    /// openraft failed to start.
     #[error("the consensus does not start")]
     Consensus(#[source] Box<dyn Error + Send + Sync>),
 }
 
 impl RaftNodeError {
-    /// Whether the disk is full.
     pub(in crate::raft) fn is_disk_full(&self) -> bool {
-        // This one stands for an error of the file system, and does not name it as its cause.
+        // `Io` is transparent, so `source()` would skip the wrapped I/O error.
         if let Self::Io(error) = self {
             return is_storage_full(error);
         }
@@ -107,8 +89,8 @@ impl RaftNodeError {
         false
     }
 
-    /// Whether what is stored is not what was written, as far as can be told: a file system that refuses says
-    /// nothing of that.
+    /// Returns whether the error indicates corrupt data. An I/O error such as "permission denied"
+    /// does not.
     pub(in crate::raft) fn is_corruption(&self) -> bool {
         match self {
             Self::OpenDatabase { source, .. } => match source.downcast_ref::<fjall::Error>() {
@@ -137,8 +119,10 @@ impl RaftNodeError {
     }
 }
 
-/// Opens a database with `open`. fjall panics on some damage in a journal; that is a fault like any other, and
-/// nothing that the panic left half-done is used afterwards.
+/// Calls `open`, converting a panic into an error.
+///
+/// fjall panics on some kinds of journal corruption. Catching the panic is safe because the
+/// partially opened database is never used.
 pub(in crate::raft) fn catch_open_panic<T>(
     path: &Path,
     open: impl FnOnce() -> Result<T, RaftNodeError>,
@@ -151,7 +135,7 @@ pub(in crate::raft) fn catch_open_panic<T>(
     })
 }
 
-/// A panic of the database, as a reason.
+/// Formats the payload of a fjall panic as an error message.
 fn describe_panic(panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -161,8 +145,10 @@ fn describe_panic(panic: &(dyn Any + Send)) -> String {
     )
 }
 
-/// Works with the disk. fjall panics on some damage: for those who wait that is a failure like any other, and
-/// what the panic left half-done is not used again, because nothing is written after a failure.
+/// Runs a disk operation, converting a panic into an I/O error.
+///
+/// fjall panics on some kinds of corruption. Catching the panic is safe because no further writes
+/// are attempted after a failure.
 pub(in crate::raft) fn catch_io_panic<T>(
     operation: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
@@ -170,58 +156,49 @@ pub(in crate::raft) fn catch_io_panic<T>(
         .unwrap_or_else(|panic| Err(io::Error::other(describe_panic(&*panic))))
 }
 
-/// How stored data is damaged.
+/// The way in which stored data is corrupt.
 #[derive(Debug, thiserror::Error)]
 pub enum CorruptionError {
-    /// The database does not give it out.
     #[error("it cannot be read")]
     Read { source: fjall::Error },
     #[error(transparent)]
     Entry(#[from] EntryDecodeError),
-    /// Entries are missing between two that are there.
     #[error("log entry {expected} is missing before entry {found}")]
-    Gap {
-        /// What should be there.
-        expected: u64,
-        found: u64,
-    },
-    /// A mark beside the rows is.
+    Gap { expected: u64, found: u64 },
+    /// A value in the `meta` keyspace is corrupt.
     #[error("`{0}` does not match its checksum")]
     MetaChecksum(&'static str),
     #[error(transparent)]
     Watermark(#[from] WatermarkError),
-    /// There is a log without the file that says how long it was.
+    /// The log exists, but its watermark file does not.
     #[error("`{}` is missing", .0.display())]
     MissingWatermark(PathBuf),
-    /// Acknowledged entries are gone.
     #[error(
         "it lost acknowledged data: it ends at entry {found}, but entry {expected} was durable"
     )]
     LostEntries { found: String, expected: String },
-    /// An acknowledged vote is gone.
     #[error("it lost acknowledged data: it holds the vote {found}, but {expected} was durable")]
     LostVote { found: String, expected: String },
-    /// The number of this peer is not what it was.
+    /// The log and the watermark contain different Raft IDs.
     #[error("it belongs to peer {found}, but the watermark to peer {expected}")]
     NodeIdMismatch {
-        /// What the log says.
+        /// The Raft ID in the log.
         found: String,
-        /// What the watermark says.
+        /// The Raft ID in the watermark.
         expected: u64,
     },
-    /// A row of the state is.
+    /// A catalog row is corrupt.
     #[error(transparent)]
     Row(#[from] lictor_state::catalog::row::RowError),
-    /// The state is older than what the log still has.
+    /// The log has purged entries that the on-disk catalog does not contain.
     #[error("it ends at entry {applied}, but the log begins after entry {purged}")]
     MirrorBehindLog {
-        /// Where the state ends.
+        /// The index of the last entry applied to the on-disk catalog.
         applied: String,
-        /// What the log forgot.
+        /// The index of the last purged entry.
         purged: u64,
     },
 }
 
-/// What to do with a damaged data dir.
 const CORRUPTION_ADVICE: &str = "this server must not go on with it; move the data dir away and join the cluster as a new \
      server, or put the whole data dir back from a backup of the file system";

@@ -1,11 +1,17 @@
-//! Whether the disk can be written to: the first failure, and the room that is left.
+//! Tracks disk failures and free space to decide whether writes are allowed.
 //!
-//! After a failed write or sync nobody knows what is on disk (the kernel drops the dirty pages), so nothing is tried
-//! again: the server goes on reading and refuses writes until the log is read anew. That takes a restart of the agent.
-//! Where the disk was only full, room on it is enough: then the consensus starts again by itself. So it does where the
-//! database gave up and does not say why, as it does after a thread of its own met a full disk. A full disk is noticed
-//! before a client's write fails, and forgiven as soon as there is room. The room is counted now and then; in between,
-//! what writers were let through with is taken off, and where that comes near the floor, the room is counted anew.
+//! After a failed write or sync, the contents of the disk are unknown because the kernel drops the
+//! dirty pages. The write is therefore not retried: the server keeps serving reads and rejects
+//! writes until the log is reopened. That normally requires an agent restart. openraft restarts
+//! automatically in two cases:
+//!
+//! - The disk was full, and space is available again.
+//! - The database was poisoned without reporting a cause, as happens when one of its background
+//!   threads hits a full disk.
+//!
+//! Writes are rejected before the disk is completely full, and accepted again once space is freed.
+//! Free space is measured periodically. In between, admitted writes are subtracted from the last
+//! measurement, which is repeated when the estimate reaches the minimum.
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Write as _};
@@ -24,36 +30,34 @@ use tokio::time::Instant;
 use crate::raft::stall::{StallTracker, hang_message};
 use crate::raft::store::DatabasePoisonedError;
 
-/// What is known of the disk.
 pub(in crate::raft) struct DiskHealth {
-    /// The first failure since the log was read.
+    /// The first failure since the log was opened.
     failure: watch::Sender<Option<DiskFailure>>,
     pub(in crate::raft) stalls: StallTracker,
-    /// Where to try whether there is room; nothing without a disk.
+    /// The directory for test writes that check for free space, or `None` if there is no disk.
     data_dir: Option<PathBuf>,
-    /// Counts the room, in bytes; nothing where it cannot be told.
+    /// Measures the free space in bytes. Returns `None` if it cannot be determined.
     free_space: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// The room that has to be left, in bytes.
+    /// Writes are rejected if they would leave less free space than this.
     free_bytes_min: u64,
-    /// When the room was last counted, and how much of it is not promised to a writer since.
+    /// The time of the last free space measurement, and its result minus the bytes reserved since.
     free_space_cache: Mutex<Option<(Instant, u64)>>,
 }
 
-/// Why the disk cannot be written to.
 struct DiskFailure {
     reason: String,
     at: Instant,
     recovery: DiskRecovery,
 }
 
-/// What has to happen before the disk is written to again.
+/// The condition for resuming writes after a disk failure.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::raft) enum DiskRecovery {
-    /// There is room on it.
+    /// Disk space must be freed.
     FreeSpace,
-    /// The consensus opens the database anew.
+    /// The database must be reopened, which happens automatically.
     Reopen,
-    /// The agent starts again.
+    /// The agent must be restarted.
     Restart,
 }
 
@@ -61,7 +65,7 @@ impl DiskHealth {
     pub(in crate::raft) fn new(data_dir: Option<PathBuf>, free_bytes_min: u64) -> Self {
         let cached = data_dir.clone();
         let health = Self::with_free_space_probe(free_bytes_min, move || {
-            // A file system that cannot say lets the write try.
+            // If `statvfs` fails, writes are allowed.
             let space = statvfs(cached.as_ref()?).ok()?;
             Some(space.blocks_available().saturating_mul(space.fragment_size()))
         });
@@ -83,7 +87,8 @@ impl DiskHealth {
         }
     }
 
-    /// Notes a failure; only the first one counts, the others follow from it.
+    /// Records a failure that requires a restart. Only the first failure is kept, because later
+    /// ones are its consequences.
     pub(in crate::raft) fn record_failure(&self, reason: String) {
         self.set_first_failure(DiskFailure {
             reason,
@@ -92,14 +97,14 @@ impl DiskHealth {
         });
     }
 
-    /// Stops all writes until a restart although the disk works.
+    /// Stops all writes until the agent restarts, for a reason other than a disk failure.
     pub(in crate::raft) fn halt_writes(&self, reason: String) {
         tracing::error!("stopped applying the log; reads go on: {reason}");
         let recovery = DiskRecovery::Restart;
         self.failure.send_replace(Some(DiskFailure { reason, at: Instant::now(), recovery }));
     }
 
-    /// Notes that `what` failed, and what makes it work again.
+    /// Records that `operation` failed, and derives the recovery action from `error`.
     pub(in crate::raft) fn record_io_error(&self, operation: &str, error: &io::Error) {
         let is_poisoned =
             error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<DatabasePoisonedError>);
@@ -137,34 +142,32 @@ impl DiskHealth {
         self.failure.borrow().is_some()
     }
 
-    /// Whether the disk has failed or is stalled.
+    /// Returns whether the disk has failed or is stalled.
     pub(in crate::raft) fn is_impaired(&self) -> bool {
         self.has_failed() || self.stalls.longest_stall().is_some()
     }
 
-    /// How long ago it was.
     pub(in crate::raft) fn time_since_failure(&self) -> Option<Duration> {
         self.failure.borrow().as_ref().map(|failure| failure.at.elapsed())
     }
 
-    /// Waits until the disk fails.
     pub(in crate::raft) async fn wait_for_failure(&self) {
-        // The sender lives as long as this.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.failure.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// What makes the disk work again, where it failed.
+    /// Returns the condition for resuming writes, or `None` if the disk has not failed.
     pub(in crate::raft) fn recovery(&self) -> Option<DiskRecovery> {
         self.failure.borrow().as_ref().map(|failure| failure.recovery)
     }
 
-    /// Whether writes are refused for want of room.
+    /// Returns whether writes are being rejected for lack of disk space.
     pub(in crate::raft) fn is_disk_full(&self) -> bool {
         self.recovery() == Some(DiskRecovery::FreeSpace) || !self.has_free_space(0)
     }
 
-    /// Waits until the consensus can start again on a disk that was full. As a follower it needs less room than a leader
-    /// asks for.
+    /// Waits until a full disk has enough space to restart openraft. A follower needs less free
+    /// space than a leader requires to accept writes.
     pub(in crate::raft) async fn wait_for_space(&self) {
         loop {
             tokio::time::sleep(SPACE_POLL_INTERVAL).await;
@@ -181,7 +184,7 @@ impl DiskHealth {
         }
     }
 
-    /// Leaves the disk to a restart of the agent, if it failed.
+    /// Marks the current failure, if any, as requiring an agent restart.
     pub(in crate::raft) fn require_restart(&self) {
         self.failure.send_modify(|failure| {
             if let Some(failure) = failure {
@@ -190,20 +193,20 @@ impl DiskHealth {
         });
     }
 
-    /// Forgets the failure, because the log is about to be read anew.
+    /// Clears the failure before the log is reopened.
     pub(in crate::raft) fn clear_failure(&self) {
         self.failure.send_replace(None);
     }
 
-    /// Whether the disk can be written to at all.
+    /// Checks that the disk is writable.
     ///
     /// # Errors
-    /// [`ProposeError::Storage`], where it failed or hangs.
+    /// Returns [`ProposeError::Storage`] if the disk has failed or is hung.
     pub(in crate::raft) fn ensure_writable(&self) -> Result<(), ProposeError> {
         self.write_error().map_or(Ok(()), Err)
     }
 
-    /// The error for a writer after a failure, or while the disk hangs.
+    /// Returns the error for a rejected write if the disk has failed or is hung.
     pub(in crate::raft) fn write_error(&self) -> Option<ProposeError> {
         let failure = self.failure.borrow();
         let failed = failure
@@ -212,15 +215,15 @@ impl DiskHealth {
         failed.or_else(|| self.stalls.is_hung().then(disk_hung_error))
     }
 
-    /// Whether so many bytes can be written without need, and the room that writers need is left.
+    /// Returns whether `bytes` can be written while leaving the minimum free space.
     pub(in crate::raft) fn has_free_space(&self, bytes: u64) -> bool {
         self.ensure_free_space(bytes).is_ok()
     }
 
-    /// Looks for so many bytes of room besides what writers need.
+    /// Checks that `bytes` can be written while leaving the minimum free space.
     ///
     /// # Errors
-    /// [`ProposeError::Storage`], where there is less.
+    /// Returns [`ProposeError::Storage`] if there is not enough space.
     pub(in crate::raft) fn ensure_free_space(&self, bytes: u64) -> Result<(), ProposeError> {
         let needed_bytes = self.free_bytes_min.saturating_add(bytes);
         match (self.free_space)() {
@@ -231,10 +234,10 @@ impl DiskHealth {
         }
     }
 
-    /// Lets a command of so many bytes through.
+    /// Reserves disk space for a command of the given size.
     ///
     /// # Errors
-    /// [`ProposeError::Storage`], where the disk failed or is full.
+    /// Returns [`ProposeError::Storage`] if the disk has failed or is full.
     pub(in crate::raft) fn reserve_space(&self, bytes: usize) -> Result<(), ProposeError> {
         self.ensure_writable()?;
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).saturating_mul(WRITE_AMPLIFICATION);
@@ -256,12 +259,13 @@ impl DiskHealth {
     }
 }
 
-/// Whether the file system has no room, or none for this program.
+/// Returns whether `error` means that the disk is full or a quota is exceeded.
 pub(in crate::raft) fn is_storage_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Writes a file and removes it: a quota and a lack of file entries leave space free that nobody gets.
+/// Writes and removes a test file. Reported free space may be unusable because of a quota or a lack
+/// of inodes.
 fn probe_write(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join("room");
     let written = File::create(&path).and_then(|mut file| {
@@ -271,12 +275,11 @@ fn probe_write(data_dir: &Path) -> io::Result<()> {
     fs::remove_file(&path).and(written)
 }
 
-/// What a writer is told where only a restart of the agent helps.
+/// Builds the write error for a failure that requires an agent restart.
 pub(in crate::raft) fn restart_required_error(reason: &str) -> ProposeError {
     storage_error(reason, AFTER_RESTART)
 }
 
-/// The error for a writer while the disk hangs.
 fn disk_hung_error() -> ProposeError {
     storage_error(&hang_message(), "as soon as it answers")
 }
@@ -286,7 +289,7 @@ fn storage_error(reason: &str, until: &str) -> ProposeError {
 }
 
 impl DiskRecovery {
-    /// When writes go on.
+    /// Returns the phrase that completes "writes resume …" in error messages.
     fn resume_condition(self) -> &'static str {
         match self {
             Self::FreeSpace => "as soon as there is room",
@@ -301,24 +304,24 @@ fn disk_full_error(free_bytes: u64, needed_bytes: u64) -> ProposeError {
     ProposeError::Storage(format!("disk is full: {free} MiB free, {needed} MiB needed"))
 }
 
-/// When writes go on after most failures.
 const AFTER_RESTART: &str = "only after a restart";
 
-/// How often a byte of a command is written before all older copies of it are gone: to the journal and to a table,
-/// both of the log and of the state.
+/// The number of copies of a command that can be on disk at once. The log and the catalog database
+/// each write it to a journal and to a table.
 const WRITE_AMPLIFICATION: u64 = 4;
 
-/// The room below which writes are refused, in bytes: a count does not see what writers before it were let through
-/// with, and they may have as much in flight as may be proposed at one time.
+/// The free space below which writes are rejected. It covers the maximum size of all commands in
+/// flight, which a measurement does not yet reflect.
 pub(in crate::raft) const FREE_BYTES_MIN: u64 = WRITE_AMPLIFICATION * PROPOSED_BYTES_MAX as u64;
 
-/// The length of the file that is written to see whether there is room.
+/// The size of the test file that checks for usable disk space.
 const PROBE_FILE_BYTES: usize = 1024 * 1024;
 
-/// How often a disk that was full is looked at.
+/// How often a full disk is checked for free space.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a count of the free room is good for, as far as others fill the disk.
+/// How long a free space measurement stays valid. Other processes may fill the disk in the
+/// meantime.
 const FREE_SPACE_CACHE_TTL: Duration = Duration::from_millis(250);
 
 const MIB: u64 = 1024 * 1024;
@@ -331,7 +334,7 @@ mod tests {
     use super::*;
     use crate::raft::store::to_io_error;
 
-    /// A disk of which so many MiB are free, and who sets that.
+    /// Returns a `DiskHealth` with `free` MiB of free space, and a handle for changing that value.
     fn disk_with_free_mib(free: u64) -> (DiskHealth, Arc<AtomicU64>) {
         let free = Arc::new(AtomicU64::new(free * MIB));
         let cached = Arc::clone(&free);
@@ -353,7 +356,7 @@ mod tests {
         assert_eq!(health.reserve_space(10 * mib), Err(ProposeError::Storage(message)));
     }
 
-    /// What makes a disk work again after the database said this.
+    /// Returns the recovery action that `health` selects for a database error.
     fn recovery_after(health: &DiskHealth, error: fjall::Error) -> Option<DiskRecovery> {
         health.clear_failure();
         health.record_io_error("a write", &to_io_error(error));
@@ -371,7 +374,7 @@ mod tests {
         let by_a_table = fjall::Error::Storage(fjall::LsmError::Io(full()));
         assert_eq!(recovery_after(&health, by_a_table), Some(DiskRecovery::FreeSpace));
         assert_eq!(recovery_after(&health, fjall::Error::Poisoned), Some(DiskRecovery::FreeSpace));
-        // There may be room again before the next write finds out.
+        // Space may have been freed by the time a write sees the poisoned database.
         free.store(101 * MIB, Ordering::Relaxed);
         assert_eq!(recovery_after(&health, fjall::Error::Poisoned), Some(DiskRecovery::Reopen));
         assert_eq!(

@@ -1,4 +1,5 @@
-//! What a database keeps beside its rows ⇄ bytes: a CRC-32 (little endian) and MessagePack with field names.
+//! Encodes and decodes database metadata as a little-endian CRC-32 followed by MessagePack with
+//! field names.
 
 use fjall::Keyspace;
 use serde::Serialize;
@@ -6,10 +7,10 @@ use serde::de::DeserializeOwned;
 
 use crate::raft::error::CorruptionError;
 
-/// Reads the value under a key, if there is one.
+/// Reads and decodes the metadata value stored under `key`, if any.
 ///
 /// # Errors
-/// [`CorruptionError`], where it cannot be read or is not what was written.
+/// Returns an error if the value is unreadable or corrupt.
 pub(in crate::raft) fn get<T: DeserializeOwned>(
     meta: &Keyspace,
     key: &'static str,
@@ -24,11 +25,12 @@ pub(in crate::raft) fn get<T: DeserializeOwned>(
     rmp_serde::from_slice(body).map(Some).map_err(|_| CorruptionError::MetaChecksum(key))
 }
 
-/// The bytes to store for a value.
+/// Encodes a metadata value with its checksum.
 pub(in crate::raft) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![0; 4];
     if let Err(error) = rmp_serde::encode::write_named(&mut bytes, value) {
-        // Votes, log ids and places hold only text, numbers and lists, and a Vec takes every write.
+        // Encoding cannot fail: metadata contains only strings, numbers and lists, and writing to a
+        // `Vec` always succeeds.
         unreachable!("a value beside the rows did not encode: {error}");
     }
     if let Some((checksum, body)) = bytes.split_first_chunk_mut::<4>() {

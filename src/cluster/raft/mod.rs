@@ -1,48 +1,62 @@
-//! Raft: Commands → agreed and durable log entries → applied, published, answered.
+//! Replicates commands with Raft, persists them, and applies them to the catalog.
 //!
 //! ```text
-//!   propose ──► openraft ──► log/ (thread, one sync a group) ──► machine/ ──► View, then Reply
-//!                                  │ watermark/                      │ keeper
-//!                                  ▼                                 ▼
-//!                              raft/ on disk                     state/ on disk (mirror)
+//!   propose ──► openraft ──► log/ (thread, group commit) ──► state_machine/ ──► View, then Reply
+//!                                  │ watermark/                   │ MirrorWriter
+//!                                  ▼                              ▼
+//!                              raft/ on disk                  state/ on disk (mirror)
 //! ```
-//! The catalog's state has several forms:
 //!
-//! | form | where it is |
+//! The catalog exists in several forms:
+//!
+//! | form | location |
 //! |---|---|
-//! | `Replica` | in memory, with its position in the log |
-//! | mirror | in the database `state/`, which a start reads before it applies the rest of the log |
-//! | [`CatalogSnapshot`] | on its way to another server; openraft calls it a snapshot |
-//! | Backup, Archive | in the file that people save and restore (see [`lictor_state::catalog`]) |
+//! | `Replica` | in memory, with its log position |
+//! | mirror | in the database `state/`, which is loaded at startup before the rest of the log is applied |
+//! | [`CatalogSnapshot`] | in transit to another server, as openraft's snapshot |
+//! | backup, archive | in the file that operators save and restore (see [`lictor_state::catalog`]) |
 //!
-//! Invariants
-//! - Nothing is acknowledged before it is durable, applied and published.
-//! - What was acknowledged is there after any crash, or the server refuses to start and says why.
-//! - A failed disk stops writes, never reads: the last View stays. Only a restart tries the disk again, and rewrites the
-//!   journals first. A full disk is refused beforehand and forgiven when there is room.
-//! - A disk that does not respond has not failed: the server leaves its client agents and the leadership to other servers,
-//!   and continues when the disk does.
-//! - A panic that ends the consensus costs less than a second: it starts again from the disk. Without a data dir, and after
-//!   several panics in a row, [`RaftNode::ended`] tells whoever runs it to end the process.
-//! - Heartbeats and elections take as long as the network and the disks of the voters need. The lease under which a leader
-//!   answers reads has one length, so that no server can vote for another one before it ends.
-//! - A write that was not taken goes to the next leader; one whose fate is unknown is never repeated, and says so.
-//! - A server follows one cluster for ever, and promises its part in a new one to one founder at a time.
-//! - A command is proposed only when every server supports it. A server that finds a newer one stops applying.
-//! - A damaged mirror is made anew while the log holds everything since the beginning; later it is refused.
-//! - A restored backup takes the place of everything in memory and on disk in one step, and revisions go on from the
-//!   higher of the two sides.
-//! - A peer's number is drawn once for a data dir and never used again.
+//! # Invariants
 //!
-//! Words: an `Entry` is a Command in the log, with its term and index. A `CommitGroup` is the entries that one sync
-//! makes durable. A `Replica` is the catalog after a certain entry; the `StateMachine` turns entries into it. The `RaftTiming` says how
-//! long heartbeats and elections take, as a multiple of what a fast network needs.
+//! - A write is acknowledged only after it is durable, applied and published.
+//! - Acknowledged writes survive any crash, or the server refuses to start and reports why.
+//! - A disk failure stops writes, but reads continue from the last `View`. Only a restart retries
+//!   the disk, and it rewrites the journals first. If the disk is nearly full, writes are rejected
+//!   until space is available again.
+//! - An unresponsive disk does not count as failed. The server hands its client agents and the
+//!   leadership to other servers, and resumes when the disk responds.
+//! - After a panic, openraft restarts from disk in less than a second. Without a data dir, or after
+//!   several panics in a row, [`RaftNode::wait_for_fatal_error`] returns and the caller must exit
+//!   the process.
+//! - Heartbeat and election timeouts adapt to the network and disk latency of the voters. The
+//!   leader's read lease has a fixed length, so that no server can vote for another leader before
+//!   it expires.
+//! - A write that was not accepted is retried on the next leader. A write with an unknown outcome
+//!   is never retried, and its error reports the uncertainty.
+//! - A server never changes its cluster. During bootstrap, it promises to join only one initiator
+//!   at a time.
+//! - A command is proposed only if every server supports it. A server that finds a newer command in
+//!   the log stops applying entries.
+//! - A corrupt mirror is rebuilt if the log has never been purged. Otherwise the server refuses to
+//!   start.
+//! - Restoring a backup atomically replaces the state in memory and on disk. Revisions continue
+//!   from the higher of the cluster's and the backup's.
+//! - A server's Raft ID is chosen at random once per data dir, and is never reused.
 //!
-//! Deliberately absent: sockets (a [`lictor_state::cluster::Transport`] carries messages), and changes of the servers of its own
-//! accord, except that a leader finishes those that an earlier one began.
+//! # Terms
 //!
-//! Limits: [`lictor_base::model::limits::COMMAND_BYTES_MAX`] a command,
-//! [`lictor_base::model::limits::PROPOSED_BYTES_MAX`] in flight.
+//! - An `Entry` is a command in the log, with its term and index.
+//! - A `CommitGroup` is the set of entries that one sync makes durable.
+//! - A `Replica` is the catalog as of a given entry. The `StateMachine` applies entries to it.
+//! - `RaftTiming` scales the heartbeat and election timeouts of a fast network.
+//!
+//! # Scope and limits
+//!
+//! This module opens no sockets: an `RpcTransport` carries its messages. It initiates no membership
+//! changes, although a leader completes a change that an earlier leader started.
+//!
+//! A command is limited to [`lictor_base::model::limits::COMMAND_BYTES_MAX`], and all commands in
+//! flight to [`lictor_base::model::limits::PROPOSED_BYTES_MAX`].
 
 mod node;
 

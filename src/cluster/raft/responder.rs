@@ -1,18 +1,18 @@
-//! The result of a command → its proposer.
+//! Delivers a command's result to its proposer.
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::raft::types::TypeConfig;
 
-/// openraft calls this with a command's result. Until then the command's bytes count against the limit of commands in
-/// flight, whether or not the proposer still waits.
+/// Receives a command's result from openraft. Until then, the command counts against the in-flight
+/// size limit even if the proposer has been cancelled.
 pub(in crate::raft) struct CommandResponder<T> {
     sender: oneshot::Sender<(T, OwnedSemaphorePermit)>,
-    /// The room that the command takes.
+    /// The command's share of the in-flight size limit.
     permit: OwnedSemaphorePermit,
 }
 
-/// Where the result of a command arrives, together with the room that the command took.
+/// Receives a command's result together with its in-flight permit.
 pub(in crate::raft) type ResponseReceiver<T> = oneshot::Receiver<(T, OwnedSemaphorePermit)>;
 
 impl<T> CommandResponder<T> {
@@ -26,7 +26,7 @@ impl<T: Send + 'static> openraft::raft::responder::Responder<TypeConfig, T>
     for CommandResponder<T>
 {
     fn on_complete(self, result: T) {
-        // If the proposer has gone, this frees the room.
+        // If the proposer was cancelled, the send fails and releases the permit.
         let _ = self.sender.send((result, self.permit));
     }
 }

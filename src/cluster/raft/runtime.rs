@@ -1,4 +1,5 @@
-//! openraft's runtime: Tokio's, but a simulated [`SimProcess`] has its own randomness, and can be suspended.
+//! Wraps Tokio as openraft's runtime, so that a [`SimProcess`] has its own randomness and can be
+//! suspended.
 
 use std::time::Duration;
 

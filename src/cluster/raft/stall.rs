@@ -1,8 +1,9 @@
-//! Tracks disk I/O that is overdue.
+//! Tracks overdue disk I/O.
 //!
-//! A stall is not a failure: the I/O is still pending, and its result is valid whenever it arrives. Nothing is cancelled or
-//! reopened, so the server continues as soon as the disk does. A stall of [`HANG_THRESHOLD`] is a hang: the server then refuses
-//! work that would queue up behind the disk.
+//! A stall is not a failure: the I/O is still pending, and its result is valid whenever it arrives.
+//! No operation is cancelled and no file is reopened, so the server resumes as soon as the disk
+//! does. A stall that reaches [`HANG_THRESHOLD`] is a hang, during which the server rejects work
+//! that would queue up behind the disk.
 
 use std::io;
 use std::pin::pin;
@@ -11,18 +12,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// The start time of each overdue operation.
+/// Tracks the start time of each overdue disk operation.
 #[derive(Default)]
 pub(in crate::raft) struct StallTracker(watch::Sender<Vec<Instant>>);
 
-/// Counts an operation as overdue until it is dropped.
+/// Marks a disk operation as overdue until this guard is dropped.
 struct StallGuard<'a> {
     stalls: &'a StallTracker,
     started: Instant,
 }
 
 impl StallTracker {
-    /// Awaits an operation, which is overdue after `limit`.
+    /// Awaits a disk operation, and reports a stall if it takes longer than `limit`.
     pub(in crate::raft) async fn track<T>(
         &self,
         operation: impl Future<Output = T>,
@@ -35,7 +36,8 @@ impl StallTracker {
         }
     }
 
-    /// Awaits an operation that may write many bytes, which is overdue after the time that [`with_disk_timeout`] allows.
+    /// Awaits a large write, and reports a stall if it takes longer than [`with_disk_timeout`]
+    /// allows for `bytes`.
     pub(in crate::raft) async fn track_bulk<T>(
         &self,
         operation: impl Future<Output = T>,
@@ -57,7 +59,7 @@ impl StallTracker {
         result
     }
 
-    /// How long the oldest overdue operation has been running.
+    /// Returns how long the oldest overdue operation has been running.
     pub(in crate::raft) fn longest_stall(&self) -> Option<Duration> {
         self.0.borrow().iter().min().map(Instant::elapsed)
     }
@@ -66,9 +68,8 @@ impl StallTracker {
         self.longest_stall().is_some_and(|stall| HANG_THRESHOLD <= stall)
     }
 
-    /// Waits until an operation is overdue.
     pub(in crate::raft) async fn wait_for_stall(&self) {
-        // The sender lives as long as `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|overdue| !overdue.is_empty()).await;
     }
 }
@@ -83,11 +84,11 @@ impl Drop for StallGuard<'_> {
     }
 }
 
-/// Awaits an operation for [`HANG_THRESHOLD`] plus the time that a slow disk needs for `bytes`, which is evaluated only if the
-/// operation takes long.
+/// Awaits a disk operation for at most [`HANG_THRESHOLD`] plus the time that a slow disk needs to
+/// write `bytes`. `bytes` is called only if the threshold is exceeded.
 ///
 /// # Errors
-/// [`io::ErrorKind::TimedOut`] after that time.
+/// Returns [`io::ErrorKind::TimedOut`] on timeout.
 pub(in crate::raft) async fn with_disk_timeout<T>(
     operation: impl Future<Output = T>,
     bytes: impl FnOnce() -> u64,
@@ -105,11 +106,12 @@ pub(in crate::raft) fn hang_message() -> String {
     format!("the disk did not answer for {} s", HANG_THRESHOLD.as_secs())
 }
 
-/// The shortest time after which a write to the log is overdue.
+/// The minimum duration after which a log write counts as stalled.
 pub(in crate::raft) const STALL_THRESHOLD_MIN: Duration = Duration::from_secs(3);
 
-/// Disks give up on a request after 30 s, and retry it once.
+/// The stall duration after which the disk counts as hung. Disks time out a request after 30 s and
+/// retry it once.
 const HANG_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// The throughput of the slowest disk.
+/// The lowest disk throughput that timeouts allow for.
 const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Commands, and the states of the consensus → metrics under Consul's names; times are in milliseconds.
+//! Records Raft metrics under Consul's names. Durations are in milliseconds.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use openraft::{RaftMetrics, ServerState};
 
 use crate::raft::types::TypeConfig;
 
-/// Measures a proposal, whatever came of it.
+/// Records the duration of a proposal, whether or not it succeeded.
 pub(in crate::raft) fn record_propose_time(names: CommandMetricNames, elapsed: Duration) {
     if let Some(name) = names.propose_timer {
         metrics::histogram!(name).record(to_millis(elapsed));
     }
 }
 
-/// Measures the catalog's part.
+/// Records the time taken to apply a command to the catalog.
 pub(in crate::raft) fn record_apply_time(names: CommandMetricNames, elapsed: Duration) {
     metrics::histogram!("consul.raft.fsm.apply").record(to_millis(elapsed));
     let applied = match names.operation {
@@ -26,20 +26,20 @@ pub(in crate::raft) fn record_apply_time(names: CommandMetricNames, elapsed: Dur
     applied.record(to_millis(elapsed));
 }
 
-/// Measures how long a leader's entries took to the disk, and how many they were.
+/// Records the time taken to write log entries to disk, and their number.
 pub(in crate::raft) fn record_append_time(elapsed: Duration, count: usize) {
     metrics::histogram!("consul.raft.leader.dispatchLog").record(to_millis(elapsed));
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     metrics::gauge!("consul.raft.leader.dispatchNumLogs").set(f64::from(count));
 }
 
-/// Measures a read that had the leader confirm that it still leads.
+/// Records the duration of a linearizable read's leadership check.
 pub(in crate::raft) fn record_consistent_read(elapsed: Duration) {
     metrics::counter!("consul.raft.verify_leader").increment(1);
     metrics::histogram!("consul.rpc.consistentRead").record(to_millis(elapsed));
 }
 
-/// Counts how often this server became leader, candidate and follower, for as long as the consensus runs.
+/// Counts this server's transitions to leader, candidate and follower until openraft stops.
 pub(in crate::raft) async fn count_state_changes(
     mut metrics_rx: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
 ) {
@@ -47,7 +47,8 @@ pub(in crate::raft) async fn count_state_changes(
     loop {
         let state = metrics_rx.borrow_watched().state;
         if last != Some(state) {
-            // An election among few is over before anybody looks.
+            // In a small cluster, an election can finish before this task observes the candidate
+            // state.
             if state == ServerState::Leader && last != Some(ServerState::Candidate) {
                 count_state(ServerState::Candidate);
             }

@@ -1,4 +1,4 @@
-//! The types that openraft is told about: what is proposed, who the peers are.
+//! Defines the command and peer types with which openraft is instantiated.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,7 +16,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::raft::responder::CommandResponder;
 
-/// What openraft is generic over. Its macro for this knows no responder of one's own.
+/// openraft's type parameters. They are declared by hand because openraft's macro does not support
+/// a custom responder.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) struct TypeConfig;
 
@@ -44,33 +45,32 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 pub(in crate::raft) type Raft =
     openraft::Raft<TypeConfig, crate::raft::state_machine::StateMachine>;
-/// A position in the log and the leader that wrote it.
+/// A log index and the leader that wrote the entry.
 pub(in crate::raft) type LogId = openraft::alias::LogIdOf<TypeConfig>;
-/// The leader half of a [`LogId`].
+/// The term and leader part of a [`LogId`].
 pub(in crate::raft) type LeaderId = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
-/// A term and who got this peer's vote in it.
+/// A term and the candidate that this server voted for in it.
 pub(in crate::raft) type Vote = openraft::alias::VoteOf<TypeConfig>;
-/// One entry of the log.
 pub(in crate::raft) type Entry = openraft::alias::EntryOf<TypeConfig>;
-/// Who belongs to the cluster.
 pub(in crate::raft) type Membership = openraft::Membership<u64, PeerNode>;
-/// The same with the log position that says so.
+/// A cluster membership and the ID of the log entry that defines it.
 pub(in crate::raft) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 
-/// A Command, encoded once where it is proposed: log and replication carry the bytes on as they are, so a
-/// command of a newer peer survives here unread.
+/// A command that is encoded once, when it is proposed. The log and replication pass the bytes on
+/// unchanged, which preserves commands from newer versions.
 #[derive(Clone, PartialEq)]
 pub(in crate::raft) struct EncodedCommand {
     command: Arc<Command>,
-    /// Its encoding: MessagePack with field names.
+    /// The command as MessagePack with field names.
     bytes: Bytes,
-    /// When it was proposed.
+    /// The time at which the command was proposed.
     timestamp: Now,
-    /// Whether this version can apply it.
+    /// Whether this version of lictor can apply the command.
     is_supported: bool,
 }
 
-/// A command with the level that it needs. Without that, an older server would not notice an unknown field.
+/// A command tagged with the minimum level required to apply it. Without the tag, an older server
+/// would silently ignore unknown fields.
 #[derive(Serialize)]
 struct LeveledCommand<'a> {
     min_level: CommandLevel,
@@ -78,7 +78,7 @@ struct LeveledCommand<'a> {
     command: &'a Command,
 }
 
-/// The fields of an encoded command that every version can read.
+/// The fields of an encoded command that every version can decode.
 #[derive(Deserialize)]
 struct CommandHeader<'a> {
     op: &'a str,
@@ -86,21 +86,20 @@ struct CommandHeader<'a> {
     min_level: Option<CommandLevel>,
 }
 
-/// A Proposal on its way to another peer.
+/// The wire format of an `EncodedCommand` that is forwarded to another server.
 #[derive(Serialize, Deserialize)]
 struct CommandMessage {
-    /// When it was proposed.
+    /// The time at which the command was proposed.
     #[serde(default)]
     at: Now,
-    /// The encoded command.
     command: Bytes,
 }
 
 impl EncodedCommand {
-    /// Encodes a command that is proposed at `now`.
+    /// Encodes a command with `now` as its timestamp.
     ///
     /// # Errors
-    /// [`ProposeError::TooLarge`], where it has more than [`COMMAND_BYTES_MAX`] bytes.
+    /// Returns [`ProposeError::TooLarge`] if the encoding exceeds [`COMMAND_BYTES_MAX`].
     pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_TYPICAL);
         let encoded = match command.level() {
@@ -110,7 +109,8 @@ impl EncodedCommand {
             _ => write_named(&mut bytes, &command),
         };
         if let Err(error) = encoded {
-            // Commands hold only text, numbers and lists, and a Vec takes every write.
+            // Encoding cannot fail: commands contain only strings, numbers and lists, and writing
+            // to a `Vec` always succeeds.
             unreachable!("a command did not encode: {error}");
         }
         if COMMAND_BYTES_MAX < bytes.len() {
@@ -125,15 +125,16 @@ impl EncodedCommand {
         })
     }
 
-    /// Reads an encoded command and when it was proposed.
+    /// Decodes a command that was proposed at time `at`.
     ///
     /// # Errors
-    /// The decoder's, where the bytes are no command.
+    /// Returns an error if the bytes are not a valid command.
     pub(in crate::raft) fn decode(bytes: Bytes, at: Now) -> Result<Self, rmp_serde::decode::Error> {
         let CommandHeader { op, min_level } = rmp_serde::from_slice(&bytes)?;
         let is_newer = Some(CommandLevel::CURRENT) < min_level;
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
-        // Version 0.1.0 logged the unknown commands of client agents under this name, and all servers skipped them.
+        // Version 0.1.0 logged unrecognized commands from client agents with the op `unknown`. All
+        // servers skipped them, so they count as supported.
         let is_supported = command != Command::Unknown || op == "unknown";
         Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported })
     }
@@ -142,7 +143,6 @@ impl EncodedCommand {
         self.is_supported
     }
 
-    /// The same command, proposed at `now`.
     pub(in crate::raft) fn with_timestamp(&self, now: Now) -> Self {
         Self { timestamp: now, ..self.clone() }
     }
@@ -151,13 +151,12 @@ impl EncodedCommand {
         &self.command
     }
 
-    /// The encoded command.
     pub(in crate::raft) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// When it was proposed, by the clock of the leader of that time: what counts as now while it is applied,
-    /// the same on every peer.
+    /// Returns the time at which the command was proposed, according to the leader's clock. Every
+    /// server uses it as the current time when applying the command.
     pub(in crate::raft) fn timestamp(&self) -> Now {
         self.timestamp
     }
@@ -171,7 +170,7 @@ impl fmt::Debug for EncodedCommand {
 
 impl fmt::Display for EncodedCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Values may be large and secret: a log line gets the size only.
+        // Print only the size, because values may be large or secret.
         write!(out, "a command of {} bytes", self.bytes.len())
     }
 }
@@ -189,21 +188,22 @@ impl<'de> Deserialize<'de> for EncodedCommand {
     }
 }
 
-/// What the cluster knows of a peer.
+/// The name and address of a server in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct PeerNode {
     pub name: NodeName,
-    /// Where its RPC is reached.
+    /// The server's RPC address.
     pub address: SocketAddr,
 }
 
 impl Default for PeerNode {
-    /// Nobody: openraft's membership without node data, which we never make, needs a value.
+    /// Returns a placeholder. openraft requires a default for memberships without node data, which
+    /// lictor never creates.
     fn default() -> Self {
         let Ok(name) = NodeName::new("nobody") else { unreachable!("this is a name") };
         Self { name, address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)) }
     }
 }
 
-/// Room that an encoded command has at first: most keys and values fit.
+/// The initial buffer capacity for encoding a command, which is enough for most keys and values.
 const COMMAND_BYTES_TYPICAL: usize = 256;

@@ -1,7 +1,8 @@
-//! The catalog of an agent that is no server: the services and nodes that it was asked about, kept up to date by a server.
+//! Caches the services and nodes that a client agent was queried for, and keeps them up to date.
 //!
-//! The first question about a service fetches it, and [`CatalogCache::run`] has one call at a server that ends when any
-//! of all that is held changes. So later questions never leave the machine, and nobody polls.
+//! The first query for a service fetches it from a server. After that, [`CatalogCache::run`] keeps
+//! one blocking call open, which returns when any cached entry changes. Later queries are therefore
+//! answered locally, without polling.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -30,42 +31,45 @@ use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
 use crate::remote::state::{self, CatalogCacheState, RestoredCache, UnwrittenChanges};
 
-/// The catalog that an agent holds. Clones are the same one.
+/// A client agent's cache of the catalog. Clones share the same state.
 #[derive(Clone)]
 pub struct CatalogCache {
     pub(super) shared: Arc<CatalogCacheInner>,
 }
 
-/// What an agent holds from its start on.
 pub struct CatalogCacheOptions {
-    /// Services and nodes that are always followed, be they asked for or not: this agent's own node, the servers.
+    /// Keys that are always subscribed to, even if they are never queried: the local node and the
+    /// servers.
     pub pinned: Vec<ExcerptKey>,
-    /// Where excerpts are kept over a restart, in a folder that exists; nothing to forget them.
+    /// The file that persists the cache across restarts, or `None` to disable persistence. Its
+    /// directory must exist.
     pub file: Option<PathBuf>,
-    /// How it is asked for: [`RpcMethod::Subscribe`], or one of those that are about another datacenter.
+    /// The RPC method for subscriptions: [`RpcMethod::Subscribe`], or one of its cross-datacenter
+    /// variants.
     pub method: RpcMethod,
-    /// The time at the start.
+    /// The wall-clock time at startup.
     pub now: Now,
 }
 
-/// What a server says of something that nobody asked about before.
+/// The result of subscribing to a service, node or token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscribeOutcome {
-    /// The [`ViewReader`]'s View has it, and keeps it up to date.
+    /// The entry is in the [`ViewReader`]'s view and is kept up to date.
     Cached,
-    /// It does not exist. It is not followed: anybody can make up names.
+    /// The entry does not exist. This is not cached, because clients can query arbitrary names.
     Absent,
-    /// It has too many instances. It is not followed: a server has to answer questions about it.
+    /// The service has too many instances to be cached, so queries for it must be forwarded to a
+    /// server.
     TooLarge,
 }
 
-/// Why it is not known what a service or node is like.
+/// An error from querying the servers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteQueryError {
-    /// No server answered in time.
+    /// No server responded in time.
     #[error("no server answers: {0}")]
     Unreachable(String),
-    /// Too many are asked about at this moment.
+    /// Too many fetches are in flight.
     #[error("too many questions to servers are under way")]
     Overloaded,
 }
@@ -75,14 +79,14 @@ pub(super) struct CatalogCacheInner {
     pub(super) route: ServerRoute,
     pub(super) pinned: Vec<ExcerptKey>,
     pub(super) file: Option<Arc<Mutex<CacheFile>>>,
-    /// Wakes who writes the file.
+    /// Wakes the task that writes the cache file.
     pub(super) needs_save: Notify,
     pub(super) method: RpcMethod,
     reader: ViewReader,
     pub(super) state: Mutex<CatalogCacheState>,
-    /// Wakes the call that waits for changes, when it has to be about something else.
+    /// Restarts the blocking subscription call when its request is out of date.
     pub(super) resubscribe: Notify,
-    /// What is asked about for the first time: all who ask about the same share one call.
+    /// Initial fetches in progress. Concurrent callers for the same key share one RPC call.
     in_flight: Mutex<HashMap<ExcerptKey, Arc<SharedFetch>>>,
     started: (Now, Instant),
 }
@@ -90,7 +94,8 @@ pub(super) struct CatalogCacheInner {
 type SharedFetch = OnceCell<Result<SubscribeOutcome, RemoteQueryError>>;
 
 impl CatalogCache {
-    /// A catalog of what the file has. It changes once somebody runs [`CatalogCache::run`].
+    /// Creates a cache with the contents of the cache file. The caller must run
+    /// [`CatalogCache::run`] to keep it up to date.
     #[must_use]
     pub fn new(
         transport: Arc<dyn RpcTransport>,
@@ -106,7 +111,7 @@ impl CatalogCache {
         let RestoredCache { excerpts, prefetched, age, servers, cluster } =
             state::restore_cache(snapshot, log, now);
         if route.current().is_none() {
-            // They may still be there, and the pool has to be found first.
+            // Try the persisted server addresses until the agent has joined the gossip pool.
             route.set_servers(&servers);
         }
         let (publisher, reader) = view_channel();
@@ -138,13 +143,13 @@ impl CatalogCache {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Reads what is held. The View is ready from the start on; ask it what it covers.
+    /// Returns a reader for the cached catalog. Its view is ready immediately but partial, so check
+    /// the `covers_*` methods.
     #[must_use]
     pub fn reader(&self) -> ViewReader {
         self.shared.reader.clone()
     }
 
-    /// Whether something is held.
     #[must_use]
     pub fn is_cached(&self, key: &ExcerptKey) -> bool {
         let view = self.shared.reader.load();
@@ -155,19 +160,20 @@ impl CatalogCache {
         }
     }
 
-    /// How long ago a server last confirmed what is held.
+    /// Returns the time since a server last confirmed that the cache is current.
     #[must_use]
     pub fn age(&self) -> Duration {
         lock(&self.shared.state).contact.age()
     }
 
-    /// Whether the last call to each known server has failed.
+    /// Returns whether the last call to every known server has failed.
     #[must_use]
     pub fn has_lost_all_servers(&self) -> bool {
         self.shared.route.has_lost_all_servers()
     }
 
-    /// Sets which services are prefetched. Until the first call, the copy from the file stays as it is.
+    /// Sets which services are prefetched. Until the first call, the copy restored from the cache
+    /// file is left unchanged.
     pub fn set_prefetch_scope(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);
         if let Some(change) = state.prefetcher.set_scope(scope) {
@@ -181,11 +187,14 @@ impl CatalogCache {
         lock(&self.shared.state).prefetcher.state
     }
 
-    /// Has something followed from now on, if it exists. Returns at once where it is held, and else with the first answer
-    /// of a server, or with the prefetched copy if that answer takes longer than [`PREFETCH_FALLBACK_AFTER`].
+    /// Subscribes to `key` if it exists.
+    ///
+    /// Returns immediately if the key is already cached. Otherwise waits for a server's response,
+    /// and falls back to the prefetched copy after [`PREFETCH_FALLBACK_AFTER`].
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where there is no copy and no server answers within [`FIRST_EXCERPT_TIMEOUT`].
+    /// Returns an error if there is no prefetched copy and no server responds within
+    /// [`FIRST_EXCERPT_TIMEOUT`], or if too many fetches are in flight.
     pub async fn subscribe(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
         if self.is_cached(key) {
             return Ok(SubscribeOutcome::Cached);
@@ -198,14 +207,15 @@ impl CatalogCache {
             Arc::clone(in_flight.entry(key.clone()).or_default())
         };
         let guard = InFlightFetchGuard { cache: self, key, answer };
-        // Whoever gives up hands the question on to the next one who waits.
+        // If the caller that runs the fetch is cancelled, the next waiting caller takes over.
         let first = guard.answer.get_or_init(|| self.fetch_initial(key));
         first.await.clone()
     }
 
     async fn fetch_initial(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
         {
-            // The new cluster may not have it yet.
+            // During a cluster switch, prefer the prefetched copy: the new cluster may not have the
+            // entry yet.
             let mut state = lock(&self.shared.state);
             if state.is_switching
                 && let Some(copied) = state.load_prefetched(key, self.now(), &self.shared)
@@ -213,7 +223,8 @@ impl CatalogCache {
                 return Ok(copied);
             }
         }
-        // A server that is older than the copy might deny the service.
+        // Require the prefetched copy's revision, because a lagging server might report the service
+        // as absent.
         let at_least = match key {
             ExcerptKey::Service(name) => {
                 lock(&self.shared.state).prefetcher.store.service_revision(name)
@@ -237,16 +248,17 @@ impl CatalogCache {
         }
     }
 
-    /// Has the View show something as it was at a revision or later, so that a caller sees what it wrote itself.
+    /// Fetches `key` at revision `at_least` or later, so that a caller can read its own writes.
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where no server answers within [`FIRST_EXCERPT_TIMEOUT`].
+    /// Returns an error if no server responds within [`FIRST_EXCERPT_TIMEOUT`].
     pub async fn refresh(
         &self,
         key: &ExcerptKey,
         at_least: Revision,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
-        // Who wrote something was heard a moment ago, and is to see it.
+        // Do not fail fast after a write: a server has just responded, and the caller must see its
+        // write.
         let fail_fast = at_least == Revision(0);
         self.shared
             .route
@@ -263,10 +275,11 @@ impl CatalogCache {
                     changed.is_empty() || changed.iter().any(|(changed_key, _)| changed_key == key);
                 let outcome = self.apply_response(&request, answer);
                 if outcome == Some(SubscribeOutcome::Cached) {
-                    // The call that waits for changes does not know of it.
+                    // The blocking subscription call does not include this key yet, so restart it.
                     self.shared.resubscribe.notify_one();
                 }
-                // Where there was no room for it, or something came in between, it comes with the next answer.
+                // Retry if the excerpt did not fit into the response, or if a concurrent update
+                // invalidated it.
                 outcome
                     .filter(|_| is_included)
                     .ok_or_else(|| "their answers cannot be used".to_owned())
@@ -274,8 +287,10 @@ impl CatalogCache {
             .await
     }
 
-    /// What is known of something; before a node, of all services on it that are held. An instance there may have gone
-    /// because another node has one now: whoever learns only the first of this finds no instance at all.
+    /// Returns the keys to refresh with their cached revisions, ending with `key`.
+    ///
+    /// For a node, this includes its cached services. An instance may have moved to another node,
+    /// and refreshing only the old node would leave the service without instances.
     fn revisions_to_refresh(&self, key: &ExcerptKey) -> Vec<(ExcerptKey, Revision)> {
         let view = self.shared.reader.load();
         let node = match key {
@@ -294,7 +309,8 @@ impl CatalogCache {
         cached.chain([with_revision(key.clone())]).collect()
     }
 
-    /// Asks a server what changed. One that is behind or cut off loses its place.
+    /// Requests changes from the current server. Fails over to the next server if this one is
+    /// behind or has lost contact with the leader.
     pub(super) async fn fetch_changes(
         &self,
         request: &SubscribeRequest,
@@ -310,7 +326,7 @@ impl CatalogCache {
         Ok(answer)
     }
 
-    /// The server that calls go to, as soon as one is known.
+    /// Returns the current server, waiting until one is known.
     pub(super) async fn wait_for_server(&self) -> SocketAddr {
         if let Some(server) = self.shared.route.current() {
             return server;
@@ -319,17 +335,18 @@ impl CatalogCache {
         self.shared.route.wait_for_server().await
     }
 
-    /// Notes that no server confirms what is held any more.
+    /// Records that contact with the servers was lost, so the cache starts to age.
     pub(super) fn record_disconnect(&self) {
         let mut state = lock(&self.shared.state);
         if state.contact.is_connected() {
             state.contact.record_disconnect();
-            // So that the next start knows how old all of it is.
+            // Persist the time of the last contact, so that the cache's age is known after a
+            // restart.
             self.shared.needs_save.notify_one();
         }
     }
 
-    /// Calls a server. One that does not answer loses its place.
+    /// Calls a server, and fails over to the next one on error.
     pub(super) async fn call(
         &self,
         server: SocketAddr,
@@ -341,8 +358,10 @@ impl CatalogCache {
         route.call(&**transport, server, method, body, timeout).await
     }
 
-    /// Takes what a server answered, in its order. Says what that means for the last thing that was asked about; nothing
-    /// where the server has to be asked again, since another answer came in between.
+    /// Applies the excerpts of a response in order, and returns the outcome for the last one.
+    ///
+    /// Returns `None` if the request must be retried, for example because another response was
+    /// applied in the meantime.
     pub(super) fn apply_response(
         &self,
         request: &SubscribeRequest,
@@ -362,8 +381,8 @@ impl CatalogCache {
             let Ok(excerpt) = decode_message::<Excerpt>(&excerpt) else { return None };
             let in_flight = request.known.iter().find(|(in_flight, _)| *in_flight == key);
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
-            // A server that is behind may say that instances are where they were, though this agent knows that they have
-            // left.
+            // Reject data from a lagging server, which may still list instances that this agent
+            // knows are gone.
             if known == Revision(0) && state.excerpts.has_newer_than(&excerpt, answer.revision) {
                 return None;
             }
@@ -372,21 +391,21 @@ impl CatalogCache {
         last
     }
 
-    /// How many are asked about for the first time.
     #[cfg(test)]
     pub(super) fn in_flight_count(&self) -> usize {
         lock(&self.shared.in_flight).len()
     }
 
-    /// The time, by the clock of the start: what is kept in the file has to be compared with that of another start.
+    /// Returns the wall-clock time at startup plus the elapsed time. Persisted timestamps must be
+    /// comparable across restarts.
     pub(super) fn now(&self) -> Now {
         let (now, at) = self.shared.started;
         now.after(at.elapsed())
     }
 }
 
-/// Somebody who asks about something for the first time. The answer is for those who asked before it came: whoever asks
-/// later wants a newer one.
+/// Removes an initial fetch from `in_flight` when it completes or its last caller is cancelled, so
+/// that later callers get a fresh result.
 struct InFlightFetchGuard<'a> {
     cache: &'a CatalogCache,
     key: &'a ExcerptKey,
@@ -396,11 +415,12 @@ struct InFlightFetchGuard<'a> {
 impl Drop for InFlightFetchGuard<'_> {
     fn drop(&mut self) {
         let mut in_flight = lock(&self.cache.shared.in_flight);
-        // Dropped before the lock is released, so that of two who give up the second one is the last.
+        // Drop this reference while the lock is held, so that the second of two cancelled callers
+        // sees that it is the last.
         let answer = std::mem::take(&mut self.answer);
         let is_current =
             in_flight.get(self.key).is_some_and(|current| Arc::ptr_eq(current, &answer));
-        // This one, and the map's.
+        // One reference is ours, and one belongs to the map.
         let is_last = Arc::strong_count(&answer) <= 2;
         if is_current && (answer.initialized() || is_last) {
             in_flight.remove(self.key);
@@ -408,5 +428,5 @@ impl Drop for InFlightFetchGuard<'_> {
     }
 }
 
-/// How long a server may take for an answer that need not wait for anything.
+/// Timeout for a server's response to a non-blocking request.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

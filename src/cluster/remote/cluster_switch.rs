@@ -1,7 +1,8 @@
-//! Moves a client agent to a cluster that has replaced its own, without a gap in DNS.
+//! Switches a client agent to a cluster that has replaced its previous one, without a DNS outage.
 //!
-//! The new catalog is empty until every agent has registered again. So for [`REGISTRATION_GRACE`] the agent registers
-//! its own services, and keeps answering from the old cluster's data, marked as stale.
+//! The new catalog is empty until every agent has registered again. For [`REGISTRATION_GRACE`], the
+//! agent therefore registers its own services but keeps answering from the old cluster's data,
+//! marked as stale.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::remote::cache::CatalogCache;
 use crate::remote::message::SubscribeRequest;
 
 impl CatalogCache {
-    /// The cluster that the held data comes from, if its servers advertise one.
+    /// Returns the cluster that the cached data comes from, if its servers advertise one.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
         lock(&self.shared.state).cluster.clone()
@@ -38,13 +39,13 @@ impl CatalogCache {
         state.is_switching = true;
         state.contact.record_disconnect();
         state.excerpts.make_provisional();
-        // The rewrite above includes this change.
+        // The result can be ignored, because `needs_rewrite` is already set.
         state.prefetcher.restart();
         state.publisher.publish(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();
     }
 
-    /// Whether the held data is from a replaced cluster, and is deliberately not updated yet.
+    /// Returns whether the cache still has the replaced cluster's data, with updates suspended.
     pub(super) fn is_switching(&self) -> bool {
         lock(&self.shared.state).is_switching
     }
@@ -61,7 +62,7 @@ impl CatalogCache {
     }
 }
 
-/// How long all agents may take to notice the new cluster and to register.
+/// Time for all agents to detect the new cluster and register their services.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,25 +1,28 @@
-//! What became of an agent's calls → how long ago a server last confirmed what the agent holds.
+//! Tracks the time since a server last confirmed that the cached catalog is current.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The contact to the servers. While a call waits for news, the connection itself says that the server is there: it
-/// breaks within about two seconds otherwise.
+/// The state of a client agent's contact with the servers.
+///
+/// A pending blocking call counts as contact, because its connection would fail within about two
+/// seconds if the server were down.
 pub(super) struct ServerContact {
     is_connected: bool,
-    /// The age at `since`, where the contact is lost.
+    /// The cache's age at the instant `since`. Only meaningful while disconnected.
     age: Duration,
     since: Instant,
 }
 
 impl ServerContact {
-    /// No contact yet; what is held was confirmed so long ago.
+    /// Creates the disconnected state for a cache that was last confirmed `age` ago.
     pub(super) fn disconnected(age: Duration) -> Self {
         Self { is_connected: false, age, since: Instant::now() }
     }
 
-    /// A server answered. One that is cut off from the others says how old its catalog is.
+    /// Records a server's response. `age` is the age of the server's catalog if it has lost contact
+    /// with the leader.
     pub(super) fn record_response(&mut self, age: Option<Duration>) {
         match age {
             None => self.is_connected = true,
@@ -27,7 +30,8 @@ impl ServerContact {
         }
     }
 
-    /// A server did not answer, or the connection to it broke. Until then it was there.
+    /// Records a failed call or a broken connection. If the agent was connected, the cache starts
+    /// to age from zero.
     pub(super) fn record_disconnect(&mut self) {
         if self.is_connected {
             *self = Self::disconnected(Duration::ZERO);
@@ -39,7 +43,7 @@ impl ServerContact {
     }
 
     pub(super) fn age(&self) -> Duration {
-        // A server that never heard a leader is as old as can be.
+        // The sum saturates, because a server that never had a leader reports `Duration::MAX`.
         if self.is_connected {
             Duration::ZERO
         } else {
@@ -57,7 +61,7 @@ mod tests {
         let secs = Duration::from_secs;
         let mut contact = ServerContact::disconnected(secs(5));
         tokio::time::advance(secs(2)).await;
-        // Each further call that fails says nothing new.
+        // Further failures do not reset the age.
         contact.record_disconnect();
         assert_eq!(contact.age(), secs(7));
         contact.record_response(None);

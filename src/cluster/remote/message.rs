@@ -1,5 +1,5 @@
-//! What an agent that is no server asks a server about the catalog ⇄ bytes: MessagePack with field names, so that newer
-//! agents may add fields.
+//! Defines the subscription messages between client agents and servers. They are encoded as
+//! MessagePack with field names, so that newer versions can add fields.
 
 use std::time::Duration;
 
@@ -12,56 +12,60 @@ use serde::{Deserialize, Serialize};
 
 use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 
-/// The body of [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe): asks for the excerpts that are other than those that
-/// the agent has.
+/// The body of an `RpcMethod::Subscribe` call. Requests the excerpts that differ from the agent's
+/// cached revisions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SubscribeRequest {
-    /// Each excerpt with the revision that the agent has; zero where it has none.
+    /// The subscribed keys with their cached revisions. Zero means that the key is not cached.
     #[serde(default)]
     pub(super) known: Vec<(ExcerptKey, Revision)>,
-    /// The least revision that the server's catalog must have.
+    /// The minimum revision that the server's catalog must have.
     #[serde(default)]
     pub(super) at_least: Revision,
-    /// How long the server waits for a change where there is none; zero to have the answer at once.
+    /// How long the server blocks if nothing has changed. Zero requests an immediate response.
     #[serde(default)]
     #[serde(rename = "patience")]
     pub(super) wait: Duration,
-    /// Also asks for the changes of all other services. Older servers ignore it.
+    /// Also requests the changes to all other services. Older servers ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
 }
 
-/// The answer to a [`SubscribeRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SubscribeResponse {
-    /// Excerpts that changed, each as MessagePack: it is encoded once, to know its length. There may be more.
+    /// The changed excerpts, already serialized so that their size is known. Changes that did not
+    /// fit are left for the next response.
     #[serde(default)]
     pub(super) changed: Vec<(ExcerptKey, Bytes)>,
-    /// Whether this server knows less than the agent, and so says nothing.
+    /// Whether the server's catalog is older than the agent's cache. The response is empty in that
+    /// case.
     #[serde(default)]
     pub(super) is_behind: bool,
-    /// The revision of this server's catalog; zero at servers that do not say it.
+    /// The revision of the server's catalog, or zero if the server does not report it.
     #[serde(default)]
     pub(super) revision: Revision,
-    /// How long ago this server last heard the leader, if that is so long that its catalog may be out of date.
+    /// The time since the server's last contact with the leader. Only set if the catalog may be
+    /// stale.
     #[serde(default)]
     pub(super) age: Option<Duration>,
-    /// Always present if the request asked for it, even without changes.
+    /// Always present if the request had `prefetch` set, even if nothing changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
 }
 
-/// The body of a call, or of its answer.
+/// Serializes the body of an RPC request or response.
 pub fn encode_message<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
-        // Messages hold only text, numbers and lists, and a Vec takes every write.
+        // Messages contain only strings, numbers and lists, and writing to a `Vec` cannot fail.
         Err(error) => unreachable!("a message did not encode: {error}"),
     }
 }
 
+/// Deserializes the body of an RPC request or response.
+///
 /// # Errors
-/// A refusal, where the bytes are no such message.
+/// Returns `RpcError::Refused` if the bytes are not a valid `T`.
 pub fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
     rmp_serde::from_slice(bytes).map_err(|error| RpcError::Refused(error.to_string()))
 }
@@ -74,8 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// The bytes of a message. Agents and servers of two versions talk to each other, so what is here may get more
-    /// fields, and no other change.
+    /// Checks the wire format of a message. Different versions must interoperate, so the only
+    /// allowed change is a new field.
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
     fn assert_encoding<T: Serialize>(message: T, expected: Expect) {
         let bytes = encode_message(&message);

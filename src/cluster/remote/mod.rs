@@ -1,10 +1,13 @@
-//! How a client agent uses the servers. It has no catalog of its own: it follows what it is asked for, and keeps a copy
-//! of the other services for outages ([`prefetch`]).
+//! Gives a client agent access to the servers' catalog.
 //!
-//! [`ServerRoute`] says which server its calls go to. [`CatalogCache`] has the services and nodes that somebody asked
-//! for, as [excerpts](lictor_state::catalog::excerpt), and follows them: [`handle_subscription`] is the server's side of that.
-//! What takes the whole catalog goes to a server as a [`ResolveRequest`]. [`RemoteProposer`] writes by way of a server,
-//! which answers with [`handle_client_request`].
+//! A client agent has no catalog of its own. It subscribes to the services and nodes that it is
+//! queried for, and keeps a copy of the other services for outages ([`prefetch`]).
+//!
+//! - [`ServerRoute`] selects the server for RPC calls.
+//! - [`CatalogCache`] caches the queried services and nodes as
+//!   [excerpts](lictor_state::catalog::excerpt). Servers send updates from [`handle_subscription`].
+//! - A [`ResolveRequest`] forwards a DNS query that needs the full catalog to a server.
+//! - [`RemoteProposer`] sends writes to a server, which executes them in [`handle_client_request`].
 
 mod route;
 

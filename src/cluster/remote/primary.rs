@@ -1,7 +1,8 @@
-//! At a server: questions of agents about tokens that this datacenter does not have → the primary datacenter.
+//! Forwards agents' subscriptions to tokens from a secondary datacenter's server to the primary
+//! datacenter.
 //!
-//! An agent holds what that says in a [`CatalogCache`](crate::remote::CatalogCache) of its own, so that revisions of two
-//! datacenters never meet.
+//! An agent stores the responses in a separate [`CatalogCache`](crate::remote::CatalogCache), so
+//! that the revisions of the two datacenters are never compared.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use tokio::time::timeout;
 use crate::remote::ServerRoute;
 
 impl ServerRoute {
-    /// Has one of these servers answer a [`RpcMethod::SubscribePrimary`] of another datacenter.
+    /// Forwards an [`RpcMethod::SubscribePrimary`] call to a server of the primary datacenter.
     ///
     /// # Errors
-    /// What the call failed for, or a refusal where no server is known.
+    /// Returns an error if no server is known or the call fails.
     pub async fn forward_subscription(
         &self,
         transport: &dyn RpcTransport,
@@ -26,11 +27,11 @@ impl ServerRoute {
             RpcError::Refused("no server of the primary datacenter is known to be alive".to_owned())
         };
         let server = timeout(ROUTE_TIMEOUT, self.wait_for_server()).await.map_err(no_server)?;
-        // Whoever asked gives up earlier, if he has to.
+        // Use the longest possible timeout. The original caller enforces its own shorter one.
         let call_timeout = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
         self.call(transport, server, RpcMethod::SubscribeCrossDc, body, call_timeout).await
     }
 }
 
-/// How long a question waits for a server that could answer it.
+/// How long a request waits for a server of the primary datacenter to become known.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);

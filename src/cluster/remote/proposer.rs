@@ -1,4 +1,4 @@
-//! Writes of an agent that is no server → a server, which has them agreed on.
+//! Forwards a client agent's writes to a server, which commits them through Raft.
 
 use std::time::Duration;
 
@@ -20,23 +20,22 @@ use crate::remote::CatalogCache;
 use crate::remote::message::{decode_message, encode_message};
 use crate::remote::route::RETRY_DELAY;
 
-/// The servers, as an agent that is none uses them.
+/// A client agent's `Proposer`, which forwards writes to a server.
 pub struct RemoteProposer {
     cache: CatalogCache,
-    /// This agent's node: what the agent writes is about it.
+    /// The local node, which is refreshed in the cache after each write.
     node: ExcerptKey,
-    /// All servers, as the pool knows them.
+    /// Lists the servers in the gossip pool.
     peers: Box<dyn Fn() -> Vec<RaftPeer> + Send + Sync>,
-    /// How long a write waits for a server.
+    /// How long a write waits for an available server.
     hold_timeout: Duration,
-    /// As whom the agent writes at a server.
+    /// Maps a local principal to the one that is sent to the server.
     map_principal: Box<dyn Fn(&Principal) -> Principal + Send + Sync>,
 }
 
-/// The body of [`RpcMethod::ClientRequest`].
+/// The body of an [`RpcMethod::ClientRequest`] call.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClientRequest {
-    /// Who asks for it.
     pub principal: Principal,
     #[serde(rename = "order")]
     kind: ClientRequestKind,
@@ -49,18 +48,18 @@ enum ClientRequestKind {
     ChangePeers(PeerChange),
 }
 
-/// What the server says.
 #[derive(Debug, Serialize, Deserialize)]
 struct ClientResponse {
-    /// What came of a write.
+    /// The result of a write, or `None` for other requests.
     #[serde(default)]
     reply: Option<Reply>,
-    /// The first revision that shows it.
+    /// A revision that includes the request's effect.
     revision: Revision,
 }
 
 impl RemoteProposer {
-    /// `peers` lists the servers of the pool; `hold` is how long a write waits for one of them.
+    /// Creates a proposer. `peers` lists the servers in the gossip pool, and a write waits up to
+    /// `hold_timeout` for one of them.
     #[must_use]
     pub fn new(
         cache: CatalogCache,
@@ -73,7 +72,8 @@ impl RemoteProposer {
         Self { cache, node, peers: Box::new(peers), hold_timeout, map_principal }
     }
 
-    /// The same, with a token for what is the agent's own, which only its own process takes without one.
+    /// Sets the function that replaces the agent's internal principals with tokens. Servers do not
+    /// accept such principals from another process.
     #[must_use]
     pub fn with_principal_mapper(
         self,
@@ -82,7 +82,7 @@ impl RemoteProposer {
         Self { map_principal: Box::new(map_principal), ..self }
     }
 
-    /// Has the servers do something, and waits until what is held here shows it.
+    /// Sends a request to the servers with retries, and waits until the local cache reflects it.
     async fn submit(
         &self,
         principal: &Principal,
@@ -104,13 +104,14 @@ impl RemoteProposer {
         if !self.cache.is_switching()
             && let Err(error) = self.cache.refresh(&self.node, response.revision).await
         {
-            // It is written all the same.
+            // The write itself succeeded, so only log the failed refresh.
             tracing::debug!(error = %error, "what was written is not seen here yet");
         }
         Ok(response)
     }
 
-    /// Has the server do it that calls go to. If it does not, the next try is another one's.
+    /// Makes one attempt at the current server. If that server is unavailable, the next attempt
+    /// uses another one.
     async fn try_submit(
         &self,
         body: &Bytes,
@@ -127,7 +128,8 @@ impl RemoteProposer {
             decode_message::<Result<ClientResponse, ProposeError>>(&answer)
                 .unwrap_or_else(unreadable)
         });
-        // A server without room on its disk goes on answering, and others may have some.
+        // Fail over explicitly: a server with a full disk keeps responding, but another one may
+        // accept the write.
         if let Ok(Err(ProposeError::Storage(_) | ProposeError::NoLeader | ProposeError::Stopping)) =
             &result
         {
@@ -170,7 +172,8 @@ impl Proposer for RemoteProposer {
         })
     }
 
-    /// A server says at once what changes of what is held here, so there is nothing to wait for but the server.
+    /// Succeeds if the agent is in contact with a server. Servers push changes immediately, so the
+    /// cache needs no further barrier.
     fn read_barrier(&self, _: ReadConsistency) -> ProposeFuture<'_, ()> {
         let is_current = self.leader_contact().has_leader;
         let confirmed = if is_current { Ok(()) } else { Err(ProposeError::NoLeader) };
@@ -181,7 +184,8 @@ impl Proposer for RemoteProposer {
         let peers = (self.peers)();
         let last_contact = self.cache.age();
         let server = self.cache.shared.route.current().filter(|_| last_contact.is_zero());
-        // Any server hands on what is for the leader.
+        // Report the current server as the leader, because any server forwards requests to the real
+        // one.
         let leader = peers.iter().find(|peer| Some(peer.address) == server).map(|peer| peer.id);
         ClusterStatus { peers, leader, last_contact, is_sound: true, ..ClusterStatus::default() }
     }
@@ -197,15 +201,15 @@ impl Proposer for RemoteProposer {
     }
 }
 
-/// Reads the body of a [`RpcMethod::ClientRequest`].
+/// Decodes the body of an [`RpcMethod::ClientRequest`] call.
 ///
 /// # Errors
-/// A refusal, where the body cannot be read.
+/// Returns `RpcError::Refused` if the body is malformed.
 pub fn decode_client_request(body: &[u8]) -> Result<ClientRequest, RpcError> {
     decode_message(body)
 }
 
-/// At a server: does what an agent asks for by [`RpcMethod::ClientRequest`], if it `may`: write a Command, or change the cluster.
+/// Executes a client agent's [`RpcMethod::ClientRequest`] on a server, if `authorize` allows it.
 pub async fn handle_client_request(
     proposer: &dyn Proposer,
     reader: &ViewReader,
@@ -235,10 +239,11 @@ pub async fn handle_client_request(
             proposer.change_peers(&principal, change).await.map(|()| None)
         }
     };
-    // This server's View shows it by now.
+    // This server's view already includes the write.
     let revision = reader.load().revision();
     encode_message(&result.map(|reply| ClientResponse { reply, revision }))
 }
 
-/// How long the servers may take for a write: as long as one of them forwards it to the leader.
+/// Timeout for a write. It covers the time that a server may spend forwarding the write to the
+/// leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,7 +1,8 @@
-//! Transfers the primary datacenter's policies and roles to the leader of a secondary one.
+//! Transfers the primary datacenter's ACL policies and roles to the leader of a secondary
+//! datacenter.
 //!
-//! The call is a [`RpcMethod::SubscribeCrossDc`] with a body of its own. An older server reads it as a request about no tokens,
-//! and answers at once without a page.
+//! The call is an [`RpcMethod::SubscribeCrossDc`] with a different body. An older server decodes it
+//! as an empty subscription, and responds immediately without a page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::remote::ServerRoute;
 use crate::remote::message::{decode_message, encode_message};
 
-/// Polls the primary datacenter, and caches its last answer so that unchanged rows are not sent again.
+/// Polls the primary datacenter, and caches its last response so that unchanged ACLs are not sent
+/// again.
 pub struct ReplicationClient {
     transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
@@ -27,10 +29,10 @@ pub struct ReplicationClient {
     acls: PrimaryAcls,
 }
 
-/// Asks for one page of the policies and roles.
+/// A request for one page of ACL policies and roles.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ReplicationRequest {
-    /// The version that the caller has in full.
+    /// The last version that the caller received in full.
     known: Option<AclVersion>,
     /// The number of rows to skip.
     offset: usize,
@@ -38,7 +40,7 @@ pub struct ReplicationRequest {
     wait: Duration,
 }
 
-/// The body of both the call and its answer.
+/// Wraps the body of both the request and the response.
 #[derive(Serialize, Deserialize)]
 struct ReplicationEnvelope<T> {
     replication: Option<T>,
@@ -49,11 +51,12 @@ struct ReplicationPage {
     version: AclVersion,
     /// See [`PrimaryAcls::revision`].
     revision: Revision,
-    /// Empty if the caller has this version.
+    /// Empty if the caller already has this version.
     rows: Vec<ReplicatedAcl>,
 }
 
-/// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion lowers `count`.
+/// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion
+/// lowers `count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AclVersion {
     modified: Revision,
@@ -66,11 +69,11 @@ impl ReplicationClient {
         Self { transport, route, version: None, acls: PrimaryAcls::default() }
     }
 
-    /// Returns the current policies and roles, after waiting up to `wait` for a change. `None` if the server that answered
-    /// is too old to send them.
+    /// Returns the current policies and roles, after waiting up to `wait` for a change. Returns
+    /// `None` if the server is too old to send them.
     ///
     /// # Errors
-    /// [`RpcError`], if the primary datacenter is unreachable or has no leader.
+    /// Returns an error if the primary datacenter is unreachable or has no leader.
     pub async fn fetch(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
         let (mut rows, mut loading) = (Vec::new(), None);
         loop {
@@ -108,13 +111,15 @@ impl ReplicationClient {
 }
 
 impl ReplicationRequest {
-    /// `None` if the body of a [`RpcMethod::SubscribeCrossDc`] is about tokens.
+    /// Decodes the body of an [`RpcMethod::SubscribeCrossDc`] call. Returns `None` if it is a token
+    /// subscription instead.
     #[must_use]
     pub fn from_body(body: &[u8]) -> Option<Self> {
         decode_message::<ReplicationEnvelope<Self>>(body).ok()?.replication
     }
 
-    /// Answers from the catalog of this server, which the caller has made sure is current.
+    /// Builds the response from this server's catalog. The caller must ensure that the catalog is
+    /// current.
     pub async fn respond(self, reader: &ViewReader) -> Bytes {
         let deadline = Instant::now() + self.wait.min(WAIT_MAX);
         let mut waiter = reader.register_waiter(vec![Topic::Acl]);
@@ -152,12 +157,13 @@ impl ReplicationRequest {
     }
 }
 
-/// A page ends with the row that reaches this size. A row fits into a command, so a page fits into a message.
+/// Soft size limit: a page ends with the row that reaches it. Every row fits into a command, so a
+/// page still fits into an RPC message.
 const PAGE_BYTES: usize = 1024 * 1024;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The time for a read barrier and for one page to cross the WAN.
+/// Time allowed for a read barrier and for transferring one page over the WAN.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! DNS queries that take the whole catalog → the replies of a server. To this room, both are bytes.
+//! Forwards DNS queries that need the full catalog to a server. This module treats queries and
+//! replies as opaque bytes.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,52 +14,55 @@ use crate::remote::ServerRoute;
 use crate::remote::cache::{CatalogCache, RemoteQueryError};
 use crate::remote::message::{decode_message, encode_message};
 
-/// The body of [`RpcMethod::Resolve`]. The answer's body is the reply, of any length that TCP carries.
+/// The body of an [`RpcMethod::Resolve`] call. The response body is the DNS reply, which may be as
+/// large as a reply over TCP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolveRequest {
     pub query: Bytes,
-    /// The client that the answer is for: prepared queries may prefer what is near to it.
+    /// The DNS client's address. Prepared queries can use it to prefer nearby instances.
     pub client: IpAddr,
-    /// Whether the client gets addresses that are meant for other datacenters, if the name is in one.
+    /// Whether to return WAN addresses if the queried name is in another datacenter.
     #[serde(default)]
     pub wants_wan: bool,
-    /// What belongs to a query from another datacenter.
+    /// Set if the query comes from another datacenter.
     #[serde(default)]
     pub visit: Option<CrossDcQuery>,
-    /// The rights of the agent that received the query, which has also checked its access lists. If an agent sends
-    /// none, the server applies its own token and lists.
+    /// The permissions of the forwarding agent, which has already checked its access lists. If
+    /// `None`, the server applies its own token and lists.
     #[serde(default)]
     pub rights: Option<DnsPermissions>,
-    /// Distinguishes a signed update from identical earlier ones. It stays the same when the agent retries.
+    /// Distinguishes a signed update from identical earlier ones. It stays the same when the agent
+    /// retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
 }
 
-/// How another datacenter's server asks.
+/// Additional parameters of a DNS query from a server in another datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrossDcQuery {
-    /// Whether it wants addresses that are meant for other datacenters.
+    /// Whether to return WAN addresses.
     pub wants_wan: bool,
-    /// The prepared query that the name means there. It has no instances for it.
+    /// The prepared query that the name matched in the requesting datacenter, which has no
+    /// instances for it.
     #[serde(default)]
     pub query: Option<PreparedQuery>,
 }
 
 impl ResolveRequest {
-    /// Reads a request.
+    /// Decodes a request.
     ///
     /// # Errors
-    /// A refusal, where the bytes are none.
+    /// Returns `RpcError::Refused` if the body is malformed.
     pub fn from_body(body: &[u8]) -> Result<Self, RpcError> {
         decode_message(body)
     }
 }
 
 impl CatalogCache {
-    /// Has a server answer a DNS query.
+    /// Forwards a DNS query to a server, and returns its reply.
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where none does within `patience`.
+    /// Returns an error if no server responds within `timeout`.
     pub async fn resolve(
         &self,
         request: &ResolveRequest,
@@ -69,10 +73,10 @@ impl CatalogCache {
 }
 
 impl ServerRoute {
-    /// Has one of these servers answer a DNS query.
+    /// Forwards a DNS query to one of the route's servers, and returns its reply.
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where none does within `patience`.
+    /// Returns an error if no server responds within `timeout`.
     pub async fn resolve(
         &self,
         transport: &dyn RpcTransport,
@@ -89,5 +93,5 @@ impl ServerRoute {
     }
 }
 
-/// How long a server may take for an answer: it may have to ask other datacenters.
+/// Timeout for one forwarded query. It allows for the server querying other datacenters.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);

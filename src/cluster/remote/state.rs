@@ -1,4 +1,5 @@
-//! What servers said → what an agent holds and shows, and what its file does not have yet.
+//! Applies server responses to the catalog cache, publishes the resulting view, and tracks changes
+//! that are not persisted yet.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,16 +20,15 @@ use crate::remote::excerpts::ExcerptStore;
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
 
-/// What an agent holds.
 pub(super) struct CatalogCacheState {
     pub(super) excerpts: ExcerptStore,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
-    /// See [`super::switch`].
+    /// Whether the agent is switching to a new cluster. See the `cluster_switch` module.
     pub(super) is_switching: bool,
-    /// What changed since the file was written.
+    /// Changes since the cache file was last written.
     pub(super) unwritten: UnwrittenChanges,
 }
 
@@ -36,22 +36,23 @@ pub(super) struct CatalogCacheState {
 pub(super) struct UnwrittenChanges {
     excerpts: Vec<ExcerptChange>,
     pages: Vec<PrefetchPage>,
-    /// Whether appending them is not enough.
+    /// Whether the next write must be a full snapshot instead of a log entry.
     pub(super) needs_rewrite: bool,
 }
 
-/// The content of the file at a start.
+/// The state loaded from the cache file at startup.
 pub(super) struct RestoredCache {
     pub(super) excerpts: ExcerptStore,
     pub(super) prefetched: PrefetchStore,
-    /// How long ago a server last confirmed both.
+    /// The time since a server last confirmed the restored data.
     pub(super) age: Duration,
     pub(super) servers: Vec<SocketAddr>,
     pub(super) cluster: Option<ClusterIdentity>,
 }
 
 impl CatalogCacheState {
-    /// Holds an excerpt, or does without it, and publishes what changes by it.
+    /// Caches an excerpt unless it is absent or too large, and publishes the changes. Returns
+    /// `None` if its base revision is outdated.
     pub(super) fn apply_excerpt(
         &mut self,
         key: &ExcerptKey,
@@ -79,7 +80,8 @@ impl CatalogCacheState {
         self.record_change(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_provisional && pinned.contains(key) {
-            // The agent has compared its services with a node that the servers may not have.
+            // Trigger a resync: the agent compared its services with provisional node data that the
+            // servers may not have.
             self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
         }
         let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
@@ -93,7 +95,8 @@ impl CatalogCacheState {
         Some(SubscribeOutcome::Cached)
     }
 
-    /// Starts to follow a service or node from a local copy, because no server answers. `None` if there is no copy.
+    /// Caches a service or node from the prefetched copy, for use when no server responds. Returns
+    /// `None` if there is no usable copy.
     pub(super) fn load_prefetched(
         &mut self,
         key: &ExcerptKey,
@@ -111,15 +114,16 @@ impl CatalogCacheState {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
                 };
-                // All its instances are known to have left, and it is not known where to.
+                // The copy is useless: newer node data supersedes all its instances, and their new
+                // nodes are unknown.
                 if view.service(name.folded()).is_none() && excerpt.nodes.iter().all(is_superseded)
                 {
                     return None;
                 }
                 excerpt
             }
-            // Clients resolve the targets of SRV records. With the lowest revision, the node's missing services
-            // contradict no other excerpt.
+            // Nodes are needed because DNS clients resolve SRV targets. Use the lowest revision, so
+            // that the node's empty service list overrides no other excerpt.
             ExcerptKey::Node(name) => {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
                 let node = node.or_else(|| Some(store.node_excerpt(name)?.node))?;
@@ -131,7 +135,7 @@ impl CatalogCacheState {
         self.apply_excerpt(key, Revision(0), excerpt, now, shared)
     }
 
-    /// Schedules a change of the prefetched services to be written.
+    /// Queues a change to the prefetched services for the next write of the cache file.
     pub(super) fn record_prefetch_change(
         &mut self,
         change: PrefetchChange,
@@ -146,7 +150,7 @@ impl CatalogCacheState {
         shared.needs_save.notify_one();
     }
 
-    /// Follows something no more.
+    /// Removes `key` from the cache, which also ends its subscription.
     pub(super) fn evict(&mut self, key: &ExcerptKey, shared: &CatalogCacheInner) {
         let changes = self.excerpts.remove(key);
         self.record_change(
@@ -156,7 +160,7 @@ impl CatalogCacheState {
         self.publisher.publish_changes(self.excerpts.view(), &changes);
     }
 
-    /// Publishes what is held anew, without a change.
+    /// Publishes the current view without waking any waiters.
     pub(super) fn publish(&self) {
         self.publisher.publish(self.excerpts.view(), []);
     }
@@ -168,7 +172,7 @@ impl CatalogCacheState {
         }
     }
 
-    /// What is to be written now, which is all that is held if `is_whole`. It counts as written from now on.
+    /// Takes the pending changes, as a full snapshot if one is needed and as a log entry otherwise.
     pub(super) fn take_unwritten(
         &mut self,
         needs_snapshot: bool,
@@ -196,7 +200,7 @@ impl CatalogCacheState {
     }
 }
 
-/// Files → the state of the start, and where servers were.
+/// Rebuilds the cache state by replaying the log on top of the snapshot.
 pub(super) fn restore_cache(
     snapshot: CacheSnapshot,
     log: Vec<CacheLogEntry>,
@@ -211,7 +215,7 @@ pub(super) fn restore_cache(
     for log in log {
         (confirmed, servers) = (log.confirmed, log.servers);
         for page in log.pages {
-            // The checksum was compared when the page arrived.
+            // Ignore the result: the checksum was verified when the page was received.
             prefetched.apply_page(page);
         }
         for ExcerptChange { key, known, excerpt } in log.changes {
@@ -221,7 +225,7 @@ pub(super) fn restore_cache(
             }
         }
     }
-    // An agent that holds nothing cannot hold anything old.
+    // An empty cache contains no stale data, so its age is zero.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
     RestoredCache { excerpts, prefetched, age, servers, cluster }

@@ -1,4 +1,5 @@
-//! At a server: Reader × an agent's request → the excerpts that changed, as soon as there are some.
+//! Implements the server side of subscriptions: blocks until one of an agent's excerpts changes,
+//! and returns the changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +20,22 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::prefetch::{self, PrefetchPage, PrefetchRequest};
 
-/// Whom a server tells of its catalog.
+/// The origin of a subscription, which determines the data that it can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscriberKind {
-    /// The agents of its datacenter: everything.
+    /// An agent in this datacenter, which can see the whole catalog.
     LocalDc,
-    /// Another datacenter: what those tokens grant that count in all.
+    /// Another datacenter, which can see only the permissions of global tokens.
     RemoteDc,
 }
 
-/// Answers a [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe) from the catalog of this server, which is as old as `age`
-/// says. That may take minutes; a caller that gives up drops the future.
+/// Handles an `RpcMethod::Subscribe` call from this server's catalog. `age` returns the time since
+/// the last contact with the leader.
+///
+/// The call may block for minutes. Drop the future to cancel it.
 ///
 /// # Errors
-/// A refusal, where the body cannot be read or asks for too much.
+/// Returns `RpcError::Refused` if the body is malformed or has too many keys.
 pub async fn handle_subscription(
     reader: &ViewReader,
     subscriber: SubscriberKind,
@@ -40,7 +43,7 @@ pub async fn handle_subscription(
     age: impl Fn() -> Duration + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
-    // An agent holds a few more while it lets others go.
+    // An agent can briefly exceed its limit during eviction, so twice as many keys are accepted.
     let keys_max = match subscriber {
         SubscriberKind::LocalDc => EXCERPTS_MAX,
         SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
@@ -58,7 +61,7 @@ pub async fn handle_subscription(
         }));
     }
     let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT_MAX);
-    // Before the first look, so that no change is missed between the two.
+    // Register the waiter before loading the view, so that no change is missed in between.
     let mut topics: Vec<Topic> = request.known.iter().map(|(key, _)| topic_for_key(key)).collect();
     if prefetch.is_some() {
         topics.extend([Topic::Nodes, Topic::Services, Topic::Checks]);
@@ -73,12 +76,13 @@ pub async fn handle_subscription(
         {
             return Ok(encode_message(&SubscribeResponse { age, ..response }));
         }
-        // An agent takes the silence of a server for proof that nothing changed.
+        // Wake up periodically to check the age, because the agent takes silence to mean that its
+        // cache is current.
         let _ = timeout_at(deadline.min(now + AGE_CHECK_INTERVAL), waiter.changed()).await;
     }
 }
 
-/// The answer, if anything has changed or `must_answer`.
+/// Returns a response if anything has changed or `must_respond` is set.
 fn poll_changes(
     view: &View,
     subscriber: SubscriberKind,
@@ -96,13 +100,15 @@ fn poll_changes(
     let excerpt_bytes: usize = response.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
     let page_bytes = response.prefetch.as_ref().map_or(0, PrefetchPage::size_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
-        // Both do not fit into one message. The agent asks again at once.
+        // The excerpts and the prefetch page do not fit into one message. The agent requests the
+        // excerpts again immediately.
         response.changed.clear();
     }
     Some(response)
 }
 
-/// Waits until the catalog is as new as an agent's; not for long, since another server may know more.
+/// Waits until the catalog reaches `revision`, and returns `false` on timeout. The timeout is
+/// short, because another server may be more current.
 async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
@@ -113,7 +119,7 @@ async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
         if is_caught_up || deadline <= Instant::now() {
             return is_caught_up;
         }
-        // Nobody announces a revision that changes none of the topics.
+        // Poll, because a revision that changes none of the topics wakes no waiter.
         sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }
@@ -126,7 +132,7 @@ fn topic_for_key(key: &ExcerptKey) -> Topic {
     }
 }
 
-/// The excerpts that are other than an agent knows, as many as have room in an answer.
+/// Collects the excerpts that differ from the agent's revisions, up to the response size limit.
 fn collect_changes(
     view: &View,
     subscriber: SubscriberKind,
@@ -166,7 +172,7 @@ fn local_dc_excerpt(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
     view.excerpt(key, known)
 }
 
-/// What other datacenters learn of something: nothing but what a token grants that is no local one.
+/// Returns the excerpt for another datacenter. It is empty unless `key` is a global token.
 fn remote_dc_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.excerpt_revision(key);
     let ExcerptKey::Token(secret) = key else {
@@ -183,8 +189,7 @@ fn too_large_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }
 
-/// The time between two looks at the age of the catalog while an agent waits.
+/// How often a blocked subscription checks whether this server's catalog has become stale.
 const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time between two looks at a catalog that is behind.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);

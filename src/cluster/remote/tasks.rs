@@ -1,4 +1,4 @@
-//! What runs as long as an agent holds excerpts: the call that waits for changes, and a look at what nobody needs.
+//! Runs the catalog cache's background tasks: subscription, eviction and persistence.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::remote::cache::CatalogCache;
 use crate::remote::message::SubscribeRequest;
 
 impl CatalogCache {
-    /// Keeps what is held up to date until the stop, and in the file.
+    /// Keeps the cache up to date and persisted until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
             tokio::join!(self.run_subscription(), self.run_eviction(), self.run_persistence())
@@ -23,7 +23,7 @@ impl CatalogCache {
         }
     }
 
-    /// Has a server say what changes.
+    /// Applies changes from the servers in a loop of blocking calls.
     async fn run_subscription(&self) {
         let mut behind = 0;
         let mut delay = POLL_DELAY_MIN;
@@ -42,17 +42,19 @@ impl CatalogCache {
                 continue;
             }
             if SERVERS_BEHIND_MAX <= behind {
-                // No server knows as much: the cluster began anew.
+                // Every server is behind the cache, so assume that the cluster was recreated and
+                // refetch everything.
                 request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
             }
             let result = if std::mem::take(&mut is_resubscribing) {
-                // Not taken back: news must come also where something new is held each moment.
+                // Do not let `resubscribe` cancel this call, so that updates arrive even if new
+                // keys are added constantly.
                 request.wait = Duration::ZERO;
                 self.fetch_changes(&request).await
             } else {
                 tokio::select! {
                     biased;
-                    // The call is made anew, about what is held now.
+                    // Cancel the call and restart it with the current set of keys.
                     () = self.shared.resubscribe.notified() => {
                         is_resubscribing = true;
                         continue;
@@ -61,11 +63,12 @@ impl CatalogCache {
                 }
             };
             match result {
-                // The request was about the replaced cluster.
+                // Discard the response, because the request used the replaced cluster's revisions.
                 _ if self.is_switching() => {}
                 Ok(response) if response.is_behind => behind += 1,
                 Ok(response) => {
-                    // All servers may be cut off from each other: they go on answering.
+                    // Servers without a leader respond immediately, so poll them at the slowest
+                    // rate.
                     let is_current = response.age.is_none();
                     self.apply_response(&request, response);
                     behind = 0;
@@ -77,12 +80,12 @@ impl CatalogCache {
                     delay = (delay * 2).min(POLL_DELAY_MAX);
                 }
             }
-            // What changes often comes in fewer answers.
+            // The delay batches frequent changes into fewer responses.
             sleep(delay).await;
         }
     }
 
-    /// What the server is asked: everything that is held, and what always should be.
+    /// Builds a subscription request for all cached and pinned keys.
     fn build_request(&self) -> SubscribeRequest {
         let state = lock(&self.shared.state);
         let cached = state
@@ -93,7 +96,8 @@ impl CatalogCache {
         let missing = self.shared.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
-        // A server that is back has to say so, even if nothing changed.
+        // Do not block while disconnected, so that a recovered server is detected even if nothing
+        // changed.
         let wait =
             if state.contact.is_connected() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
@@ -108,7 +112,7 @@ impl CatalogCache {
         state.record_prefetch_change(change, &self.shared);
     }
 
-    /// Lets go what nobody asked for in a long time.
+    /// Periodically evicts excerpts that have not been read for `EXCERPT_IDLE_MAX`.
     async fn run_eviction(&self) {
         let mut ticker = interval(EVICTION_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -131,12 +135,12 @@ impl CatalogCache {
         state.publish();
     }
 
-    /// Writes what changes, soon after it did.
+    /// Writes the cache file shortly after each change.
     async fn run_persistence(&self) {
         let mut has_failed = false;
         loop {
             self.shared.needs_save.notified().await;
-            // What changes within moments is written together.
+            // Batch changes that occur in quick succession into one write.
             sleep(SAVE_DEBOUNCE).await;
             let saved = self.save().await;
             if let Err(reason) = &saved {
@@ -151,7 +155,7 @@ impl CatalogCache {
         }
     }
 
-    /// Writes what the file lacks; says why, where that fails.
+    /// Writes the pending changes to the cache file.
     async fn save(&self) -> Result<(), String> {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
         let needs_snapshot = lock(&file).needs_snapshot();
@@ -162,20 +166,19 @@ impl CatalogCache {
     }
 }
 
-/// The pause between two calls, and the one after the first that failed.
+/// Delay between subscription calls, and the initial backoff after a failure.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause between two calls that fail.
+/// Maximum backoff between failed subscription calls.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Servers in a row that may know less than the agent. Each waits for the leader's news before it says so.
+/// Number of consecutive `is_behind` responses after which the agent refetches everything. Each
+/// server first waits to catch up with the leader.
 const SERVERS_BEHIND_MAX: u32 = 8;
 
-/// The time between two looks at what nobody needs.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The time from a change until it is written.
+/// Delay between a change and the write of the cache file.
 const SAVE_DEBOUNCE: Duration = Duration::from_millis(500);
 
-/// The time until a write is repeated that failed.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! A client and some agents that are connected in memory, and whose connections a test cuts or freezes.
+//! Provides an in-memory RPC network for tests, with links that can be cut or frozen.
 
 #![allow(clippy::unwrap_used, clippy::must_use_candidate, reason = "only tests call it")]
 
@@ -29,25 +29,24 @@ use crate::rpc::{
 
 pub struct RpcTestNetwork {
     pub client: Arc<RpcClient<MemoryDialer>>,
-    /// The address that the client says it serves.
+    /// The RPC address that the client advertises in its handshake.
     pub client_addr: SocketAddr,
     pub dialer: MemoryDialer,
 }
 
-/// Opens streams to agents in this process.
+/// Opens in-memory streams to servers in this process.
 #[derive(Clone, Default)]
 pub struct MemoryDialer(Arc<Mutex<MemoryDialerState>>);
 
 #[derive(Default)]
 struct MemoryDialerState {
     listeners: HashMap<SocketAddr, mpsc::UnboundedSender<DuplexStream>>,
-    /// How each agent is connected.
     links: HashMap<SocketAddr, watch::Sender<LinkStatus>>,
     dial_count: usize,
-    /// How long a connection takes to open.
+    /// Simulated latency of opening a connection.
     delay: Duration,
     disconnects: Vec<SocketAddr>,
-    /// What carries bytes from one end to the other.
+    /// Tasks that copy bytes between the two ends of each connection.
     copy_tasks: JoinSet<()>,
 }
 
@@ -55,13 +54,13 @@ struct MemoryDialerState {
 enum LinkStatus {
     #[default]
     Up,
-    /// Connections break, and new ones do not come about.
+    /// Existing connections break, and new attempts hang.
     Cut,
-    /// Connections stay, and carry nothing.
+    /// Connections stay open but transfer no data.
     Frozen,
 }
 
-/// A server, and what it did.
+/// An in-memory RPC server that records the calls that it handles.
 pub struct TestRpcServer {
     pub address: SocketAddr,
     client: Arc<RpcClient<MemoryDialer>>,
@@ -70,14 +69,14 @@ pub struct TestRpcServer {
     server: tokio::sync::Mutex<JoinSet<()>>,
 }
 
-/// Answers as the body says.
+/// A handler whose behavior is selected by the request body, such as `wait 100` or `refuse`.
 #[derive(Default)]
 pub struct ScriptedHandler {
     started: watch::Sender<Vec<String>>,
     finished: watch::Sender<usize>,
 }
 
-/// Counts a call as ended when it is dropped.
+/// Counts a call as finished when dropped.
 struct RunningCallGuard<'a>(&'a ScriptedHandler);
 
 impl Default for RpcTestNetwork {
@@ -97,12 +96,12 @@ impl Default for RpcTestNetwork {
 }
 
 impl RpcTestNetwork {
-    /// Starts an agent that takes three connections at most.
+    /// Starts a server that accepts at most three connections.
     pub fn start_server(&self, number: u8) -> TestRpcServer {
         self.start_server_with_http(number, None)
     }
 
-    /// The same of one that answers HTTP.
+    /// Starts a server with an optional handler for HTTP connections.
     pub fn start_server_with_http(
         &self,
         number: u8,
@@ -120,7 +119,7 @@ impl RpcTestNetwork {
         TestRpcServer { address, client, handler, stop, server }
     }
 
-    /// A stream to an agent, for a client that is none of ours.
+    /// Opens a raw stream to a server, without the RPC handshake.
     pub async fn connect(&self, agent: &TestRpcServer) -> DuplexStream {
         self.dialer.dial(agent.address).await.unwrap()
     }
@@ -142,12 +141,12 @@ impl RpcTestNetwork {
         self.dialer.0.lock().unwrap().links.entry(address).or_default().send_replace(status);
     }
 
-    /// How many connections were attempted.
+    /// Returns the number of connection attempts so far.
     pub fn dial_count(&self) -> usize {
         self.dialer.0.lock().unwrap().dial_count
     }
 
-    /// Whose connections broke, in the order of their addresses; forgets them.
+    /// Returns and clears the addresses passed to the disconnect callback, sorted.
     pub fn take_disconnects(&self) -> Vec<SocketAddr> {
         let mut disconnects = std::mem::take(&mut self.dialer.0.lock().unwrap().disconnects);
         disconnects.sort();
@@ -156,14 +155,13 @@ impl RpcTestNetwork {
 }
 
 impl MemoryDialer {
-    /// Takes the streams that are opened to an address from now on.
+    /// Returns a listener that accepts future connections to `address`.
     pub fn listen(&self, address: SocketAddr) -> MemoryListener {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.0.lock().unwrap().listeners.insert(address, sender);
         MemoryListener(tokio::sync::Mutex::new(receiver))
     }
 
-    /// Connections take so long to open from now on.
     pub fn set_dial_delay(&self, delay: Duration) {
         self.0.lock().unwrap().delay = delay;
     }
@@ -217,7 +215,6 @@ impl Dialer for MemoryDialer {
     }
 }
 
-/// Where streams to an agent arrive.
 pub struct MemoryListener(tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
 
 impl Accept for MemoryListener {
@@ -233,29 +230,30 @@ impl Accept for MemoryListener {
 }
 
 impl TestRpcServer {
-    /// Calls it, with a minute's time; the answer, or why there is none.
+    /// Calls the server with a one-minute timeout, and returns the response or the error as a
+    /// string.
     pub async fn request(&self, body: &str) -> String {
         format_response(self.client.call(self.address, test_call(body)).await)
     }
 
-    /// Stops it, and waits until it has.
+    /// Stops the server and waits for it to exit.
     pub async fn stop(&self) {
         self.stop.cancel();
         while self.server.lock().await.join_next().await.is_some() {}
     }
 
-    /// The calls that it has begun with, in their order.
+    /// Returns the bodies of the calls that have started, in order.
     pub fn started_calls(&self) -> Vec<String> {
         self.handler.started.borrow().clone()
     }
 
-    /// Waits until it has begun with a call.
+    /// Waits until the server has started a call with this body.
     pub async fn wait_until_started(&self, body: &str) {
         let mut started = self.handler.started.subscribe();
         started.wait_for(|started| started.iter().any(|started| started == body)).await.unwrap();
     }
 
-    /// Waits until so many calls have ended, with an answer or without.
+    /// Waits until `count` calls have completed or been cancelled.
     pub async fn wait_until_finished(&self, count: usize) {
         self.handler.finished.subscribe().wait_for(|finished| count <= *finished).await.unwrap();
     }
@@ -271,7 +269,7 @@ pub fn test_call(body: &str) -> RpcCall {
     RpcCall { method: RpcMethod::Propose, body, timeout, connect_timeout: timeout }
 }
 
-/// An answer, or why there is none.
+/// Returns the response body or the error message as a string.
 pub fn format_response(response: Result<Bytes, RpcError>) -> String {
     match response {
         Ok(body) => String::from_utf8(body.to_vec()).unwrap(),

@@ -1,25 +1,31 @@
-//! Carries the calls between agents over TCP: [`RpcClient`] implements [`Transport`](lictor_state::cluster::Transport), [`serve()`]
-//! passes calls that come in to an [`RpcHandler`](lictor_state::cluster::RpcHandler).
+//! Implements RPC between agents over TCP.
 //!
-//! Each client has one connection to each agent and [`Lane`](lictor_state::cluster::Lane), so that a heartbeat never waits behind
-//! a large transfer. Many calls run on one connection at the same time, and their answers come in any order.
+//! [`RpcClient`] implements `RpcTransport`, and [`serve()`] dispatches incoming calls to an
+//! [`RpcHandler`](lictor_state::cluster::RpcHandler).
 //!
-//! A connection in the lane [`Http`](lictor_state::cluster::Lane::Http) carries no calls: after the first messages it belongs to
-//! the caller of [`connect_http`] at one end, and to an [`HttpConnectionHandler`] at the other.
+//! A client has one connection per peer and lane (`RpcLane`, a traffic class), so that a heartbeat
+//! never waits behind a large transfer. Calls are multiplexed on a connection, and their responses
+//! may arrive in any order.
 //!
-//! Invariants
-//! - A call is reported as unsent only if none of it was handed to a connection.
-//! - The calls of a lane begin at the other agent in the order in which they were made.
-//! - A call ends at the other agent when its caller leaves, when its time is over, and when the connection breaks.
-//! - Nothing is allocated for a body before its length and the shares of its connection and its lane were checked. A call
-//!   that finds no room waits in the socket of its sender, and delays only its own connection.
-//! - A server says something once a second while a call waits, so that its client notices within about two seconds when
-//!   it is gone.
+//! Connections in the `Http` lane carry no calls. After the handshake, they are handed to the
+//! caller of [`connect_http`] on the client and to an [`HttpConnectionHandler`] on the server.
 //!
-//! All of a connection's work is done by one task at each end: an answer that computes for long delays the others of its
-//! lane, and should do so on a thread of its own.
+//! Invariants:
+//! - A call is reported as unsent only if no part of it was handed to a connection.
+//! - The calls in a lane start on the server in the order in which they were made.
+//! - The server cancels a call if its caller drops it, if it times out, or if the connection
+//!   breaks.
+//! - A body is allocated only after its length was checked against the memory budgets of its
+//!   connection and lane. A call that exceeds a budget stays in the socket, and delays only its own
+//!   connection.
+//! - The server sends a frame every second while a call is pending, so that the client detects a
+//!   dead server within about two seconds.
 //!
-//! Suggested reading: [`mod@handshake`], [`mod@frame`], [`mod@framed`], then [`mod@client`] and [`mod@serve`].
+//! One task on each side does all the work for a connection. A CPU-intensive handler therefore
+//! delays the other calls in its lane, and should run on a separate thread.
+//!
+//! Suggested reading order: [`mod@handshake`], [`mod@frame`], [`mod@framed`], then [`mod@client`]
+//! and [`mod@serve`].
 
 mod handshake;
 
@@ -46,11 +52,11 @@ pub use self::serve::{
 };
 pub use self::throttle::LogThrottle;
 
-/// Hears the RPC address of an agent when a connection to or from it breaks: perhaps it is gone. Several connections may
-/// break at one time. Must not block.
+/// Called with a peer's RPC address when a connection to or from it breaks, which suggests that the
+/// peer is down. It may be called for several connections at once, and must not block.
 pub type DisconnectCallback = Arc<dyn Fn(SocketAddr) + Send + Sync>;
 
-/// The time between two looks at whether the other side of a connection still works.
+/// Interval between liveness checks on a connection.
 const LIVENESS_TICK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

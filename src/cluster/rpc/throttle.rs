@@ -6,7 +6,7 @@ use std::time::Duration;
 use lictor_base::model::lock::lock;
 use tokio::time::Instant;
 
-/// Allows one log line per interval.
+/// Allows at most one log line per interval.
 #[derive(Default)]
 pub struct LogThrottle(Mutex<Option<Instant>>);
 

@@ -1,7 +1,7 @@
-//! Datagrams of the pool → how long they take → where this agent is in the network.
+//! Computes this agent's network coordinate from the round-trip times of SWIM probes.
 //!
-//! The probes of SWIM are the measurements. The answer to every second probe brings the coordinate of the agent that
-//! answers; one of an earlier version sends none, and leaves out what it gets.
+//! The ack of every second probe carries the responder's coordinate. Agents of older versions send
+//! no coordinate, and ignore the ones they receive.
 
 mod vivaldi;
 
@@ -17,17 +17,18 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use self::vivaldi::Vivaldi;
 use crate::gossip::wire::{DatacenterHash, GossipDatagram, ProbeMessage, WireCoordinate};
 
-/// Measures the way to other agents. Every datagram passes it, on its way out and in.
+/// Measures round-trip times to other agents by inspecting every datagram that is sent or received.
 pub(in crate::gossip) struct CoordinateTracker {
     datacenter_hash: DatacenterHash,
-    /// The coordinates that others told, where there are few of them.
+    /// The coordinates reported by other members. `None` except in the WAN pool, which has few
+    /// members.
     peers: Option<BTreeMap<NodeName, Coordinate>>,
     vivaldi: Vivaldi,
-    /// The last probes that were not answered yet.
+    /// The most recent unacknowledged probes.
     pings: VecDeque<PendingPing>,
 }
 
-/// Where agents are in the network.
+/// The network coordinates of this agent and its peers.
 #[derive(Clone, Debug)]
 pub(in crate::gossip) struct PoolCoordinates {
     pub(in crate::gossip) local: Coordinate,
@@ -43,7 +44,7 @@ impl Default for PoolCoordinates {
 struct PendingPing {
     to: SocketAddr,
     number: ProbeNumber,
-    /// From the start of the agent.
+    /// Measured from the start of the agent.
     sent_at: Duration,
 }
 
@@ -54,17 +55,18 @@ impl CoordinateTracker {
         Self { datacenter_hash, peers, vivaldi: Vivaldi::new(seed), pings: VecDeque::new() }
     }
 
-    /// Where this agent is.
+    /// Returns this agent's network coordinate.
     pub(in crate::gossip) fn coordinate(&self) -> Coordinate {
         self.vivaldi.coordinate()
     }
 
-    /// Where this agent is, and the others as far as that is kept.
+    /// Returns this agent's coordinate and, in the WAN pool, the coordinates of its peers.
     pub(in crate::gossip) fn coordinates(&self) -> PoolCoordinates {
         PoolCoordinates { local: self.coordinate(), peers: self.peers.clone().unwrap_or_default() }
     }
 
-    /// Looks at a datagram that is sent now, and adds this agent's coordinate where it is wanted.
+    /// Inspects an outgoing datagram. For every second probe, records the send time of the ping, or
+    /// appends this agent's coordinate to the ack.
     pub(in crate::gossip) fn on_send(
         &mut self,
         to: SocketAddr,
@@ -85,7 +87,8 @@ impl CoordinateTracker {
         }
     }
 
-    /// Looks at a datagram that came now; whether this agent knows better where it is.
+    /// Inspects an incoming datagram for a round-trip sample. Returns `true` if a coordinate was
+    /// updated.
     pub(in crate::gossip) fn on_receive(&mut self, datagram: &[u8], now: Duration) -> bool {
         let Some(ProbeMessage::Ack(number)) = ProbeMessage::from_datagram(datagram) else {
             return false;
@@ -110,7 +113,7 @@ impl CoordinateTracker {
         is_updated
     }
 
-    /// Forgets what was measured of agents that are no members any more.
+    /// Drops the measurements of agents that are no longer members.
     pub(in crate::gossip) fn retain_members(&mut self, members: &[Member]) {
         let names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
         self.vivaldi.retain(|agent| names.contains(agent));
@@ -120,12 +123,12 @@ impl CoordinateTracker {
     }
 }
 
-/// Whether the answer to a probe brings a coordinate: one a second is enough.
+/// Returns whether the ack of this probe carries a coordinate. One sample per second is enough.
 fn ack_carries_coordinate(number: ProbeNumber) -> bool {
     number.is_multiple_of(2)
 }
 
-/// Probes whose answers are waited for: they cover some seconds.
+/// Maximum number of unacknowledged probes to track, which covers a few seconds.
 const PINGS_MAX: usize = 8;
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use lictor_base::model::name::NodeName;
 
 use crate::gossip::coordinates::vivaldi::Vivaldi;
 
-/// Lets agents measure each other over ways that take so many seconds. By which part of them the estimates are wrong in
-/// the end: the median.
+/// Simulates `count` agents whose round-trip times are given by `rtt`, in seconds. Returns the
+/// median relative error of the final estimates.
 fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> f64 {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut agents: Vec<_> = (0..count).map(|agent| Vivaldi::new(agent.into())).collect();
@@ -15,7 +15,7 @@ fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> 
         for agent in 0..count {
             let other = (agent + rng.u8(1..count)) % count;
             let secs = rtt(agent, other) * (1.0 + noise * rng.f64());
-            // Now and then a machine is busy.
+            // Simulate occasional latency spikes from a busy host.
             let secs = if 0.0 < noise && rng.u8(..50) == 0 { secs * 20.0 } else { secs };
             let (remote, round_trip) =
                 (agents[usize::from(other)].coordinate(), Duration::from_secs_f64(secs));
@@ -36,19 +36,19 @@ fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> 
 
 fn check_convergence(rtt: impl Fn(u8, u8) -> f64 + Copy) {
     let errors = [median_relative_error(20, rtt, 0.0), median_relative_error(20, rtt, 0.2)];
-    // The noise makes ways longer by a tenth on average, and busy machines do so now and then.
+    // The noise adds 10 % to round-trip times on average, plus occasional spikes.
     assert!(errors[0] <= 0.05 && errors[1] <= 0.25, "{errors:?}");
 }
 
 #[test]
 fn estimates_converge_to_measured_rtt() {
-    // A line.
+    // Agents arranged in a line.
     check_convergence(|a, b| f64::from(a.abs_diff(b)) * 0.01);
-    // Two sites.
+    // Two sites, 80 ms apart.
     check_convergence(|a, b| if a % 2 == b % 2 { 0.000_5 } else { 0.08 });
-    // Machines behind slow links, of one network.
+    // Hosts attached to one network by slow links.
     check_convergence(|a, b| f64::from(a + b + 2) * 0.002);
-    // One rack.
+    // All hosts in one rack.
     check_convergence(|_, _| 0.000_2);
 }
 

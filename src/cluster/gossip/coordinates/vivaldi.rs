@@ -1,8 +1,9 @@
-//! Round trips to other agents × where those are → where this agent is.
+//! Implements the Vivaldi network coordinate algorithm with heights (Dabek et al., 2004).
 //!
-//! Vivaldi with heights (Dabek et al., 2004): each measurement pulls the agent nearer to the other one, or pushes it
-//! away, like a spring. Serf's additions are here too, with its constants: the median of the last latencies of an agent
-//! counts, an adjustment takes up what no space can show, and gravity keeps the agents of a pool around the origin.
+//! Each round-trip sample acts like a spring that moves this agent towards or away from the other
+//! agent. Serf's extensions are included, with its constants: a median filter over each agent's
+//! recent latencies, an adjustment term for errors that a Euclidean space cannot model, and
+//! gravity, which keeps the pool centered on the origin.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,12 +11,13 @@ use std::time::Duration;
 use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use lictor_base::model::name::NodeName;
 
-/// Where this agent is, as far as it has measured.
+/// Estimates this agent's network coordinate from round-trip samples.
 pub(in crate::gossip) struct Vivaldi {
     local: Coordinate,
-    /// By how many seconds the last measurements were longer than the space says.
+    /// Recent differences between the measured round-trip time and the coordinate distance, in
+    /// seconds.
     adjustment_samples: VecDeque<f64>,
-    /// The last round trips to each agent, in seconds.
+    /// Recent round-trip times to each agent, in seconds.
     latencies: BTreeMap<NodeName, VecDeque<f64>>,
     rng: fastrand::Rng,
 }
@@ -36,7 +38,8 @@ impl Vivaldi {
         self.local
     }
 
-    /// Takes a measurement; whether it made sense.
+    /// Updates the local coordinate with a round-trip sample. Returns `false` if the sample is
+    /// rejected as implausible.
     pub(in crate::gossip) fn observe_rtt(
         &mut self,
         agent: &NodeName,
@@ -51,17 +54,18 @@ impl Vivaldi {
         self.update_position(&mut local, other, secs);
         local.adjustment = self.update_adjustment(&local, &other.values(), secs);
         self.apply_gravity(&mut local);
-        // Numbers that went astray would never come back.
+        // Reset to the origin if a value is no longer finite, since it would never recover.
         self.local = Coordinate::new(&local).unwrap_or_else(|_| Coordinate::origin());
         true
     }
 
-    /// Forgets the latencies of agents that are gone.
+    /// Drops the latencies of agents that are no longer members.
     pub(in crate::gossip) fn retain(&mut self, is_member: impl Fn(&NodeName) -> bool) {
         self.latencies.retain(|agent, _| is_member(agent));
     }
 
-    /// The median of an agent's last latencies, since single ones are long where a machine was busy.
+    /// Records a sample and returns the median of the agent's recent latencies, which filters out
+    /// spikes caused by a busy host.
     fn filter_latency(&mut self, agent: &NodeName, secs: f64) -> f64 {
         let latencies = self.latencies.entry(agent.clone()).or_default();
         push_bounded(latencies, secs, LATENCIES_MAX);
@@ -70,11 +74,12 @@ impl Vivaldi {
         sorted.get(sorted.len() / 2).copied().unwrap_or(secs)
     }
 
-    /// Moves this agent so that its distance to another one comes nearer to what was measured.
+    /// Moves the local coordinate so that its distance to `other` approaches the measured
+    /// round-trip time.
     fn update_position(&mut self, local: &mut CoordinateValues, other: &Coordinate, secs: f64) {
         let estimate = self.local.estimate_rtt(other).as_secs_f64();
         let other = other.values();
-        // Whoever is less sure of its place moves more.
+        // The agent with the larger error estimate moves further.
         let weight = local.error / (local.error + other.error).max(ZERO_THRESHOLD);
         let relative_error = (estimate - secs).abs() / secs;
         let share = VIVALDI_CE * weight;
@@ -82,7 +87,8 @@ impl Vivaldi {
         self.apply_force(local, &other, VIVALDI_CC * weight * (secs - estimate));
     }
 
-    /// Half of what measurements differ from the space on average: the other agent adds its half.
+    /// Returns half of the mean difference between measured round-trip times and coordinate
+    /// distances. The other agent's adjustment contributes the other half.
     fn update_adjustment(
         &mut self,
         local: &CoordinateValues,
@@ -97,7 +103,7 @@ impl Vivaldi {
         self.adjustment_samples.iter().sum::<f64>() / (2.0 * f64::from(ADJUSTMENT_WINDOW))
     }
 
-    /// Pulls this agent to the origin, so that the pool as a whole does not drift away.
+    /// Pulls the local coordinate towards the origin, so that the pool as a whole does not drift.
     fn apply_gravity(&mut self, local: &mut CoordinateValues) {
         let origin = Coordinate::origin();
         let distance =
@@ -105,7 +111,7 @@ impl Vivaldi {
         self.apply_force(local, &origin.values(), -(distance / GRAVITY_DISTANCE).powi(2));
     }
 
-    /// Moves this agent away from another place, or nearer where the force is less than nothing.
+    /// Moves `local` away from `from`, or towards it if `force` is negative.
     fn apply_force(&mut self, local: &mut CoordinateValues, from: &CoordinateValues, force: f64) {
         let mut direction = local.vec;
         direction.iter_mut().zip(&from.vec).for_each(|(local, from)| *local -= from);
@@ -115,7 +121,7 @@ impl Vivaldi {
             local.height += (local.height + from.height) * force / distance;
             local.height = local.height.max(HEIGHT_MIN);
         } else {
-            // Two agents in one place leave it in any direction.
+            // The two coordinates coincide, so pick a random direction.
             direction = self.random_unit_vector();
         }
         local
@@ -132,7 +138,8 @@ impl Vivaldi {
     }
 }
 
-/// Whether an agent can be there. Others would be pulled along by one that says nonsense.
+/// Returns whether a peer's coordinate is within realistic bounds. A bogus one would distort the
+/// coordinates of other agents.
 fn is_plausible(values: &CoordinateValues) -> bool {
     let CoordinateValues { vec, error, adjustment, height } = values;
     let farthest = ROUND_TRIP_MAX.as_secs_f64();
@@ -153,27 +160,30 @@ fn push_bounded(values: &mut VecDeque<f64>, value: f64, count_max: usize) {
     values.push_back(value);
 }
 
-/// Longer ones say more about a broken clock or a stopped machine than about the network.
+/// Longer samples are rejected: they indicate a broken clock or a paused host rather than network
+/// latency.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
-/// What counts as nothing, in seconds.
+/// Values below this are treated as zero, in seconds.
 const ZERO_THRESHOLD: f64 = 1e-6;
 
-/// The part of an error, and of a difference, that one measurement may correct (`c_e` and `c_c` in the paper).
+/// The maximum fraction by which one sample corrects the error estimate (`c_e` in the Vivaldi
+/// paper) and the position (`c_c`).
 const VIVALDI_CE: f64 = 0.25;
 const VIVALDI_CC: f64 = 0.25;
 
-/// Nobody is less sure of its place than one that has not measured yet.
+/// Upper bound of the error estimate, equal to the error of an agent that has no samples yet.
 const ERROR_MAX: f64 = 1.5;
 
-/// The least distance to the network, in seconds.
+/// Minimum height (latency to the network core), in seconds.
 const HEIGHT_MIN: f64 = 1e-5;
 
-/// Where gravity would take an agent back to the origin at once, in seconds.
+/// The distance from the origin, in seconds, at which gravity would pull a coordinate back in a
+/// single step.
 const GRAVITY_DISTANCE: f64 = 150.0;
 
-/// Latencies of each agent that are compared.
+/// Number of samples per agent in the median filter.
 const LATENCIES_MAX: usize = 3;
 
-/// Measurements of which the adjustment is the average.
+/// Number of samples over which the adjustment term is averaged.
 const ADJUSTMENT_WINDOW: u8 = 20;

@@ -1,4 +1,4 @@
-//! Members ⇄ the file in which an agent that starts again finds them.
+//! Persists the pool's members in a file, so that an agent can rejoin after a restart.
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -12,35 +12,36 @@ use tokio::task::JoinSet;
 
 use crate::gossip::membership::SavedMember;
 
-/// Where the pool remembers its members, so that an agent that starts again finds them without being told an address.
+/// Configures the file in which members are persisted, so that a restarted agent can rejoin without
+/// a join address.
 #[derive(Clone, Debug)]
 pub struct MemberFile {
-    /// The file, in a folder that exists.
+    /// The parent directory must exist.
     pub path: PathBuf,
-    /// Whether an agent that left the pool finds it again too (Consul's `rejoin_after_leave`).
+    /// Whether an agent that left the pool also rejoins on restart (Consul's `rejoin_after_leave`).
     pub rejoins_after_leave: bool,
 }
 
-/// Writes the file while the agent runs.
+/// Keeps the member file up to date while the agent runs.
 pub(in crate::gossip) struct MemberFileWriter {
     file: MemberFile,
     datacenter: Datacenter,
-    /// What stands in the file, as far as it could be written.
+    /// The members last written to the file, assuming that the write succeeded.
     written: Vec<SavedMember>,
-    /// The write that is under way, if any.
+    /// The write in progress, if any.
     writing: JoinSet<()>,
 }
 
-/// What stands in the file, as JSON.
 #[derive(Serialize, Deserialize)]
 struct MemberFileJson {
-    /// Agents of another datacenter would refuse this one.
+    /// The file is ignored if the datacenter has changed, since its members would reject this
+    /// agent.
     datacenter: Datacenter,
     members: Vec<SavedMember>,
 }
 
 impl MemberFileWriter {
-    /// A writer, and the members that the file names. One that cannot be read costs a warning.
+    /// Returns a writer and the members stored in the file. An unreadable file only logs a warning.
     pub(in crate::gossip) fn open(
         file: MemberFile,
         datacenter: Datacenter,
@@ -61,7 +62,8 @@ impl MemberFileWriter {
         (Self { file, datacenter, written, writing: JoinSet::new() }, members)
     }
 
-    /// Replaces what stands in the file. What is skipped, since a write is under way, comes with the next call.
+    /// Rewrites the file in the background. Does nothing if a write is in progress; the next call
+    /// catches up.
     pub(in crate::gossip) fn write(&mut self, members: Vec<SavedMember>) {
         while self.writing.try_join_next().is_some() {}
         if !self.writing.is_empty() || self.written == members {
@@ -78,7 +80,8 @@ impl MemberFileWriter {
         });
     }
 
-    /// Writes what the agent knows when it stops; nothing, where it left for good.
+    /// Writes the final member list on shutdown. The list is cleared if the agent has left and is
+    /// not configured to rejoin.
     pub(in crate::gossip) async fn finish(&mut self, members: Vec<SavedMember>, has_left: bool) {
         while self.writing.join_next().await.is_some() {}
         let should_clear = has_left && !self.file.rejoins_after_leave;

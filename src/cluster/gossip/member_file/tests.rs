@@ -16,7 +16,8 @@ fn open_writer(path: &Path, datacenter: &str) -> (MemberFileWriter, Vec<SavedMem
     MemberFileWriter::open(file, Datacenter::new(datacenter).unwrap())
 }
 
-/// Which members an agent of `dc1` looks for that finds this content, and why no others.
+/// Checks which members an agent of `dc1` loads from a file with this content, and the read error,
+/// if any.
 fn check_loaded_members(content: &str, expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("members.json");

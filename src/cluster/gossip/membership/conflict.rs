@@ -1,12 +1,15 @@
-//! Other agents with the name or the node id of this one → who was there stays.
+//! Resolves conflicts with agents that have this agent's name or node ID, in favor of the existing
+//! member.
 //!
-//! An agent that starts tells nothing of itself until it has heard what the pool knows. If another agent has its name or
-//! its node id, it asks that one whether it is there, and others whether they see it. One that answers keeps its place: the
-//! newcomer stands aside, says so in its log, and takes part as soon as the other one is gone for a while. One that is gone
-//! was an earlier run of this agent at another address, say, and loses its place at once.
+//! A starting agent does not announce itself until it has received the pool's state. If another
+//! agent (the *rival*) has its name or node ID, it polls the rival directly, and asks other members
+//! (*witnesses*) whether they see it. A rival that responds keeps the identity: the newcomer
+//! yields, logs the conflict, and joins once the rival has been gone for a while. A rival that is
+//! already gone, such as an earlier run of this agent at another address, loses the identity
+//! immediately.
 //!
-//! Where both take part already, the newer one stays: two pools met, or one of the agents is of a version that does not
-//! ask. SWIM has no other way to tell them apart.
+//! If both agents are already members, the newer one wins. This happens when two pools merge, or
+//! when one agent runs a version without this check. SWIM has no other way to distinguish them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,55 +25,56 @@ use crate::gossip::membership::outbox::TimerEvent;
 use crate::gossip::membership::{ExchangeOutcome, ExchangePurpose, GossipAction, Membership};
 use crate::gossip::wire::{MemberFilter, MemberRecord, VersionedTags};
 
-/// Two live agents that cannot both be in the pool.
+/// A conflict between two live agents that have the same name or node ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::gossip) struct IdentityConflict {
     pub(in crate::gossip) kind: ConflictKind,
-    /// Where this agent is.
+    /// This agent's gossip address.
     pub(in crate::gossip) local: SocketAddr,
     pub(in crate::gossip) other: Claimant,
-    /// Whether this agent is the one that does not take part.
+    /// Whether this agent, rather than the other one, stays out of the pool.
     pub(in crate::gossip) is_yielding: bool,
 }
 
-/// What no two agents may share.
+/// The identifier that two conflicting agents share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::gossip) enum ConflictKind {
     Name,
-    /// Copies of one machine have it.
+    /// The same node ID, typically on a cloned host.
     NodeId(String),
-    /// The same, where the copy was given no name of its own.
+    /// The same name and node ID, typically on a cloned host that was not renamed.
     Both(String),
 }
 
-/// An agent in a conflict.
+/// One of the agents in a name or node ID conflict.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::gossip) struct Claimant {
     pub(in crate::gossip) name: NodeName,
     pub(in crate::gossip) address: SocketAddr,
 }
 
-/// Why this agent stands aside, and what it has found out since.
+/// The state of an agent that stays out of the pool because another agent (the rival) has its name
+/// or node ID.
 pub(super) struct NameConflict {
     kind: ConflictKind,
     rival: MemberIdentity,
-    /// Agents that know whether the rival is there.
+    /// Members that can report whether the conflicting agent is alive.
     witnesses: Vec<SocketAddr>,
     started_at: Now,
     next_poll: Now,
-    /// When the rival answered last.
+    /// When the conflicting agent last responded.
     answered_at: Option<Now>,
-    /// When anybody last said that it is alive.
+    /// When any agent last reported the conflicting agent as alive.
     reported_alive_at: Now,
-    /// Whether the state that came last says so.
+    /// Whether the most recently received state lists the conflicting agent as alive.
     is_reported_alive: bool,
-    /// Whether it is certain that both live. The log says so then.
+    /// Whether the conflict is confirmed, i.e. both agents are alive, and has been logged.
     is_confirmed: bool,
 }
 
 impl Membership {
-    /// Listens for other agents of this agent's name, and for what others think of this one. `tags` are those of the
-    /// other agent, if they are known.
+    /// Checks a received member record for another agent with this agent's name, or for a report
+    /// that this agent is down. `tags` are the tags of the record, if known.
     pub(super) fn detect_name_conflict(
         &mut self,
         identity: &MemberIdentity,
@@ -99,7 +103,8 @@ impl Membership {
         }
     }
 
-    /// Looks whether a member has the node id of this agent, as soon as it is alive and its tags are known.
+    /// Checks whether a member has this agent's node ID, provided that it is alive and its tags are
+    /// known.
     pub(super) fn check_member_node_id(&mut self, name: &NodeName) {
         let Some(entry) = self.roster.get(name).filter(|entry| entry.is_active()) else { return };
         if let (Some(swim), Some(tags)) = (&entry.swim, &entry.tags) {
@@ -108,14 +113,15 @@ impl Membership {
         }
     }
 
-    /// The same for a member that is alive as another agent knows it.
+    /// Checks whether the live member `identity` has this agent's node ID, and yields to it if
+    /// necessary.
     pub(super) fn detect_node_id_conflict(
         &mut self,
         identity: &MemberIdentity,
         tags: &VersionedTags,
     ) {
         let local = self.swim.identity();
-        // One at this agent's address is an earlier run of it, under another name.
+        // A member at this agent's address is an earlier run of this agent under another name.
         let is_other = identity.name != local.name
             && identity.address != local.address
             && self.local.departed_rival.as_ref() != Some(identity);
@@ -134,14 +140,14 @@ impl Membership {
         node_id_tag(Some(&self.local.tags))
     }
 
-    /// Goes silent, until it is known whether the rival is there, and for as long as it is.
+    /// Withdraws from the pool until the conflicting agent is known to be gone.
     fn yield_to_rival(&mut self, rival: &MemberIdentity, kind: ConflictKind) {
         if matches!(self.local.state, LocalMemberState::Yielding(_)) {
             return;
         }
         if 0 < self.swim.num_members() {
-            // Members that know two agents of a name speak of the newer one alone. That one of two with one node id is gone
-            // has to be said.
+            // On a name conflict, members keep only the newer identity anyway. On a node ID
+            // conflict, they must be notified that this agent is leaving.
             let _ = match &kind {
                 ConflictKind::Name | ConflictKind::Both(_) => {
                     self.swim.leave_cluster(&mut IncarnationCapture(0))
@@ -165,7 +171,8 @@ impl Membership {
         self.outbox.schedule(TimerEvent::PollRival, Duration::ZERO);
     }
 
-    /// Notes what a state of another agent says of the rival.
+    /// Records whether received member records list the conflicting agent as alive, and picks
+    /// witnesses from them if there are none yet.
     pub(super) fn record_rival_status(&mut self, records: &[MemberRecord]) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         let alive = records.iter().filter(|record| record.is_alive());
@@ -178,7 +185,8 @@ impl Membership {
         }
     }
 
-    /// Asks the rival whether it is there, and another agent what it knows.
+    /// Checks whether the conflicting agent is alive, by querying both the agent itself and a
+    /// random other member.
     pub(super) fn poll_rival(&mut self) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
@@ -186,7 +194,8 @@ impl Membership {
             return;
         }
         let waited = now.since(conflict.started_at);
-        // A machine that moved to another address is not at the old one. Its copy is, and answers.
+        // Same name and node ID but no response: this host has changed its address. If it were a
+        // clone, the original would respond.
         let has_moved = matches!(conflict.kind, ConflictKind::Both(_))
             && conflict.answered_at.is_none()
             && MOVED_AFTER <= waited;
@@ -212,8 +221,9 @@ impl Membership {
         start_exchange(rival.address, ExchangePurpose::Rival(rival));
     }
 
-    /// Notes how a question about the rival ended, after the answer went through [`record_rival_status`](Self::record_rival_status).
-    /// `is_direct` says whether the rival itself was asked.
+    /// Handles the outcome of polling for the conflicting agent, after
+    /// [`record_rival_status`](Self::record_rival_status) has seen the response. `is_direct` is set
+    /// if that agent itself was queried, rather than another member.
     pub(super) fn finish_rival_poll(&mut self, is_direct: bool, outcome: ExchangeOutcome) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
@@ -230,7 +240,8 @@ impl Membership {
             ExchangeOutcome::Refused => is_direct,
             ExchangeOutcome::HalfClosed | ExchangeOutcome::Silent => false,
         };
-        // One that restarts has to get its place back.
+        // Allow a grace period, so that a conflicting agent that is only restarting keeps its
+        // identity.
         let (since, grace) = match conflict.answered_at {
             Some(answered_at) => (answered_at, FREE_AFTER),
             None => (conflict.started_at, GONE_AFTER),
@@ -240,7 +251,7 @@ impl Membership {
         }
     }
 
-    /// Says that both live.
+    /// Marks the conflict as confirmed, and logs it once.
     fn confirm_conflict(&mut self) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if !std::mem::replace(&mut conflict.is_confirmed, true) {
@@ -259,7 +270,8 @@ impl Membership {
         }));
     }
 
-    /// Takes part from now on. `is_certain` says whether the rival is gone, or only silent.
+    /// Takes over the contested identity and joins the pool. `is_certain` is set if the conflicting
+    /// agent is known to be gone rather than just unresponsive.
     fn claim_identity(&mut self, is_certain: bool) {
         let state = std::mem::replace(&mut self.local.state, LocalMemberState::Active);
         let LocalMemberState::Yielding(NameConflict {
@@ -279,7 +291,8 @@ impl Membership {
         }
     }
 
-    /// Meets an agent that asks something: the one that had this agent's place before, or one that wants it.
+    /// Checks the sender of a state exchange for conflicts. Yields if it is the previous owner of
+    /// this agent's identity, and logs a warning if it is a newcomer with the same name.
     pub(super) fn check_sender_conflict(&mut self, other: &MemberIdentity) {
         let (local, claimant) = (self.swim.identity(), Claimant::from_identity(other));
         let has_same_name = other.name == local.name && other.address != local.address;
@@ -300,20 +313,20 @@ impl Membership {
         }
     }
 
-    /// Whether this agent waits for word of an agent with its name or node id.
+    /// Returns whether this agent is still checking if an agent with its name or node ID is alive.
     pub(in crate::gossip) fn is_conflict_pending(&self) -> bool {
         matches!(&self.local.state, LocalMemberState::Yielding(conflict) if !conflict.is_confirmed)
     }
 
-    /// Whether this agent may not know the servers: with the node id of its rival, it would take that one's services out of
-    /// the catalog.
+    /// Returns whether to hide the other members from this client agent during a node ID conflict.
+    /// If it found the servers, it would deregister the other agent's services from the catalog.
     pub(super) fn should_hide_members(&self) -> bool {
         let is_server = self.local.tags.values.get("role").is_some_and(|role| role == "consul");
         let LocalMemberState::Yielding(conflict) = &self.local.state else { return false };
         !is_server && conflict.kind != ConflictKind::Name
     }
 
-    /// The agent for which this one stands aside.
+    /// Returns the conflicting agent that keeps this agent out of the pool, if any.
     pub(in crate::gossip) fn rival(&self) -> Option<Claimant> {
         match &self.local.state {
             LocalMemberState::Yielding(conflict) => Some(Claimant::from_identity(&conflict.rival)),
@@ -321,7 +334,7 @@ impl Membership {
         }
     }
 
-    /// Returns to the pool under a new identity, which replaces all up to a generation.
+    /// Rejoins the pool with a new identity that supersedes all generations up to `generation`.
     pub(super) fn renew_identity(&mut self, generation: u64) {
         if !matches!(self.local.state, LocalMemberState::Active | LocalMemberState::DeclaredDead) {
             return;
@@ -329,13 +342,15 @@ impl Membership {
         let local = self.swim.identity();
         let identity = local.with_generation(local.generation.max(generation) + 1);
         self.local.state = LocalMemberState::Active;
-        // Both fail only where the identity cannot be encoded, and the one before could.
+        // Both calls fail only if the identity cannot be encoded, and the previous identity could
+        // be.
         let _ = self.swim.change_identity(identity, &mut self.outbox);
         let _ = self.swim.apply_many(std::iter::empty(), true, &mut self.outbox);
         self.outbox.needs_full_refresh = true;
     }
 
-    /// Others take this agent for dead. Either they were wrong, or its name has a newer owner.
+    /// Asks a member why this agent was declared dead: either by mistake, or because a newer agent
+    /// has taken its name.
     pub(super) fn start_death_inquiry(&mut self, source: Option<SocketAddr>) {
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
@@ -352,7 +367,8 @@ impl Membership {
         );
     }
 
-    /// Whoever was asked said nothing of a newer agent: this one would stand aside.
+    /// Rejoins with a new identity if this agent is still declared dead. Had the inquiry found a
+    /// newer agent with its name, it would have yielded already.
     pub(super) fn finish_death_inquiry(&mut self) {
         if matches!(self.local.state, LocalMemberState::DeclaredDead) {
             self.renew_identity(0);
@@ -370,28 +386,34 @@ fn node_id_tag(tags: Option<&VersionedTags>) -> Option<&String> {
     tags?.values.get(NODE_ID_TAG)
 }
 
-/// Consul's key of the node id among the tags.
+/// The tag that holds the node ID, as in Consul.
 const NODE_ID_TAG: &str = "id";
 
-/// Time between two looks until it is known whether the rival is there, and after that.
+/// Interval between polls of a conflicting agent until the conflict is confirmed. `POLL_PERIOD`
+/// applies afterwards.
 const INITIAL_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long the ports of a rival are closed before its place is free: an agent that restarts opens them again.
+/// Grace period before taking over the identity of a conflicting agent whose ports are closed,
+/// since it may be restarting.
 const GONE_AFTER: Duration = Duration::from_millis(900);
 
-/// The same for one that was there when this agent came: its machine may restart, or its link be off for a while.
+/// Grace period before taking over the identity of a conflicting agent that has responded before.
+/// Long enough for a reboot or a brief network outage.
 const FREE_AFTER: Duration = Duration::from_secs(15);
 
-/// How long a machine that moved may be sought at its old address.
+/// Time to wait for an agent with the same name and node ID to respond, before assuming that this
+/// host has changed its address.
 const MOVED_AFTER: Duration = Duration::from_millis(2_500);
 
-/// How long a rival may be alive for others and silent here before this agent's log speaks of it.
+/// Time after which a conflict is logged even though only other members can reach the conflicting
+/// agent.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
-/// After how long without any word of the rival this agent goes on alone. It asks again as soon as it meets others.
+/// Time without any report of the conflicting agent after which this agent takes over the identity.
+/// It checks again when it next contacts other members.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Agents that are asked about the rival.
+/// Maximum number of members to ask about the conflicting agent.
 const WITNESSES_MAX: usize = 8;

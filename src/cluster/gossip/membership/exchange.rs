@@ -1,4 +1,5 @@
-//! Starts, answers and merges state exchanges over streams: periodic syncs, liveness checks, rejoins and reconnects.
+//! Starts, answers and merges state exchanges over streams: periodic syncs, liveness checks,
+//! rejoins and reconnects.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,44 +18,43 @@ use crate::gossip::membership::roster::MemberFingerprint;
 use crate::gossip::membership::{GossipAction, Membership};
 use crate::gossip::wire::{DatagramError, MemberBroadcast, MemberFilter, MemberRecord};
 
-/// Why states are exchanged.
 #[derive(Clone, Debug)]
 pub(in crate::gossip) enum ExchangePurpose {
-    /// To know what the other knows.
+    /// Synchronizes the member lists.
     Sync,
-    /// To see whether a member is alive that does not answer.
+    /// Checks whether an unresponsive member is alive.
     LivenessCheck(MemberIdentity),
-    /// To hear why this agent counts as dead.
+    /// Asks why this agent was declared dead.
     DeathInquiry,
-    /// To see whether an agent is there that has the name or node id of this one.
+    /// Checks whether an agent with this agent's name or node ID is alive.
     Rival(MemberIdentity),
-    /// To hear whether others see that one.
+    /// Asks another member whether the agent with this agent's name or node ID is alive.
     Witness,
 }
 
 impl ExchangePurpose {
-    /// Whether the agent that answered is not the one that was asked.
+    /// Returns whether the response came from a different agent than the intended target.
     pub(in crate::gossip) fn is_wrong_responder(&self, responder: &NodeName) -> bool {
         matches!(self, Self::LivenessCheck(target) | Self::Rival(target) if target.name != *responder)
     }
 }
 
-/// How the other side took it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gossip) enum ExchangeOutcome {
     Answered,
-    /// Another agent answered: this one took the place of the one that was asked.
+    /// A different agent responded at the target's address.
     Replaced,
-    /// Its ports are closed: no agent runs there.
+    /// Both the TCP and the UDP port are closed, so no agent is running there.
     Refused,
-    /// It takes no streams, and its machine did not say whether datagrams arrive: a kernel tells that seldom.
+    /// The TCP port is closed, but the state of the UDP port is unknown, since kernels rate-limit
+    /// ICMP errors.
     HalfClosed,
-    /// Neither an answer nor a refusal came in time.
+    /// Neither a response nor a refusal arrived in time.
     Silent,
 }
 
 impl Membership {
-    /// What this agent knows, for another one.
+    /// Returns the member records to send to another agent.
     pub(in crate::gossip) fn records(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
         let now = self.outbox.now;
         let local = self.local_record().into_iter();
@@ -68,7 +68,8 @@ impl Membership {
         }
     }
 
-    /// The same for all agents that know the same of all members.
+    /// Returns an order-independent checksum of the member list. Agents with identical lists
+    /// compute the same value.
     fn checksum(&self) -> u32 {
         let local = MemberFingerprint {
             identity: self.swim.identity(),
@@ -78,12 +79,13 @@ impl Membership {
         self.roster.fingerprints().chain([local]).fold(0, |sum, one| sum.wrapping_add(one.hash()))
     }
 
-    /// What this agent says first to another one: nothing, as long as it does not know whether it may take part.
+    /// Returns the records to send in a join request. A new agent sends none until it has checked
+    /// for identity conflicts.
     pub(in crate::gossip) fn join_records(&mut self) -> Vec<MemberRecord> {
         if self.local.is_new { Vec::new() } else { self.records(&MemberFilter::All) }
     }
 
-    /// Takes over what another agent knows; what it is told in return.
+    /// Merges another agent's records, and returns the records for the response.
     pub(in crate::gossip) fn answer_exchange(
         &mut self,
         sender: &MemberIdentity,
@@ -99,12 +101,12 @@ impl Membership {
 
     /// Raises this agent's incarnation if an exchange is a liveness check that lists it as alive.
     ///
-    /// Versions without the fallback omit their suspicion from the check, and declare the member dead although it
-    /// responded. A higher incarnation in the response refutes the suspicion.
+    /// Versions without the fallback omit their suspicion from the check, and declare the member
+    /// dead although it responded. A higher incarnation in the response refutes the suspicion.
     fn refute_implicit_suspicion(&mut self, filter: &MemberFilter, records: &[MemberRecord]) {
         let local = self.swim.identity().clone();
         let is_check = matches!(filter, MemberFilter::One(name) if *name == local.name);
-        // A record without tags is a request for them.
+        // A record without tags is a tag request, not a liveness check.
         let is_listed_alive = |record: &MemberRecord| {
             record.identity == local && record.state == State::Alive && record.tags.is_some()
         };
@@ -113,18 +115,19 @@ impl Membership {
             && matches!(self.local.state, LocalMemberState::Active)
         {
             let suspicion = foca::Member::new(local, self.local_incarnation(), State::Suspect);
-            // It fails only if this agent's identity cannot be encoded.
+            // Fails only if this agent's identity cannot be encoded.
             let _ = self.swim.apply_many([suspicion].into_iter(), false, &mut self.outbox);
         }
     }
 
-    /// Takes over what another agent knows.
+    /// Merges the member records received from another agent.
     pub(in crate::gossip) fn merge(
         &mut self,
         records: Vec<MemberRecord>,
         now: Now,
     ) -> Result<(), DatagramError> {
-        // Its own answer, where its address is among those that it joins, says nothing.
+        // If the join addresses include this agent's own, its response to itself does not count as
+        // the pool's state.
         let local = &self.swim.identity().name;
         let is_from_peer = records.iter().any(|record| record.identity.name != *local);
         self.merge_partial(records, now)?;
@@ -134,7 +137,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes over a part of what another agent knows.
+    /// Merges one chunk of another agent's member records.
     pub(in crate::gossip) fn merge_partial(
         &mut self,
         records: Vec<MemberRecord>,
@@ -154,10 +157,11 @@ impl Membership {
         }
         self.record_rival_status(&records);
         if self.local.is_new && self.rival().is_some() {
-            // It does not take part.
+            // A new agent with an identity conflict stays out of the pool.
             return Ok(());
         }
-        // Who joins hears what the others know already, and does not have to tell them.
+        // A joining agent only receives what the other members already know, so it does not
+        // rebroadcast it.
         let is_joining = self.swim.num_members() == 0;
         let event_time = records.iter().filter_map(|record| record.event_time).max();
         self.user_events.witness_time(event_time.unwrap_or_default(), now);
@@ -197,12 +201,13 @@ impl Membership {
         Ok(applied?)
     }
 
-    /// Whether SWIM is to hear of a record.
+    /// Returns whether `record` should be passed to foca as an update.
     fn is_swim_update(&self, record: &MemberRecord) -> bool {
         let Some(swim) =
             self.roster.get(&record.identity.name).and_then(|entry| entry.swim.as_ref())
         else {
-            // Of the own name, SWIM hears only suspicions: `own.rs` deals with all else.
+            // For this agent's own name, foca only receives suspicions; `local.rs` and
+            // `conflict.rs` handle the rest.
             let is_local = record.identity.name == self.swim.identity().name;
             let is_suspicion = record.state == State::Suspect;
             let is_self_suspected = is_suspicion && record.identity == *self.swim.identity();
@@ -211,7 +216,7 @@ impl Membership {
         *swim != record.to_swim_member()
     }
 
-    /// Notes how an exchange ended, after its answer was merged.
+    /// Handles the outcome of an exchange. Call this after merging the response.
     pub(in crate::gossip) fn finish_exchange(
         &mut self,
         purpose: &ExchangePurpose,
@@ -246,16 +251,18 @@ impl Membership {
         self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
     }
 
-    /// Compares what is known here with another member, again and again.
+    /// Syncs with a random member and schedules the next sync.
     pub(super) fn run_periodic_sync(&mut self) {
-        // All agents together cause as much work as there are members, times what each of them knows.
+        // Lengthen the interval in large pools, since the total sync cost is quadratic in the
+        // number of members.
         let factor = (self.swim.num_members() / 32).max(1).ilog2() + 1;
         let jitter = 0.75 + 0.5 * self.rng.f32();
         self.outbox.schedule(TimerEvent::Sync, (self.timing.sync_period * factor).mul_f32(jitter));
         self.sync_with_random_member();
     }
 
-    /// Asks any member for what it knows, if that is not the same as here.
+    /// Requests the member list of a random live member, which sends it only if the checksums
+    /// differ.
     pub(super) fn sync_with_random_member(&mut self) {
         if let Some(to) = self.rng.choice(self.addresses_with_status(MemberStatus::Alive)) {
             let (filter, purpose) = (MemberFilter::Changes(self.checksum()), ExchangePurpose::Sync);
@@ -264,7 +271,7 @@ impl Membership {
         }
     }
 
-    /// Starts looking for the members of an earlier run.
+    /// Starts contacting the members saved by the previous run of this agent.
     pub(in crate::gossip) fn start_rejoin(&mut self, members: Vec<SavedMember>, now: Now) {
         self.outbox.now = now;
         let expires_at = now.after(self.timing.failed_retention);
@@ -272,8 +279,9 @@ impl Membership {
         self.outbox.schedule(TimerEvent::Rejoin, Duration::ZERO);
     }
 
-    /// Contacts a few members of an earlier run while this agent is alone. Later, `reconnect` contacts one now and then:
-    /// the pool may have split when all of its agents restarted at once.
+    /// Contacts a few members of the previous run while this agent is alone. Afterwards `reconnect`
+    /// contacts the rest periodically, because the pool may have split if all of its agents
+    /// restarted at once.
     pub(super) fn rejoin(&mut self) {
         if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.backoff() {
             return;
@@ -284,8 +292,8 @@ impl Membership {
         self.previous.schedule_retry(&mut self.outbox);
     }
 
-    /// Tries a member again that failed, or was not found since this agent started. The state
-    /// that it is sent says that it counts as dead.
+    /// Contacts a member that has failed, or has not been seen since this agent started. A failed
+    /// member learns from the exchange that it was declared dead.
     pub(super) fn reconnect(&mut self) {
         self.outbox.schedule(TimerEvent::Reconnect, self.timing.reconnect_period);
         let mut failed = self.addresses_with_status(MemberStatus::Failed);
@@ -296,7 +304,7 @@ impl Membership {
         }
     }
 
-    /// Asks a member at once whether it is alive: a connection to it broke.
+    /// Starts a liveness check of a member immediately, e.g. because a connection to it broke.
     pub(in crate::gossip) fn probe(&mut self, name: &NodeName, now: Now) {
         self.outbox.now = now;
         let entry = self.roster.get(name).filter(|entry| entry.is_active());
@@ -319,7 +327,8 @@ impl Membership {
     }
 
     fn send_liveness_check(&mut self, identity: &MemberIdentity) {
-        // foca does not notify of suspicions, and the member can only refute one that the check includes.
+        // Refresh the roster entry first: foca emits no notification for suspicions, and the member
+        // can only refute a suspicion that the check includes.
         self.roster.refresh(
             self.swim.iter_membership_state().filter(|it| it.id() == identity),
             self.outbox.now,
@@ -330,31 +339,33 @@ impl Membership {
 
     pub(super) fn expire_suspicion(&mut self, suspected: &foca::Member<MemberIdentity>) {
         if self.detector.expire_suspicion(suspected, &mut self.swim, &mut self.outbox) {
-            // A member that is alive refutes this.
+            // Notify the member, so that it can refute this if it is alive.
             self.notify_declared_dead(std::slice::from_ref(suspected.id()));
         }
     }
 
-    /// Tells members that they count as dead. Who is not there does not answer, and SWIM finds that out.
+    /// Notifies members that they were declared dead, so that live ones can refute it. SWIM detects
+    /// the ones that really are dead.
     fn notify_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
             self.send_down_notices(members, &Message::TurnUndead, MemberIdentity::clone, None);
         }
     }
 
-    /// Asks for tags later, unless that is planned.
+    /// Schedules a fetch of missing tags, unless one is already scheduled.
     pub(super) fn schedule_tag_fetch(&mut self, wait: Duration) {
         if !std::mem::replace(&mut self.is_tag_fetch_scheduled, true) {
             self.outbox.schedule(TimerEvent::FetchTags, wait);
         }
     }
 
-    /// Asks for the tags of members that came without them.
+    /// Requests the tags of live members whose tags are still unknown.
     pub(super) fn fetch_tags(&mut self) {
         self.is_tag_fetch_scheduled = false;
         let missing: Vec<_> = self.roster.without_tags().cloned().collect();
         if TAG_FETCHES_MAX < missing.len() {
-            // Where hundreds join at one time, anybody knows most of them.
+            // When hundreds of agents join at once, a sync with any member provides most of their
+            // tags.
             self.sync_with_random_member();
             self.schedule_tag_fetch(super::CATCH_UP_WAIT);
         } else if !missing.is_empty() {
@@ -366,5 +377,5 @@ impl Membership {
     }
 }
 
-/// Members that are asked for their own tags at one time.
+/// Maximum number of members to query individually for their tags. Above this, a full sync is used.
 const TAG_FETCHES_MAX: usize = 8;

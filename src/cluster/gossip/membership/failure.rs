@@ -1,8 +1,8 @@
-//! Members that do not answer × what a stream to them says → alive or dead.
+//! Decides from TCP liveness checks whether an unresponsive member is alive or dead.
 //!
-//! A process that was stopped, or hangs, still has open ports: the kernel takes the connection, and the member gets its
-//! time to prove that it is alive. Closed ports mean that no agent is there. They have to stay closed for a moment, in
-//! which an agent that restarts opens them again.
+//! A stopped or hung process still has open ports, so the kernel accepts the connection and the
+//! member gets the full suspicion timeout to respond. Closed ports mean that no agent is running.
+//! They must stay closed for a short grace period, in which a restarting agent can reopen them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::{ExchangeOutcome, Swim};
 
-/// Tracks liveness checks over TCP, and marks members as suspect or down in SWIM. The caller sends the checks.
+/// Tracks liveness checks over TCP, and marks members as suspect or down in SWIM. The caller sends
+/// the checks.
 pub(super) struct FailureDetector {
-    /// The running checks.
     checks: BTreeMap<NodeName, LivenessCheck>,
     inbound: InboundActivity,
     /// How long a member has to refute a suspicion.
@@ -26,13 +26,13 @@ pub(super) struct FailureDetector {
 
 struct LivenessCheck {
     identity: MemberIdentity,
-    /// Since when its ports are closed.
+    /// When the member's ports were first found closed.
     refused_since: Option<Now>,
 }
 
-/// Whether this agent hears others at all.
+/// Tracks whether this agent is receiving datagrams from any member.
 struct InboundActivity {
-    /// Without a long silence.
+    /// Start of the current period of inbound traffic without a long gap.
     since: Now,
     last: Now,
 }
@@ -42,7 +42,7 @@ impl InboundActivity {
         Self { since: now, last: now }
     }
 
-    /// Notes that a datagram came: after a long silence, hearing begins anew.
+    /// Records a received datagram. After a long gap, this starts a new period of activity.
     fn record_datagram(&mut self, now: Now, suspicion_timeout: Duration) {
         if self.is_silent(now, suspicion_timeout) {
             self.since = now;
@@ -50,7 +50,8 @@ impl InboundActivity {
         self.last = now;
     }
 
-    /// Whether it was silent for longer than it is in any pool without a fault, and shorter than a member is suspected.
+    /// Returns whether no datagram has arrived for longer than is normal in a healthy pool. The
+    /// threshold is below the suspicion timeout.
     fn is_silent(&self, now: Now, suspicion_timeout: Duration) -> bool {
         suspicion_timeout.mul_f32(0.6) <= now.since(self.last)
     }
@@ -77,7 +78,8 @@ impl FailureDetector {
         true
     }
 
-    /// Returns the identity to check again. Ends the check if the member is down or has a new identity.
+    /// Returns the identity to check again. Ends the check if the member is down or has a new
+    /// identity.
     pub(super) fn recheck(&mut self, name: &NodeName, swim: &Swim) -> Option<MemberIdentity> {
         let identity = self.checks.get(name)?.identity.clone();
         if find_member(swim, &identity).is_some_and(|member| member.state() != State::Down) {
@@ -87,7 +89,8 @@ impl FailureDetector {
         None
     }
 
-    /// Applies the result of one attempt, and schedules the next one unless the check has ended.
+    /// Applies the result of one liveness check attempt, and schedules a retry unless the check has
+    /// finished.
     pub(super) fn record_check_outcome(
         &mut self,
         identity: &MemberIdentity,
@@ -132,7 +135,7 @@ impl FailureDetector {
         outbox.schedule(TimerEvent::Recheck(identity.name.clone()), RECHECK_PERIOD);
     }
 
-    /// Suspects a member that SWIM did not find silent yet.
+    /// Marks a member as suspect, unless SWIM has already done so.
     fn suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut SwimOutbox) {
         if find_member(swim, identity).is_some_and(|member| member.state() == State::Alive) {
             self.set_member_state(identity, State::Suspect, swim, outbox);
@@ -143,8 +146,8 @@ impl FailureDetector {
         }
     }
 
-    /// Declares a member dead that did not refute a suspicion: that would have changed its incarnation. Returns
-    /// whether the member was declared dead.
+    /// Declares a suspected member dead, unless it has refuted the suspicion by raising its
+    /// incarnation. Returns whether the member was declared dead.
     pub(super) fn expire_suspicion(
         &self,
         suspected: &foca::Member<MemberIdentity>,
@@ -157,7 +160,8 @@ impl FailureDetector {
         let (now, suspicion_timeout) = (outbox.now, self.suspicion_timeout);
         let connected_for = now.since(self.inbound.since);
         if !self.inbound.is_silent(now, suspicion_timeout) && connected_for < suspicion_timeout {
-            // It gets all of its time, from the moment on when it can be heard.
+            // This agent has only recently regained connectivity, so count the suspicion timeout
+            // from that point.
             let remaining = suspicion_timeout.saturating_sub(connected_for);
             outbox.schedule(TimerEvent::SuspicionTimeout(suspected.clone()), remaining);
             return false;
@@ -166,8 +170,9 @@ impl FailureDetector {
         true
     }
 
-    /// Has SWIM note a state of a member, and spread it. What an agent believes that hears nobody must not be news to the
-    /// others once they hear it again: it was cut off itself, as far as it can know.
+    /// Sets a member's state in SWIM and broadcasts it. An agent that receives no datagrams skips
+    /// the broadcast: it may be partitioned itself, and must not spread false failures when it
+    /// reconnects.
     fn set_member_state(
         &self,
         identity: &MemberIdentity,
@@ -178,7 +183,7 @@ impl FailureDetector {
         let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
         let should_broadcast = !self.inbound.is_silent(outbox.now, self.suspicion_timeout);
-        // It fails only where the member cannot be encoded, and it was before.
+        // Fails only if the member cannot be encoded, and it has been encoded before.
         let _ = swim.apply_many([member].into_iter(), should_broadcast, outbox);
     }
 }
@@ -190,8 +195,8 @@ fn find_member<'a>(
     swim.iter_membership_state().find(|member| member.id() == identity)
 }
 
-/// How long the ports of a member are closed before it counts as dead.
+/// Time for which a member's ports must stay closed before it is declared dead.
 const GONE_AFTER: Duration = Duration::from_millis(900);
 
-/// Time between two questions to a member that does not answer.
+/// Interval between liveness checks of an unresponsive member.
 const RECHECK_PERIOD: Duration = Duration::from_millis(250);

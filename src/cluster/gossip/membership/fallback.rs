@@ -1,11 +1,14 @@
-//! Decides which datagrams are also sent over TCP, so that the pool keeps working while UDP is blocked.
+//! Decides which datagrams are also sent over TCP, so that the pool keeps working while UDP is
+//! blocked.
 //!
-//! A probe that gets no UDP reply within the probe timeout is repeated over TCP. If the member replies there, all further
-//! datagrams for it are sent over both transports, until it replies over UDP again. While no member replies over UDP, the
-//! same applies to members that were not probed yet. SWIM tolerates the duplicates.
+//! A probe that gets no UDP reply within the probe timeout is repeated over TCP. If the member
+//! replies there, all further datagrams for it are sent over both transports, until it replies over
+//! UDP again. While no member replies over UDP, the same applies to members that were not probed
+//! yet. SWIM tolerates the duplicates.
 //!
-//! Each connection carries one datagram and the immediate replies to it. Nothing is queued: a datagram that exceeds the
-//! connection limits is dropped, as UDP may drop it. On a healthy network no connection is opened.
+//! Each connection carries one datagram and the immediate replies to it. Nothing is queued: a
+//! datagram that exceeds the connection limits is dropped, as UDP may drop it. On a healthy network
+//! no connection is opened.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,14 +27,13 @@ use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::wire::ProbeMessage;
 
-/// The state of the TCP fallback.
 #[derive(Default)]
 pub(super) struct TcpFallback {
     /// Members whose latest probe has no UDP reply yet.
     paths: BTreeMap<SocketAddr, PathState>,
     /// SWIM's current probe, kept for a retry over TCP.
     probe: Option<(SocketAddr, Vec<u8>)>,
-    /// Open connections by member.
+    /// Number of open connections per member.
     streams: BTreeMap<SocketAddr, usize>,
     last_udp_ack: Option<Now>,
     /// Whether any member needs TCP. [`TimerEvent::TestUdp`] is scheduled while this is set.
@@ -42,7 +44,7 @@ pub(super) struct TcpFallback {
     actions: Vec<GossipAction>,
 }
 
-/// What is known about the network path to one member.
+/// The state of the network path to one member.
 #[derive(Default)]
 struct PathState {
     /// Consecutive probes that were answered only over TCP.
@@ -52,14 +54,13 @@ struct PathState {
     tested_at: Option<Now>,
 }
 
-/// The transport over which a datagram arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GossipTransport {
     Udp,
     Tcp,
 }
 
-/// The result of an [`GossipAction::SendOverTcp`].
+/// The result of a [`GossipAction::SendOverTcp`].
 #[derive(Debug)]
 pub(in crate::gossip) enum FallbackReply {
     /// The member processed the datagram, and these are its replies.
@@ -104,7 +105,7 @@ impl TcpFallback {
                 self.paths.remove(&member);
             }
             GossipTransport::Tcp => {
-                // Without an entry, the UDP reply was faster.
+                // No entry means that the UDP reply arrived first.
                 let Some(path) = self.paths.get_mut(&member) else { return };
                 path.tcp_acks = path.tcp_acks.saturating_add(1);
                 if !std::mem::replace(&mut self.is_active, true) {
@@ -123,8 +124,8 @@ impl TcpFallback {
         }
     }
 
-    /// Schedules the next round of test probes if any of `members` needs one, and returns the members to probe now, least
-    /// recently tested first.
+    /// Schedules the next round of test probes if any of `members` needs one, and returns the
+    /// members to probe now, least recently tested first.
     pub(super) fn schedule_tests(
         &mut self,
         mut members: Vec<MemberIdentity>,
@@ -164,7 +165,7 @@ impl TcpFallback {
         members
     }
 
-    /// Whether the last [`GossipAction::UdpBlocked`] listed any member.
+    /// Returns whether the last [`GossipAction::UdpBlocked`] listed any member.
     pub(super) fn has_reported_blocked(&self) -> bool {
         !self.reported.is_empty()
     }
@@ -197,7 +198,7 @@ impl TcpFallback {
                 self.probe = (!needs_tcp).then(|| (to, datagram.to_vec()));
                 needs_tcp
             }
-            // The reply to a probe uses the transport of the probe.
+            // An ack uses the same transport as its ping.
             Some(ProbeMessage::Ack(_)) => false,
             None => needs_tcp && !path.is_some_and(|path| path.is_legacy),
         };
@@ -234,8 +235,8 @@ impl PathState {
     }
 }
 
-/// Consecutive TCP-only replies after which UDP is reported as blocked. At 5 % packet loss, one probe in 10^8 starts such
-/// a sequence by chance.
+/// Consecutive TCP-only replies after which UDP is reported as blocked. At 5 % packet loss, one
+/// probe in 10^8 starts such a sequence by chance.
 const BLOCKED_ACKS_MIN: u8 = 8;
 
 /// Probe periods without any UDP reply after which TCP is used for all members.
@@ -244,8 +245,9 @@ const SILENT_PROBES_MIN: u32 = 2;
 /// Interval between two rounds of test probes.
 const TEST_PERIOD: Duration = Duration::from_millis(500);
 
-/// Members that are tested in one round.
+/// Maximum number of members tested in one round.
 const TESTS_PER_PERIOD_MAX: usize = 16;
 
-/// The number of test probes. It is odd, because replies to even probes are used for network coordinates.
+/// The sequence number of test probes. It is odd, because replies to even probes are used for
+/// network coordinates.
 pub(super) const TEST_PROBE: ProbeNumber = 1;

@@ -1,6 +1,6 @@
-//! This agent's tags, and its place in the pool: what others are told of it.
+//! Manages this agent's own tags and membership state, and how they are announced to other members.
 //!
-//! An agent that leaves notifies each member directly, and repeats that until the member confirms.
+//! A leaving agent notifies each member directly, and retries until the member acknowledges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,36 +21,39 @@ use crate::gossip::wire::{
     GossipDatagram, MemberBroadcast, MemberRecord, SwimCodec, VersionedTags, WireUserEvent,
 };
 
-/// This agent, as it wants to be seen.
+/// This agent's own tags and membership state.
 pub(super) struct LocalMember {
     pub(super) tags: VersionedTags,
     pub(super) state: LocalMemberState,
-    /// It does not know yet what the pool knows, and tells nothing of itself.
+    /// Set until this agent has received the pool's state. A new agent does not announce itself.
     pub(super) is_new: bool,
-    /// It needs a new identity, above this generation: others take the present one for dead.
+    /// Set if this agent was declared dead and needs a new identity with a generation above this
+    /// value.
     pub(super) renew_above: Option<u64>,
-    /// An agent with the name or node id of this one that is gone, whatever others say.
+    /// An agent with this agent's name or node ID that is known to be gone, even if other members
+    /// still list it as alive.
     pub(super) departed_rival: Option<MemberIdentity>,
-    /// What this agent has of one that it stood aside for, and gives back when that one returns.
+    /// The agent whose name or node ID this agent has taken over. It gets the identity back if it
+    /// returns.
     pub(super) displaced_owner: Option<(ConflictKind, Claimant)>,
-    /// The last agent of this agent's name that the log spoke of.
+    /// The last agent logged for claiming this agent's name, to avoid repeating the warning.
     pub(super) logged_claimant: Option<Claimant>,
     /// When this agent announced its leave.
     pub(super) leaving_since: Option<Now>,
 }
 
-/// Whether this agent belongs to the pool.
 pub(super) enum LocalMemberState {
     Active,
-    /// It asks why others take it for dead.
+    /// This agent was declared dead, and is asking another member why.
     DeclaredDead,
-    /// Another agent has its name or node id: it is silent as long as that one lives.
+    /// Another agent has the same name or node ID. This agent stays out of the pool while that
+    /// agent is alive.
     Yielding(NameConflict),
     Leaving(LeaveState),
     Left,
 }
 
-/// Members that have not confirmed yet that this agent left.
+/// The members that have not yet acknowledged this agent's leave.
 pub(super) struct LeaveState(BTreeSet<NodeName>);
 
 impl LocalMember {
@@ -68,7 +71,7 @@ impl LocalMember {
         }
     }
 
-    /// Whether it goes, and no longer minds who takes its place.
+    /// Returns whether this agent is leaving or has left. Identity conflicts are then ignored.
     pub(super) fn is_leaving(&self) -> bool {
         matches!(self.state, LocalMemberState::Leaving(_) | LocalMemberState::Left)
     }
@@ -89,14 +92,14 @@ impl Membership {
     pub(super) fn local_status(&self) -> MemberStatus {
         match self.local.state {
             LocalMemberState::Active | LocalMemberState::DeclaredDead => MemberStatus::Alive,
-            // A newcomer is there for itself.
+            // A new agent that is kept out of the pool still lists itself as alive.
             LocalMemberState::Yielding(_) if self.local.is_new => MemberStatus::Alive,
             LocalMemberState::Yielding(_) | LocalMemberState::Left => MemberStatus::Left,
             LocalMemberState::Leaving(_) => MemberStatus::Leaving,
         }
     }
 
-    /// What others are told of this agent, if it is one of them.
+    /// Returns this agent's record for state exchanges, or `None` if it is not currently a member.
     pub(super) fn local_record(&mut self) -> Option<MemberRecord> {
         let left = match self.local.state {
             LocalMemberState::Active => None,
@@ -120,7 +123,8 @@ impl Membership {
         }
     }
 
-    /// foca shows its own incarnation only in what it sends.
+    /// Returns this agent's incarnation. foca has no accessor for it, so it is captured from an
+    /// outgoing message.
     pub(super) fn local_incarnation(&mut self) -> foca::Incarnation {
         let mut capture = IncarnationCapture(0);
         let _ = self.swim.announce(self.swim.identity().clone(), &mut capture);
@@ -141,13 +145,14 @@ impl Membership {
         self.queue_broadcast(&broadcast);
     }
 
-    /// Has foca append news to what it sends next.
+    /// Queues a broadcast for foca to piggyback on outgoing datagrams.
     pub(super) fn queue_broadcast(&mut self, broadcast: &MemberBroadcast) {
-        // It fails only for news that is too long for any datagram, which `take_news` and `Pool` let nobody give.
+        // Fails only if the broadcast exceeds a datagram, which `handle_broadcast` and `GossipPool`
+        // prevent.
         let _ = self.swim.add_broadcast(&broadcast.encode());
     }
 
-    /// Takes news from another agent, and passes on what is new.
+    /// Applies a broadcast, and rebroadcasts it if it is new.
     pub(super) fn handle_broadcast(&mut self, broadcast: MemberBroadcast) {
         if BROADCAST_BYTES_MAX < broadcast.encode().len() {
             return;
@@ -164,7 +169,8 @@ impl Membership {
             && (self.local.tags.version < tags.version
                 || self.local.tags.version == tags.version && self.local.tags != tags)
         {
-            // An earlier run of this agent said so, by a clock that was ahead.
+            // These tags are from an earlier run of this agent whose clock was ahead. Supersede
+            // them.
             self.local.tags.version = tags.version + 1;
             self.broadcast_tags();
         }
@@ -172,12 +178,12 @@ impl Membership {
         if Some(generation) <= broadcast.left
             && matches!(self.local.state, LocalMemberState::Active)
         {
-            // Somebody had this agent removed that did not know it to be alive.
+            // This agent was force-removed although it is alive. Rejoin with a new identity.
             self.local.renew_above = Some(generation);
         }
     }
 
-    /// Fires an event, and returns the Lamport time that it got.
+    /// Fires a user event and returns its Lamport time.
     pub(in crate::gossip) fn fire_event(
         &mut self,
         event: WireUserEvent,
@@ -190,12 +196,14 @@ impl Membership {
         Ok(self.user_events.fire(event, &mut self.swim))
     }
 
-    /// Tells the others that this agent leaves. Once [`is_leave_acknowledged`](Self::is_leave_acknowledged), call
+    /// Announces that this agent is leaving. Once
+    /// [`is_leave_acknowledged`](Self::is_leave_acknowledged) returns `true`, call
     /// [`finish_leave`](Self::finish_leave).
     pub(in crate::gossip) fn start_leave(&mut self, now: Now) {
         self.outbox.now = now;
         if self.rival().is_some() {
-            // The others count on another agent of its name.
+            // Leave silently: for the other members, this identity belongs to the conflicting
+            // agent.
             return self.finish_leave(now);
         }
         let alive = self.roster.with_status(MemberStatus::Alive).map(|member| member.name.clone());
@@ -217,7 +225,7 @@ impl Membership {
         self.outbox.schedule(TimerEvent::AnnounceLeave, LEAVE_RETRY_PERIOD);
     }
 
-    /// Notes who answers that this agent does not count any more. Nothing else matters now.
+    /// Records a leave acknowledgement: a reply in which the sender considers this agent down.
     pub(super) fn record_leave_ack(&mut self, datagram: &GossipDatagram<'_>) {
         if let LocalMemberState::Leaving(LeaveState(unconfirmed)) = &mut self.local.state
             && datagram.is_turn_undead
@@ -226,14 +234,15 @@ impl Membership {
         }
     }
 
-    /// Whether the leave takes longer than a UDP round trip may. A leaving agent sends no probes, so this is its only sign
-    /// of a blocked port.
+    /// Returns whether the leave has been unacknowledged for longer than the probe timeout. A
+    /// leaving agent sends no probes, so this is its only sign of a blocked UDP port.
     pub(super) fn is_leave_overdue(&self) -> bool {
         let is_overdue = |since| self.timing.probe_timeout <= self.outbox.now.since(since);
         self.local.leaving_since.is_some_and(is_overdue)
     }
 
-    /// Whether a timer of foca counts while this agent leaves: user events still have to spread.
+    /// Returns whether to ignore a foca timer. A leaving agent runs only periodic gossip, so that
+    /// pending user events still propagate.
     pub(super) fn should_skip_timer(&self, timer: &Timer<MemberIdentity>) -> bool {
         self.local.is_leaving() && !matches!(timer, Timer::PeriodicGossip(_))
     }
@@ -248,7 +257,7 @@ impl Membership {
         matches!(self.local.state, LocalMemberState::Left)
     }
 
-    /// Is silent from now on.
+    /// Completes the leave and cancels all timers. The agent sends no further messages.
     pub(in crate::gossip) fn finish_leave(&mut self, now: Now) {
         self.outbox.now = now;
         self.local.state = LocalMemberState::Left;
@@ -257,7 +266,7 @@ impl Membership {
         self.outbox.timers.clear();
     }
 
-    /// Has a failed member count as one that left, or vanish.
+    /// Marks a failed member as left. If `is_pruned` is set, also removes it from the member list.
     pub(in crate::gossip) fn force_leave(
         &mut self,
         name: &NodeName,
@@ -293,7 +302,8 @@ impl Membership {
         Some(self.outbox.datacenter_hash().wrap_message(&bytes))
     }
 
-    /// Tells members, past foca, that an identity is dead: their own, or that of this agent.
+    /// Sends each member a notice that an identity is down, bypassing foca. `down_identity` selects
+    /// either the recipient or this agent.
     pub(super) fn send_down_notices(
         &mut self,
         members: &[MemberIdentity],
@@ -317,7 +327,7 @@ impl Membership {
                 bytes.put_u16(u16::try_from(broadcast.len()).unwrap_or_default());
                 bytes.put_slice(&broadcast);
             }
-            // Nothing in it can fail to be written to memory.
+            // Encoding into a `Vec` cannot fail.
             if written.is_ok() {
                 self.outbox.send_to(member.clone(), &bytes);
             }
@@ -325,7 +335,7 @@ impl Membership {
     }
 }
 
-/// Takes what foca sends, and keeps its incarnation.
+/// A foca runtime that discards all output and records the sender's incarnation.
 pub(super) struct IncarnationCapture(pub(super) foca::Incarnation);
 
 impl Runtime<MemberIdentity> for IncarnationCapture {
@@ -339,11 +349,12 @@ impl Runtime<MemberIdentity> for IncarnationCapture {
     fn submit_after(&mut self, _: Timer<MemberIdentity>, _: Duration) {}
 }
 
-/// The longest news, in bytes: a name, tags, and what stands around them.
+/// Maximum encoded size of a broadcast: a name, tags and framing.
 const BROADCAST_BYTES_MAX: usize = 1_024;
 
-/// Time between two letters to a member that did not confirm. The answer comes to the second one at the earliest.
+/// Interval between leave notices to a member that has not acknowledged. A member acknowledges the
+/// second notice at the earliest.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_millis(50);
 
-/// Members that are told at one time.
+/// Maximum number of members sent a leave notice in one round.
 const LEAVE_BATCH_MAX: usize = 256;

@@ -1,20 +1,23 @@
-//! Datagrams, states and time → who is alive, and what to send.
+//! Implements the membership state machine of the gossip pool, without sockets or a clock.
 //!
-//! The pool's decisions without sockets or a clock. [foca] runs SWIM: each agent probes one member after the other,
-//! directly and through others, and passes on what it learns. This room adds what SWIM leaves open:
+//! [foca] runs SWIM: each agent probes the members in turn, directly and indirectly, and propagates
+//! what it learns. This module adds what SWIM leaves open:
 //!
-//! - A suspected member is asked over a stream (`failure.rs`). Its answer ends the suspicion whatever the datagrams
-//!   that were lost, and a closed port says that it is gone, long before the time of the suspicion is over.
+//! - A suspected member is checked over TCP (`failure.rs`). A response clears the suspicion
+//!   regardless of packet loss, and a closed port shows that the member is dead long before the
+//!   suspicion times out.
 //! - Datagrams are also sent over TCP to members that UDP does not reach (`fallback.rs`).
-//! - States are exchanged over streams at a join, and now and then (`exchange.rs`).
-//! - Two agents of one name or node id find out which of them was there before (`conflict.rs`).
-//! - Members that count as failed are tried again, and hear of it, so that they can refute it (`reconnect.rs`).
-//! - An agent that starts again looks for those that it knew (`rejoin.rs`).
-//! - User events reach everybody once (`user_events.rs`).
-//! - An agent that leaves says so to each member (`own.rs`).
-//! - Tags spread as news, and members that are down are kept for a while (`roster.rs`).
+//! - Full state is exchanged over streams on join and periodically (`exchange.rs`).
+//! - Two agents with the same name or node ID determine which of them joined first (`conflict.rs`).
+//! - Failed members are contacted periodically and notified of their status, so that they can
+//!   refute it (`reconnect.rs`).
+//! - A restarted agent contacts the members of its previous run (`rejoin.rs`).
+//! - User events are delivered to each member once (`user_events.rs`).
+//! - A leaving agent notifies each member directly (`local.rs`).
+//! - Tags are broadcast, and members that are down are retained for a while (`roster.rs`).
 //!
-//! Call [`Membership::tick`] at [`Membership::next_deadline`], and carry out [`Membership::take_actions`] after every call.
+//! Call [`Membership::tick`] at [`Membership::next_deadline`], and execute
+//! [`Membership::take_actions`] after every call.
 
 mod outbox;
 
@@ -70,7 +73,7 @@ pub(in crate::gossip) use crate::gossip::membership::exchange::{ExchangeOutcome,
 pub(in crate::gossip) use crate::gossip::membership::fallback::FallbackReply;
 pub(in crate::gossip) use crate::gossip::membership::rejoin::SavedMember;
 
-/// The pool as one agent sees it.
+/// One agent's membership state machine for a gossip pool.
 pub(in crate::gossip) struct Membership {
     swim: Swim,
     outbox: SwimOutbox,
@@ -83,18 +86,18 @@ pub(in crate::gossip) struct Membership {
     user_events: EventHistory,
     timing: GossipTiming,
     rng: fastrand::Rng,
-    /// Members came, went or changed since the list was taken last.
+    /// Whether the member list has changed since the last call to `take_members`.
     is_list_dirty: bool,
-    /// It knows no other member.
+    /// Whether this agent knows no other live member.
     is_alone: bool,
-    /// It is going to ask for tags that do not come by themselves.
+    /// Whether a `FetchTags` timer is pending.
     is_tag_fetch_scheduled: bool,
 }
 
 /// The SWIM state machine.
 type Swim = Foca<MemberIdentity, SwimCodec, SmallRng, BroadcastClassifier>;
 
-/// What the shell is to do.
+/// An I/O action that the caller of the state machine must perform.
 #[derive(Debug)]
 pub(in crate::gossip) enum GossipAction {
     Send {
@@ -108,23 +111,23 @@ pub(in crate::gossip) enum GossipAction {
     },
     /// Report the new set of members that reply only over TCP.
     UdpBlocked(Vec<SocketAddr>),
-    /// Exchange states over a stream; then call [`Membership::merge`] and [`Membership::conclude`].
+    /// Exchange state over a stream; then call [`Membership::merge`] and
+    /// [`Membership::finish_exchange`].
     Exchange {
         to: SocketAddr,
         filter: MemberFilter,
         records: Vec<MemberRecord>,
         purpose: ExchangePurpose,
     },
-    /// Write to the log.
     LogConflict(IdentityConflict),
-    /// Write down for the next run.
+    /// Persist these members, so that the agent can rejoin after a restart.
     SaveMembers(Vec<SavedMember>),
-    /// Hand this agent a user event of another one.
+    /// Deliver a user event fired by another agent.
     DeliverEvent(WireUserEvent),
 }
 
 impl Membership {
-    /// A pool of this agent alone.
+    /// Creates a pool whose only member is this agent.
     pub(in crate::gossip) fn new(options: &PoolOptions, now: Now) -> Self {
         let PoolOptions { local_member: local, datacenter, timing, seed, generation, .. } = options;
         let address = SocketAddr::new(local.address, local.port);
@@ -137,7 +140,7 @@ impl Membership {
             BroadcastClassifier::default(),
         );
         let mut outbox = SwimOutbox::new(DatacenterHash::new(datacenter), now);
-        // Agents that start at one time do not all ask at one time.
+        // Add jitter, so that agents that start together do not all sync at the same time.
         let mut rng = fastrand::Rng::with_seed(*seed);
         outbox.schedule(TimerEvent::Sync, timing.sync_period.mul_f32(0.5 + rng.f32()));
         outbox.schedule(TimerEvent::Reconnect, timing.reconnect_period);
@@ -160,12 +163,12 @@ impl Membership {
         }
     }
 
-    /// This agent, as SWIM knows it.
+    /// Returns this agent's current SWIM identity.
     pub(in crate::gossip) fn identity(&self) -> &MemberIdentity {
         self.swim.identity()
     }
 
-    /// Takes a datagram. A fault says why it does not count.
+    /// Processes a datagram that arrived over UDP. Returns an error if it is rejected.
     pub(in crate::gossip) fn receive(
         &mut self,
         bytes: &[u8],
@@ -242,7 +245,7 @@ impl Membership {
             self.fallback.record_ack(transport, datagram.source.address, &mut self.outbox);
         }
         if self.rival().is_some() || self.local.is_leaving() {
-            // foca would answer accusations.
+            // Bypass foca, which would refute reports that this agent is suspect or down.
             return Ok(());
         }
         self.detector.record_datagram(now);
@@ -257,7 +260,8 @@ impl Membership {
         Ok(handled?)
     }
 
-    /// Does what is due. To be called at [`next_deadline`](Self::next_deadline); later is no fault.
+    /// Fires all expired timers. Call this at [`next_deadline`](Self::next_deadline); a late call
+    /// is harmless.
     pub(in crate::gossip) fn tick(&mut self, now: Now) {
         self.outbox.now = now;
         self.outbox.timers.compensate_for_pause(now);
@@ -271,7 +275,8 @@ impl Membership {
         self.outbox.timers.next_deadline()
     }
 
-    /// All members, this agent first, if the list changed since the last call.
+    /// Returns all members, this agent first, or `None` if the list has not changed since the last
+    /// call.
     pub(in crate::gossip) fn take_members(&mut self) -> Option<Vec<Member>> {
         if !std::mem::take(&mut self.is_list_dirty) {
             return None;
@@ -286,7 +291,7 @@ impl Membership {
         self.fallback.take_actions(&mut self.outbox, self.timing.probe_period, is_leave_overdue)
     }
 
-    /// The members to look for after a restart.
+    /// Returns the members to contact after a restart.
     pub(in crate::gossip) fn members_to_save(&self) -> Vec<SavedMember> {
         self.previous.members_to_save(&self.roster)
     }
@@ -302,7 +307,8 @@ impl Membership {
                 if matches!(timer, Timer::SendIndirectProbe { .. }) {
                     self.fallback.retry_probe_over_tcp();
                 }
-                // foca complains of probes that a pause cut short, and repairs them itself.
+                // Ignore errors: foca reports probes that a process pause interrupted, but recovers
+                // by itself.
                 let _ = self.swim.handle_timer(timer, &mut self.outbox);
             }
             TimerEvent::Sync => self.run_periodic_sync(),
@@ -320,7 +326,8 @@ impl Membership {
         }
     }
 
-    /// Follows up on what foca said during a call. `source` is who caused it, if somebody did.
+    /// Handles the notifications that foca emitted during the last call. `source` is the sender of
+    /// the datagram that caused them, if any.
     fn process_swim_events(&mut self, source: Option<SocketAddr>) {
         let is_defunct = std::mem::take(&mut self.outbox.is_defunct);
         match self.local.renew_above.take() {
@@ -333,7 +340,7 @@ impl Membership {
         }
         let was_alone = std::mem::replace(&mut self.is_alone, self.swim.num_members() == 0);
         if was_alone && !self.is_alone {
-            // They do not know this agent yet.
+            // This agent has just joined, and the other members do not know its tags yet.
             self.broadcast_tags();
             let _ = self.swim.gossip(&mut self.outbox);
             self.outbox.schedule(TimerEvent::CatchUp, CATCH_UP_WAIT);
@@ -346,12 +353,13 @@ impl Membership {
         }
     }
 
-    /// Brings the list in line with SWIM.
+    /// Updates the roster from SWIM's member state.
     fn refresh_roster(&mut self) {
         self.refresh_roster_where(|_| true);
     }
 
-    /// The same for some members: to look at all for each that comes takes too long where hundreds do.
+    /// Updates the roster for the selected members only. A full refresh per join is too slow when
+    /// hundreds of members join.
     fn refresh_roster_where(&mut self, is_selected: impl Fn(&MemberIdentity) -> bool) {
         self.is_list_dirty = true;
         let local = &self.swim.identity().name;
@@ -364,11 +372,13 @@ impl Membership {
             }
         }
         self.save_throttle.schedule(self.swim.num_members(), &mut self.outbox);
-        // What depends on the size of the pool. foca refuses only changes of the rhythm.
+        // Update the settings that depend on the pool size. This cannot fail: foca only rejects
+        // changes to the timing.
         let _ = self.swim.set_config(swim_config(&self.timing, self.swim.num_members() + 1));
     }
 
-    /// Keeps strangers from filling the memory with members.
+    /// Returns an error if adding `names` would exceed `MEMBERS_MAX`, so that remote hosts cannot
+    /// exhaust memory.
     fn check_capacity<'a>(
         &self,
         names: impl Iterator<Item = &'a NodeName>,
@@ -378,8 +388,9 @@ impl Membership {
         if is_full { Err(DatagramError::TooManyMembers) } else { Ok(()) }
     }
 
-    /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a large pool to
-    /// distinguish a blocked port from packet loss, or to notice that the port is open again.
+    /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a
+    /// large pool to distinguish a blocked port from packet loss, or to notice that the port is
+    /// open again.
     fn test_udp(&mut self) {
         let members = self.fallback.prune_paths(&self.roster);
         let was_blocked = self.fallback.has_reported_blocked();
@@ -417,16 +428,17 @@ impl Membership {
         }
     }
 
-    /// Addresses of the members of a status, in any order.
+    /// Returns the addresses of the members that have `status`, in unspecified order.
     fn addresses_with_status(&self, status: MemberStatus) -> Vec<SocketAddr> {
         self.roster.with_status(status).map(|identity| identity.address).collect()
     }
 }
 
-/// foca's settings for a pool of so many members.
+/// Returns the foca configuration for a pool of the given size.
 fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
-    // An agent misses an update with a chance of about e^-n, where all pass it on n times. There are as many updates
-    // as members after a partition, and each may be missed by each: n has to grow with the square of the pool.
+    // If every agent transmits an update n times, an agent misses it with probability about e^-n.
+    // After a partition there is one update per member and each member can miss each, so e^n must
+    // grow with the square of the pool size.
     let transmissions = u8::try_from(8 + 2 * members.ilog2()).unwrap_or(u8::MAX);
     let transmissions = NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MIN);
     foca::Config {
@@ -435,11 +447,11 @@ fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
         num_indirect_probes: FANOUT,
         max_transmissions: transmissions,
         suspect_to_down_after: timing.suspicion_timeout,
-        // The roster says when a member is forgotten.
+        // `MemberRoster` decides when to remove members that are down.
         remove_down_after: None,
         max_packet_size: NonZeroUsize::new(MESSAGE_BYTES_MAX).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
-        // States are exchanged over streams instead.
+        // State exchanges over TCP replace foca's announcements.
         periodic_announce: None,
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
@@ -449,15 +461,15 @@ fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
     }
 }
 
-/// Members that are asked to probe another one, and that hear news in one round.
+/// Number of members used for an indirect probe, and for one gossip round.
 const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 
-/// Time between two looks for members to forget.
+/// Interval between scans for expired members.
 const REAP_PERIOD: Duration = Duration::from_secs(60);
 
-/// How long after its join an agent compares what it knows with another one: where many join at one time, news misses a
-/// few of them.
+/// Delay between joining and an extra state sync. When many agents join at once, some of them miss
+/// broadcasts.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
-/// How long the tags of new members may take to come as news.
+/// Time to wait for a new member's tags to arrive by broadcast before fetching them.
 const TAGS_WAIT: Duration = Duration::from_millis(500);

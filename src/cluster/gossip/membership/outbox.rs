@@ -1,4 +1,4 @@
-//! What foca asks of its surroundings → actions and timers of the pool.
+//! Implements foca's `Runtime` by collecting its output as actions and timers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,57 +11,57 @@ use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::GossipAction;
 use crate::gossip::wire::DatacenterHash;
 
-/// What is to be done, now or later.
+/// Collects the actions, timers and notifications produced by foca and the membership state
+/// machine.
 pub(super) struct SwimOutbox {
     datacenter_hash: DatacenterHash,
-    /// The moment of the call that foca answers.
+    /// The time of the call being processed.
     pub(super) now: Now,
     pub(super) actions: Vec<GossipAction>,
     pub(super) timers: TimerQueue,
-    /// Members that foca suspects since the last look.
+    /// Members that foca has started to suspect since this list was last drained.
     pub(super) suspects: Vec<MemberIdentity>,
-    /// Members that came, went or changed since the last look.
+    /// Members that have joined, gone down or changed since this list was last drained.
     pub(super) changed: Vec<MemberIdentity>,
-    /// So may have all others.
+    /// Set if any member may have changed, so that the whole roster must be refreshed.
     pub(super) needs_full_refresh: bool,
-    /// foca heard that this agent counts as dead.
+    /// Set when foca learns that this agent was declared dead.
     pub(super) is_defunct: bool,
 }
 
-/// What is due later.
 pub(super) enum TimerEvent {
     Swim(Timer<MemberIdentity>),
-    /// Exchange states with any member.
+    /// Exchange state with a random member.
     Sync,
-    /// The same once, after this agent joined.
+    /// Exchange state with a random member once, shortly after joining.
     CatchUp,
-    /// Try a failed member.
+    /// Try to reach a failed member.
     Reconnect,
-    /// Ask a member that did not answer again.
+    /// Repeat the liveness check of an unresponsive member.
     Recheck(NodeName),
     /// Declare a member dead, if it is still suspected in this incarnation.
     SuspicionTimeout(foca::Member<MemberIdentity>),
     /// Probe the members that reply only over TCP.
     TestUdp,
-    /// Ask for the tags of new members, if they did not come.
+    /// Request the tags of new members, if no broadcast has delivered them.
     FetchTags,
-    /// See whether the agent is there that has the name or node id of this one.
+    /// Check whether the agent with this agent's name or node ID is alive.
     PollRival,
-    /// Tell those that did not confirm it that this agent leaves.
+    /// Resend the leave notice to members that have not acknowledged it.
     AnnounceLeave,
-    /// Look for members of an earlier run.
+    /// Contact the members saved by the previous run of this agent.
     Rejoin,
-    /// Write the members down.
+    /// Persist the member list.
     SaveMembers,
-    /// Forget members that are gone for long.
+    /// Remove failed and left members whose retention period has expired.
     Reap,
 }
 
-/// Moments and what is due at them, in that order.
+/// Pending timers, ordered by deadline.
 #[derive(Default)]
 pub(super) struct TimerQueue {
     queue: BTreeMap<(Now, u64), TimerEvent>,
-    /// Keeps those of one moment in the order in which they were set.
+    /// Tie-breaker that keeps timers with the same deadline in insertion order.
     next_sequence: u64,
 }
 
@@ -133,8 +133,8 @@ impl TimerQueue {
         self.queue.clear();
     }
 
-    /// Moves all timers, where the process did not run for a while: others had no chance to be heard meanwhile, so the
-    /// time does not count against them.
+    /// Postpones all timers if the process was paused. Replies could not be received during the
+    /// pause, so it must not count towards timeouts.
     pub(super) fn compensate_for_pause(&mut self, now: Now) {
         let Some(late) = self.next_deadline().map(|deadline| now.since(deadline)) else { return };
         if late < PAUSE_MIN {
@@ -147,5 +147,5 @@ impl TimerQueue {
     }
 }
 
-/// A timer that is this late means that the process was stopped, or the machine overloaded.
+/// A timer that fires this late indicates that the process was stopped or the host overloaded.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -1,7 +1,8 @@
-//! Members that count as failed × signs of life → alive again, under new identities.
+//! Brings back members that were declared dead but are still running.
 //!
-//! SWIM never takes back that an identity is down. So whoever counts as dead somewhere has to hear of it: it then takes
-//! a new identity, which spreads. After a partition all members need one, on both sides.
+//! SWIM never revives an identity that is down, so a member must learn that it was declared dead.
+//! It then takes a new identity, which propagates through the pool. After a partition, all members
+//! on both sides need one.
 
 use std::net::SocketAddr;
 
@@ -10,8 +11,8 @@ use foca::State;
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::wire::MemberRecord;
 
-/// Chooses the failed member to contact in this period, if any. Together, the `agents` live agents contact each failed
-/// member about once per period.
+/// Chooses the failed member to contact in this period, if any. Together, the `agents` live agents
+/// contact each failed member about once per period.
 pub(super) fn choose_reconnect_target(
     failed: Vec<SocketAddr>,
     agents: usize,
@@ -20,7 +21,7 @@ pub(super) fn choose_reconnect_target(
     if rng.usize(..agents) < failed.len() { rng.choice(failed) } else { None }
 }
 
-/// Whether a member is dead for one agent and alive for the other, under the same identity.
+/// Returns whether the roster and a received record disagree on whether the same identity is dead.
 pub(super) fn is_liveness_disputed(roster: &MemberRoster, record: &MemberRecord) -> bool {
     let entry = roster.get(&record.identity.name);
     let Some(member) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };

@@ -1,4 +1,4 @@
-//! Members of an earlier run of this agent → tried until the pool is found again.
+//! Tracks the members saved by the previous run of this agent, so that it can rejoin the pool.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,25 +13,25 @@ use serde::{Deserialize, Serialize};
 use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
 use crate::gossip::membership::roster::MemberRoster;
 
-/// A member whom another run of this agent is to find.
+/// A member to contact after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::gossip) struct SavedMember {
     pub(in crate::gossip) name: NodeName,
     pub(in crate::gossip) address: SocketAddr,
 }
 
-/// Members of an earlier run that this one has not met yet.
+/// Members saved by the previous run of this agent that have not been seen since the restart.
 #[derive(Default)]
 pub(super) struct PreviousMembers {
     members: BTreeMap<NodeName, SocketAddr>,
-    /// From the next try to the one after it.
+    /// The delay after the next rejoin attempt.
     backoff: Duration,
-    /// When they are given up, as failed members are.
+    /// When to stop contacting these members. They are retained as long as failed members.
     expires_at: Now,
 }
 
 impl PreviousMembers {
-    /// `own` is the name of this agent, which is skipped.
+    /// Creates the set from the saved members, excluding this agent.
     pub(super) fn new(members: Vec<SavedMember>, local_name: &NodeName, expires_at: Now) -> Self {
         let others = members.into_iter().filter(|member| member.name != *local_name);
         let members = others.map(|member| (member.name, member.address)).collect();
@@ -58,14 +58,16 @@ impl PreviousMembers {
         self.backoff *= 2;
     }
 
-    /// Drops the members that have been found or have expired, and returns the addresses of the rest.
+    /// Drops the members that have been found or have expired, and returns the addresses of the
+    /// rest.
     pub(super) fn pending_addresses(&mut self, roster: &MemberRoster, now: Now) -> Vec<SocketAddr> {
         let is_expired = self.expires_at <= now;
         self.members.retain(|name, _| !is_expired && roster.get(name).is_none());
         self.members.values().copied().collect()
     }
 
-    /// Whom to look for after a restart. Where there are too many, those that are alive.
+    /// Returns the members to contact after a restart. If there are too many, live members take
+    /// priority.
     pub(super) fn members_to_save(&self, roster: &MemberRoster) -> Vec<SavedMember> {
         let with_status = |status| roster.with_status(status);
         let current = with_status(MemberStatus::Alive).chain(with_status(MemberStatus::Failed));
@@ -106,18 +108,19 @@ impl SaveThrottle {
     }
 }
 
-/// Members that are tried at one time.
+/// Number of members contacted in one rejoin attempt.
 const REJOIN_FANOUT: usize = 3;
 
-/// Time between the first two tries; each pause is twice as long as the one before.
+/// Delay between the first two rejoin attempts. It doubles after each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 
-/// From the first change to the write, so that others come with it.
+/// Delay between a membership change and saving it, so that changes are batched.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
 
-/// The shortest time between two writes, for each member: where machines get new addresses one after the other, the last
-/// one has to know the first one's, and a large pool is not to be written all the time.
+/// Minimum interval between saves, per member. A large pool must not be saved constantly, but when
+/// hosts change addresses one after another, the last one must have saved the new address of the
+/// first.
 const SAVE_PERIOD_PER_MEMBER: Duration = Duration::from_millis(10);
 
-/// The longest such time.
+/// Upper bound on the interval between saves of the member list.
 const SAVE_PERIOD_MAX: Duration = Duration::from_secs(30);

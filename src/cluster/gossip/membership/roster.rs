@@ -1,4 +1,4 @@
-//! What SWIM knows of members × their tags and leaves → the list that everybody reads.
+//! Builds the member list by combining SWIM's state with broadcast tags and leave notices.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,29 +12,29 @@ use lictor_base::model::time::Now;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::wire::{MemberBroadcast, MemberRecord, VersionedTags};
 
-/// All members but this agent.
+/// All known members except this agent.
 pub(super) struct MemberRoster {
     entries: BTreeMap<NodeName, RosterEntry>,
-    /// How long failed and left members are kept.
     failed_retention: Duration,
     left_retention: Duration,
 }
 
-/// What is known of one.
 #[derive(Clone, Default)]
 pub(super) struct RosterEntry {
-    /// As SWIM has it; nothing where only news came until now.
+    /// The member's SWIM state. `None` if only broadcasts about it have arrived so far.
     pub(super) swim: Option<foca::Member<MemberIdentity>>,
     pub(super) tags: Option<VersionedTags>,
-    /// The last generation that said it leaves.
+    /// The latest generation of this member that announced a leave.
     left: Option<u64>,
-    /// Shown to nobody, and kept for a while only so that no other agent's state brings it back.
+    /// A pruned member is hidden. Its entry is retained for a while, so that a state exchange
+    /// cannot add it again.
     is_pruned: bool,
-    /// When it is forgotten; nothing while it is alive.
+    /// When to remove this entry. `None` while the member is alive.
     reap_at: Option<Now>,
 }
 
-/// What two agents compare of a member before they tell each other more. Suspicions are left out: they pass.
+/// The fields of a member that enter the sync checksum. Suspicions are excluded because they are
+/// transient.
 pub(super) struct MemberFingerprint<'a> {
     pub(super) identity: &'a MemberIdentity,
     pub(super) status: MemberStatus,
@@ -42,7 +42,7 @@ pub(super) struct MemberFingerprint<'a> {
 }
 
 impl MemberFingerprint<'_> {
-    /// The same on all machines, and for all versions of this program.
+    /// Returns a hash that is stable across hosts and lictor versions.
     pub(super) fn hash(&self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(self.identity.name.folded().as_bytes());
@@ -70,14 +70,15 @@ impl RosterEntry {
         self.swim.as_ref().is_some_and(|swim| swim.state() != State::Down)
     }
 
-    /// What another agent is told of it.
+    /// Converts the entry to a record for a state exchange.
     fn to_record(&self, now: Now) -> Option<MemberRecord> {
         let record = MemberRecord::new(self.swim.as_ref()?);
         let reap_in_secs = self.reap_at.map(|deadline| deadline.since(now).as_secs());
         Some(MemberRecord { tags: self.tags.clone(), left: self.left, reap_in_secs, ..record })
     }
 
-    /// What readers see. A member counts once its tags are known: without them it could be anything.
+    /// Converts the entry to a public `Member`. Returns `None` if it is pruned, or until its tags,
+    /// which define its role, are known.
     fn to_member(&self) -> Option<Member> {
         let identity = self.swim.as_ref()?.id();
         let tags = self.tags.as_ref().filter(|_| !self.is_pruned)?;
@@ -104,7 +105,8 @@ impl MemberRoster {
         self.entries.len()
     }
 
-    /// Takes over what SWIM knows now; the members that are new.
+    /// Copies SWIM's state into the roster. Returns the names of the members that have become
+    /// active.
     pub(super) fn refresh<'a>(
         &mut self,
         members: impl Iterator<Item = &'a foca::Member<MemberIdentity>>,
@@ -132,7 +134,7 @@ impl MemberRoster {
         new
     }
 
-    /// Sets when a member that is down is forgotten, unless that is known.
+    /// Sets the removal deadline of a member that is down, unless it already has one.
     fn schedule_reap(&mut self, name: &NodeName, now: Now) {
         let Some(entry) = self.entries.get_mut(name) else { return };
         let retention = match entry.status() {
@@ -144,7 +146,7 @@ impl MemberRoster {
         entry.reap_at.get_or_insert(now.after(retention));
     }
 
-    /// Notes news of a member; whether it was any.
+    /// Applies a tag update or leave notice. Returns `true` if it contained new information.
     pub(super) fn apply_broadcast(&mut self, broadcast: &MemberBroadcast, now: Now) -> bool {
         let entry = self.entries.entry(broadcast.name.clone()).or_default();
         let mut is_new = false;
@@ -159,7 +161,8 @@ impl MemberRoster {
         if entry.left < broadcast.left || is_pruned {
             entry.left = entry.left.max(broadcast.left);
             entry.is_pruned |= is_pruned;
-            // The time until it is forgotten depends on how it went.
+            // Reset the removal deadline, since retention differs for failed, left and pruned
+            // members.
             entry.reap_at = is_pruned.then(|| now.after(PRUNED_RETENTION));
             is_new = true;
         }
@@ -167,7 +170,8 @@ impl MemberRoster {
         is_new
     }
 
-    /// Keeps a member that went before this agent knew it for as long as others do.
+    /// Adopts another agent's removal deadline for a member that was already down when this agent
+    /// learned of it.
     pub(super) fn adopt_reap_deadline(&mut self, record: &MemberRecord, now: Now) {
         let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {
@@ -176,7 +180,7 @@ impl MemberRoster {
         }
     }
 
-    /// Forgets whose time has come; what SWIM has to forget with them.
+    /// Removes expired entries. Returns the identities that must also be removed from SWIM.
     pub(super) fn reap(&mut self, now: Now) -> Vec<MemberIdentity> {
         let mut reaped = Vec::new();
         self.entries.retain(|_, entry| {
@@ -211,7 +215,7 @@ impl MemberRoster {
         entries.filter(|entry| !entry.is_pruned).filter_map(|entry| Some(entry.swim.as_ref()?.id()))
     }
 
-    /// Members that are there, and of which nobody said what they are.
+    /// Returns the live members whose tags are unknown.
     pub(super) fn without_tags(&self) -> impl Iterator<Item = &MemberIdentity> {
         let entries = self.entries.values();
         let entries = entries.filter(|entry| entry.is_active() && entry.tags.is_none());
@@ -223,8 +227,9 @@ impl MemberRoster {
     }
 }
 
-/// How long news of a member is kept that nobody else speaks of.
+/// Retention period for broadcasts about a member that SWIM does not know.
 const BROADCAST_RETENTION: Duration = Duration::from_secs(60);
 
-/// How long a pruned member is kept out of sight: until all agents know that it was pruned.
+/// Retention period for the hidden entry of a pruned member, long enough for all agents to learn of
+/// the pruning.
 const PRUNED_RETENTION: Duration = Duration::from_secs(600);

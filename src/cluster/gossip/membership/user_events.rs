@@ -1,7 +1,7 @@
-//! User events from this agent and others → each of them once.
+//! Deduplicates user events, so that each is delivered once.
 //!
-//! Agents repeat an event to each other until all have it. Each agent therefore remembers the latest events by Lamport
-//! time and id, and takes all that are older for events that it has seen.
+//! Agents rebroadcast an event until all of them have it. Each agent therefore records the Lamport
+//! times and IDs of recent events, and treats all older events as already seen.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,15 +13,17 @@ use crate::gossip::membership::outbox::SwimOutbox;
 use crate::gossip::membership::{GossipAction, Swim};
 use crate::gossip::wire::WireUserEvent;
 
-/// The user events that went through this agent.
+/// The recent user events that this agent has fired or received, for deduplication.
 pub(super) struct EventHistory {
-    /// Lamport's clock: later than every event that was seen.
+    /// The Lamport clock, which is later than every event seen.
     clock: u64,
-    /// Times and ids of the latest events.
+    /// The Lamport times and IDs of recent events.
     seen: BTreeSet<(u64, u128)>,
-    /// Events up to this time count as seen: they were forgotten, or fired before this agent joined.
+    /// Events up to this Lamport time are treated as seen: they were evicted from the history, or
+    /// fired before this agent joined.
     seen_until: u64,
-    /// When another agent first said what time it is. Before that, nobody knows which events are old.
+    /// When another agent first reported its Lamport time. Until then, old events cannot be
+    /// distinguished from new ones.
     joined_at: Option<Now>,
 }
 
@@ -32,18 +34,19 @@ impl Default for EventHistory {
 }
 
 impl EventHistory {
-    /// What the next event of this agent gets.
+    /// Returns the Lamport time for this agent's next event.
     pub(super) fn lamport_time(&self) -> u64 {
         self.clock
     }
 
-    /// Takes over the time of another agent.
+    /// Advances the clock to the Lamport time reported by another agent.
     pub(super) fn witness_time(&mut self, time: u64, now: Now) {
         if !self.is_plausible_time(time) {
             return;
         }
         self.clock = self.clock.max(time);
-        // Where several agents start at one time, the first that one of them hears of may know as little.
+        // Consider all reports within the join window: if several agents start together, the first
+        // peer may be just as new as this agent.
         if now.since(*self.joined_at.get_or_insert(now)) <= JOIN_WINDOW {
             self.seen_until = self.seen_until.max(time.saturating_sub(1));
         }
@@ -70,7 +73,7 @@ impl EventHistory {
         }
     }
 
-    /// Notes an event of another agent; whether it is a new one.
+    /// Records an event from another agent. Returns `true` if it is new.
     fn accept_event(&mut self, time: u64, id: u128) -> bool {
         self.joined_at.is_some()
             && self.seen_until < time
@@ -89,7 +92,8 @@ impl EventHistory {
         is_new
     }
 
-    /// Whether so many events may have been fired. A time near the end would leave none for later events.
+    /// Returns whether a received Lamport time is realistic. A value near `u64::MAX` would exhaust
+    /// the clock.
     fn is_plausible_time(&self, time: u64) -> bool {
         time < self.clock.saturating_add(TIME_JUMP_MAX)
     }
@@ -97,16 +101,17 @@ impl EventHistory {
 
 fn broadcast_event(event: &WireUserEvent, swim: &mut Swim) {
     let bytes = event.encode();
-    // An event that is fired in an empty pool must not reach agents that join later.
+    // An event fired while this agent is alone must not reach agents that join later.
     if bytes.len() <= EVENT_BYTES_MAX && 0 < swim.num_members() {
-        // It fails only for items that are too long for any datagram.
+        // Fails only if the event does not fit in a datagram.
         let _ = swim.add_broadcast(&bytes);
     }
 }
 
-/// How long an agent that joins takes all events for old that others have seen. It covers the answer of the agent that
-/// was asked first, and ends before `TAGS_WAIT`, after which more of them speak of events that are still under way.
+/// Period after joining in which events already seen by peers are treated as old. It covers the
+/// first join response, and ends before `TAGS_WAIT`, after which tag fetches report the times of
+/// events that are still propagating.
 const JOIN_WINDOW: Duration = Duration::from_millis(200);
 
-/// How far the time of another agent may be ahead.
+/// Maximum amount by which another agent's Lamport time may exceed the local clock.
 const TIME_JUMP_MAX: u64 = 1 << 40;

@@ -1,4 +1,4 @@
-//! What agents meet that do not belong together, and what strangers send.
+//! Tests how agents handle incompatible peers and invalid input.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::gossip::tests::sockets::{
 };
 use crate::gossip::wire::{ENCRYPTED_BYTE, VERSION_BYTE};
 
-/// Sends bytes as a datagram, and over a stream; what the stream answers.
+/// Sends `bytes` over both UDP and TCP, and returns the TCP response.
 async fn send_over_udp_and_tcp(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.send_to(bytes, to).await.unwrap();
@@ -20,12 +20,12 @@ async fn send_over_udp_and_tcp(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     stream.write_all(bytes).await.unwrap();
     stream.shutdown().await.unwrap();
     let mut answer = Vec::new();
-    // A reset is an answer too.
+    // A connection reset is treated as the end of the response.
     let _ = stream.read_to_end(&mut answer).await;
     answer
 }
 
-/// A pool of two, whose agents still find each other when the test is over.
+/// Starts two agents and joins them into a pool.
 async fn start_joined_pair() -> [SocketAgent; 2] {
     let agents = [start_agent("a", "dc1").await, start_agent("b", "dc1").await];
     assert_eq!(agents[1].pool.join(&[agents[0].address]).await.joined.len(), 1);
@@ -65,7 +65,7 @@ async fn oversized_frame_is_rejected_immediately() {
     let frame = [VERSION_BYTE, 0xff, 0xff, 0xff, 0xff, 0x81];
     let mut stream = TcpStream::connect(agents[0].address).await.unwrap();
     stream.write_all(&frame).await.unwrap();
-    // The agent closes, whatever this side does.
+    // The agent closes the stream without waiting for the rest of the frame.
     let _ = stream.read(&mut [0]).await;
     log.expect_line("a frame of 4294967295 bytes is too long; 65536 are allowed").await;
     expect_converged(&agents).await;

@@ -1,4 +1,4 @@
-//! Pools in which UDP is blocked and TCP is open, on virtual time.
+//! Tests simulated pools in which UDP is blocked and TCP is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl UdpBlock {
     }
 }
 
-/// A pool in which the fallback has been active for some seconds.
+/// Returns a pool in which the TCP fallback has been active for a few seconds.
 fn blocked_pool(seed: u64, count: usize, block: UdpBlock) -> GossipNetwork {
     let mut network = converged_pool(seed, count);
     network.run_for(Duration::from_millis(6_000 + seed * 137));
@@ -67,7 +67,7 @@ fn blocked_pool(seed: u64, count: usize, block: UdpBlock) -> GossipNetwork {
     network
 }
 
-/// Whether each agent reports exactly the members to or from which UDP is dropped.
+/// Returns whether each agent reports exactly the members to or from which UDP is dropped.
 fn is_block_reported(network: &GossipNetwork) -> bool {
     let is_blocked = |one, other| {
         network.udp_blocks.contains(&(one, other)) || network.udp_blocks.contains(&(other, one))

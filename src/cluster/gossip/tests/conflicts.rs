@@ -1,4 +1,4 @@
-//! Agents with one name or one node id on a network in memory.
+//! Tests name and node ID conflicts on the simulated network.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use lictor_base::model::member::MemberStatus;
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::tests::{converged_pool, observed_failures};
 
-/// Whether all others see an agent alive at its address, but for those that stand aside.
+/// Returns whether all other members of the pool see `agent` as alive at its address.
 fn is_member(network: &GossipNetwork, agent: usize) -> bool {
     let owner = &network.agents[agent];
     let others = network.running_agents().filter(|other| other.name != owner.name);
@@ -19,7 +19,7 @@ fn is_member(network: &GossipNetwork, agent: usize) -> bool {
     })
 }
 
-/// Waits until an agent is a member; how long that took.
+/// Runs the network until `agent` is a member, and returns the elapsed time.
 fn await_member(
     network: &mut GossipNetwork,
     agent: usize,
@@ -31,7 +31,8 @@ fn await_member(
     time.unwrap_or_else(|| panic!("{description}: not within {timeout_secs} s"))
 }
 
-/// The conflicts that an agent reported: the address of the other one, and whether this one stands aside.
+/// Returns the conflicts that `agent` reported, each as the other agent's IP address and whether
+/// `agent` yielded.
 fn reported_conflicts(network: &GossipNetwork, agent: usize) -> Vec<(String, bool)> {
     let conflicts = network.agents[agent].conflicts.iter();
     conflicts
@@ -39,7 +40,7 @@ fn reported_conflicts(network: &GossipNetwork, agent: usize) -> Vec<(String, boo
         .collect()
 }
 
-/// Starts an agent on another machine that was copied from the one of an agent.
+/// Starts an agent on another host with a copy of the tags of `original`, including its node ID.
 fn add_cloned_agent(
     network: &mut GossipNetwork,
     original: usize,
@@ -58,7 +59,7 @@ fn existing_agent_keeps_its_name() {
     for seed in 0..3 {
         let mut network = converged_pool(seed, 4);
         let newcomer = network.add_agent("n1", 9);
-        // Addresses of seeds are often the same on all machines.
+        // Join itself first: all hosts often share one list of join addresses.
         network.join(newcomer, newcomer);
         network.run_for(Duration::from_millis(seed * 10));
         network.join(newcomer, 3);
@@ -77,7 +78,7 @@ fn existing_agent_keeps_its_name() {
             "seed {seed}"
         );
 
-        // It restarts, and then is gone for good.
+        // The original owner of the name restarts, and later stays down.
         network.agents[1].state = ProcessState::Killed;
         network.run_for(Duration::from_secs(5));
         network.restart(1);
@@ -126,7 +127,7 @@ fn closed_witness_ports_do_not_free_a_name() {
 #[test]
 fn agent_keeps_its_name_after_address_change() {
     for seed in 0..3 {
-        // Its machine is gone, or goes on without the agent.
+        // The old host is either powered off, or still running without the agent.
         for (condition, timeout_secs) in [(ProcessState::PoweredOff, 6), (ProcessState::Killed, 3)]
         {
             let mut network = converged_pool(seed, 4);

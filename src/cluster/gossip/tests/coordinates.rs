@@ -1,4 +1,4 @@
-//! Where agents of the network in memory find themselves, by the probes that they send anyway.
+//! Tests the network coordinates that simulated agents derive from their regular probes.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn coordinates_estimate_rtt_between_agents() {
                 .coordinate_tracker
                 .coordinate()
                 .estimate_rtt(&other.coordinate_tracker.coordinate());
-            // Each way takes 2 ms more on average.
+            // Jitter adds 2 ms on average in each direction.
             let rtt = Duration::from_millis(2 * one.position_ms.abs_diff(other.position_ms) + 4);
             let difference = estimate.abs_diff(rtt);
             let allowed = rtt / 5 + Duration::from_millis(2);

@@ -1,4 +1,4 @@
-//! How soon a pool notices who is gone, and that it takes nobody for dead who lives.
+//! Tests that failures are detected quickly, and that live members are not declared dead.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use lictor_base::model::member::MemberStatus;
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::tests::{converged_pool, observed_failures};
 
-/// The time until all others count an agent as failed whose condition changes; the longest of many runs. `is_missed`
-/// says whether a connection to it breaks, which another agent notices.
+/// Returns the longest time, over 20 seeds, until all other agents mark an agent in state
+/// `condition` as failed. If `is_probed` is set, one agent probes it immediately, as after a broken
+/// connection.
 fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) -> Duration {
     let times = (0..20).map(|seed| {
         let mut network = converged_pool(seed, count);

@@ -1,4 +1,4 @@
-//! Orders about the keys of a pool, from agents with a key and without.
+//! Tests keyring operations sent by agents with and without a key.
 
 use lictor_base::model::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -10,7 +10,7 @@ use crate::gossip::wire::{StreamFrame, read_frame, write_frame};
 #[tokio::test]
 async fn keyring_operation_requires_encrypted_frame() {
     let key = GossipKey::from_bytes(&[1; 32]).unwrap();
-    // While encryption is introduced, plain messages are taken too.
+    // Accept plaintext too, as during an encryption rollout.
     let keyring = Keyring::new(&key, true, true);
     let address = ([127, 0, 0, 1], 8301).into();
     let sender = MemberIdentity::new(NodeName::new("n1").unwrap(), address, 1);

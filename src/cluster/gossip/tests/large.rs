@@ -1,4 +1,5 @@
-//! Pools of hundreds of agents. What they do grows with the square of their number, so that a thousand take a minute.
+//! Tests pools of hundreds of agents. The cost is quadratic in the pool size, so a thousand agents
+//! would take a minute.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::wire::{MemberFilter, MemberRecord};
 
-/// A pool in which everybody knows everybody from the start.
+/// Returns a pool in which every agent starts with the full member list.
 fn large_pool(count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::large(1, count);
     let local_records = |agent| {
@@ -20,7 +21,8 @@ fn large_pool(count: usize) -> GossipNetwork {
     network
 }
 
-/// Lets time pass until all running agents know something of a member; how long that took.
+/// Runs the network until every other agent's record of `member` satisfies `is_updated`, and
+/// returns the elapsed time.
 fn time_to_propagate(
     network: &mut GossipNetwork,
     member: usize,
@@ -82,7 +84,7 @@ fn synced_agents_skip_full_state_exchange() {
     let before = network.sent_bytes;
     network.run_for(Duration::from_secs(60));
     let rate = (network.sent_bytes - before) / count / 60;
-    // Lists of all members would take 600 more.
+    // Exchanging full member lists would add 600 bytes per second.
     assert!(rate <= 550, "a calm agent sends {rate} bytes a second");
 }
 

@@ -1,4 +1,4 @@
-//! What agents say in the log, for tests that wait for it.
+//! Captures log output, so that tests can wait for specific lines.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::subscriber::{DefaultGuard, set_default};
 
-/// The log of this thread from `info` on, one event a line.
+/// Captures this thread's log at level `info` and above, one event per line.
 pub(super) struct LogCapture {
     text: watch::Sender<String>,
     _guard: DefaultGuard,
@@ -39,7 +39,7 @@ impl LogCapture {
         Self { text, _guard: set_default(subscriber) }
     }
 
-    /// Waits for a line that ends like this.
+    /// Waits for a log line that ends with `line`.
     pub(super) async fn expect_line(&self, line: &str) {
         let mut text = self.text.subscribe();
         let has_line = |text: &String| text.lines().any(|other| other.trim().ends_with(line));
@@ -47,7 +47,7 @@ impl LogCapture {
         assert!(seen, "no line\n{line}\nin\n{}", *self.text.borrow());
     }
 
-    /// What was said until now.
+    /// Returns the output captured so far.
     pub(super) fn contents(&self) -> String {
         self.text.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Pools on a network in memory, and a few on real sockets.
+//! Tests gossip pools, mostly on a simulated network and in a few cases on real sockets.
 
 mod network;
 
@@ -33,7 +33,7 @@ use lictor_base::model::name::NodeName;
 use crate::gossip::membership::Membership;
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 
-/// A pool in which everybody knows everybody.
+/// Returns a simulated pool of `count` agents that all see each other as alive.
 fn converged_pool(seed: u64, count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::new(seed, count);
     for agent in 1..count {
@@ -125,7 +125,7 @@ fn saved_member_expires_after_three_days() {
     assert_eq!(saved_count(&mut network), 0);
 }
 
-/// Who counted as failed for whom, ever.
+/// Returns an `(observer, member)` pair for each time that an agent marked a member as failed.
 fn observed_failures(network: &GossipNetwork) -> Vec<(NodeName, NodeName)> {
     let agents = network.agents.iter();
     let histories = agents.flat_map(|agent| agent.history.iter().map(|entry| (&agent.name, entry)));

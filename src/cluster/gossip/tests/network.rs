@@ -1,4 +1,5 @@
-//! A network of agents in memory, on a clock of its own: datagrams take time and get lost, machines fail, links are cut.
+//! Simulates a network of agents on virtual time, with latency, packet loss, host failures and
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,68 +20,70 @@ use crate::gossip::membership::{
 use crate::gossip::wire::{MemberFilter, MemberRecord, WireUserEvent};
 use crate::gossip::{GossipTiming, Keyring, PoolOptions};
 
-/// All agents, and what is on its way between them.
+/// A simulated network: the agents and the messages in flight between them.
 pub(super) struct GossipNetwork {
     pub(super) now: Now,
     pub(super) agents: Vec<VirtualAgent>,
-    /// What happens next, by moment and order.
+    /// Pending events, ordered by time and sequence number.
     events: BTreeMap<(Now, u64), NetworkEvent>,
     event_count: u64,
     rng: fastrand::Rng,
-    /// Of so many datagrams in a hundred.
+    /// Percentage of packets that are dropped.
     pub(super) loss_percent: u8,
-    /// Bytes that were sent, in datagrams and over streams.
+    /// Total bytes sent in datagrams and over streams.
     pub(super) sent_bytes: usize,
-    /// Pairs of sender and receiver between which UDP is dropped.
+    /// `(sender, receiver)` pairs for which UDP is dropped.
     pub(super) udp_blocks: BTreeSet<(usize, usize)>,
-    /// TCP connections that the fallback has opened.
+    /// Number of TCP connections that the fallback has opened.
     pub(super) fallback_count: usize,
     timing: GossipTiming,
-    /// Agents show their members only to [`GossipNetwork::refresh_members`]: lists of all for all take minutes in a large pool.
+    /// If set, member lists are updated only by [`GossipNetwork::refresh_members`]. Updating them
+    /// after every event takes minutes in a large pool.
     is_large: bool,
 }
 
-/// A machine with an agent.
+/// A simulated host that runs one agent.
 pub(super) struct VirtualAgent {
     pub(super) name: NodeName,
     pub(super) address: SocketAddr,
     membership: Membership,
     pub(super) coordinate_tracker: CoordinateTracker,
-    /// Milliseconds from one end of the network, which datagrams take.
+    /// Position on a line. The one-way latency between two agents is the difference of their
+    /// positions.
     pub(super) position_ms: u64,
-    /// The earliest [`NetworkEvent::Wake`] that is under way.
+    /// The time of the earliest pending [`NetworkEvent::Wake`].
     wake: Option<Now>,
     pub(super) state: ProcessState,
-    /// What came while it was stopped.
+    /// Events that arrived while the process was stopped.
     inbox: Vec<NetworkEvent>,
-    /// When its kernel last said to another agent that a port is closed.
+    /// When this host last sent an ICMP "port unreachable" error to each other agent.
     last_icmp_at: BTreeMap<usize, Now>,
-    /// Machines reach only those on the same side.
+    /// The side of a network partition. Only hosts on the same side can reach each other.
     pub(super) side: u8,
     pub(super) members: BTreeMap<NodeName, Member>,
     /// Behaves like a version without the TCP fallback.
     pub(super) is_legacy: bool,
-    /// The members to which it reports UDP as blocked.
+    /// The members to which this agent reports UDP as blocked.
     pub(super) udp_blocked: Vec<SocketAddr>,
-    /// Its open fallback connections.
+    /// Number of open TCP fallback connections.
     pub(super) fallback_streams: usize,
     pub(super) conflicts: Vec<IdentityConflict>,
-    /// User events of others, in the order in which they came.
+    /// User events received from other agents, in order of arrival.
     pub(super) events: Vec<WireUserEvent>,
-    /// What its file would hold.
+    /// The simulated contents of the member file.
     pub(super) saved_members: Vec<SavedMember>,
-    /// Each change of another member that this agent saw.
+    /// Every member status change that this agent has observed.
     pub(super) history: Vec<(Now, NodeName, MemberStatus)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProcessState {
     Running,
-    /// Stopped by a signal: its ports are open, and nobody answers.
+    /// Stopped by a signal: the ports are open, but the agent does not respond.
     Stopped,
-    /// The process is gone: its ports are closed.
+    /// The process has exited, and its ports are closed.
     Killed,
-    /// The machine is gone.
+    /// The host does not respond at all.
     PoweredOff,
 }
 
@@ -94,7 +97,7 @@ enum NetworkEvent {
         by: usize,
         to: usize,
         bytes: Vec<u8>,
-        /// Whether the sender still waits for the response.
+        /// Whether the sender is still waiting for the response.
         is_awaited: bool,
     },
     TcpReply {
@@ -102,7 +105,6 @@ enum NetworkEvent {
         to: usize,
         reply: FallbackReply,
     },
-    /// A state arrives over a stream.
     ExchangeRequest {
         by: usize,
         to: usize,
@@ -116,7 +118,6 @@ enum NetworkEvent {
         records: Vec<MemberRecord>,
         purpose: ExchangePurpose,
     },
-    /// There is no answer.
     ExchangeFailed {
         to: usize,
         purpose: ExchangePurpose,
@@ -155,7 +156,7 @@ impl GossipNetwork {
         network
     }
 
-    /// So many agents that start at one time, for tests that look at their members seldom.
+    /// Creates a network of `count` agents whose member lists are refreshed only on request.
     pub(super) fn large(seed: u64, count: usize) -> Self {
         let mut network = Self::new(seed, 0);
         network.is_large = true;
@@ -165,7 +166,7 @@ impl GossipNetwork {
         network
     }
 
-    /// Starts an agent on the machine of a number; its number among the agents.
+    /// Starts an agent on the host with number `host`, and returns the agent's index.
     pub(super) fn add_agent(&mut self, name: &str, host: usize) -> usize {
         let host = u32::try_from(host).unwrap();
         let ip = IpAddr::V4(Ipv4Addr::from_bits(0x0a00_0001 + host));
@@ -224,7 +225,7 @@ impl GossipNetwork {
         CoordinateTracker::new(&Datacenter::new("dc1").unwrap(), self.rng.u64(..))
     }
 
-    /// Starts the agent of a machine again, as a new process that knows what the last one wrote down.
+    /// Restarts an agent as a new process, with the members that the previous process saved.
     pub(super) fn restart(&mut self, agent: usize) {
         let (name, address) = (self.agents[agent].name.clone(), self.agents[agent].address);
         self.agents[agent].membership = self.new_membership(&name, address);
@@ -234,7 +235,7 @@ impl GossipNetwork {
         self.with_membership(agent, |membership, now| membership.start_rejoin(saved_members, now));
     }
 
-    /// Lets an agent that was stopped go on.
+    /// Resumes a stopped agent and delivers its queued events.
     pub(super) fn resume(&mut self, agent: usize) {
         self.agents[agent].state = ProcessState::Running;
         for event in std::mem::take(&mut self.agents[agent].inbox) {
@@ -250,7 +251,7 @@ impl GossipNetwork {
         self.start_exchange(agent, to, MemberFilter::All, records, ExchangePurpose::Sync);
     }
 
-    /// Calls an agent's membership, then does what it wants done.
+    /// Calls `act` on an agent's state machine, then executes the resulting actions.
     pub(super) fn with_membership<T>(
         &mut self,
         agent: usize,
@@ -261,7 +262,8 @@ impl GossipNetwork {
         result
     }
 
-    /// Lets time pass until a condition holds; how long that took, or nothing where it takes too long.
+    /// Runs the simulation until `is_reached` returns `true`. Returns the elapsed time, or `None`
+    /// on timeout.
     pub(super) fn run_until(
         &mut self,
         timeout: Duration,
@@ -286,14 +288,14 @@ impl GossipNetwork {
         assert_eq!(self.run_until(time, |_| false), None);
     }
 
-    /// Whether all running agents see a member in a status.
+    /// Returns whether all other running agents see `member` with the given status.
     pub(super) fn all_see_status(&self, member: usize, status: Option<MemberStatus>) -> bool {
         let name = &self.agents[member].name;
         let mut others = self.running_agents().filter(|agent| agent.name != *name);
         others.all(|agent| agent.members.get(name).map(|member| member.status) == status)
     }
 
-    /// Whether all running agents see each other alive.
+    /// Returns whether all running agents see each other as alive.
     pub(super) fn is_converged(&self) -> bool {
         let running: Vec<_> = self.running_agents().collect();
         let sees = |agent: &VirtualAgent, other: &VirtualAgent| {
@@ -342,7 +344,8 @@ impl GossipNetwork {
         match event {
             NetworkEvent::Wake(_) => membership.tick(now),
             NetworkEvent::Datagram { bytes, .. } => {
-                // What arrives for an agent that was restarted since may be refused.
+                // Ignore errors: a restarted agent may reject datagrams addressed to its previous
+                // identity.
                 let _ = membership.receive(&bytes, now);
                 self.agents[agent].coordinate_tracker.on_receive(&bytes, now.since(Now::default()));
             }
@@ -421,7 +424,7 @@ impl GossipNetwork {
         }
     }
 
-    /// Takes an agent's list of members, if it has a new one.
+    /// Updates the recorded member list of an agent, if it has changed.
     pub(super) fn refresh_members(&mut self, agent: usize) {
         let now = self.now;
         let agent_state = &mut self.agents[agent];
@@ -451,7 +454,7 @@ impl GossipNetwork {
         }
     }
 
-    /// The one-way latency between two agents.
+    /// Returns the one-way latency between two agents.
     fn latency(&self, by: usize, to: usize) -> Duration {
         self.jitter()
             + Duration::from_millis(
@@ -510,7 +513,8 @@ impl GossipNetwork {
             outcome: ExchangeOutcome::Silent,
         };
         self.sent_bytes += encoded_size(&records);
-        // A packet that opens a stream is sent again after a second, which is too late for most.
+        // Model a lost handshake packet as a failure: it is retransmitted after a second, too late
+        // for most exchanges.
         let Some(to) = self
             .reachable_agent(by, to)
             .filter(|_| !self.should_drop_packet() && !self.should_drop_packet())
@@ -532,7 +536,8 @@ impl GossipNetwork {
                 );
             }
             ProcessState::Killed => {
-                // A kernel says to each machine once a second that a port is closed.
+                // Model the kernel's ICMP rate limit: one "port unreachable" error per host per
+                // second.
                 let now = self.now;
                 let last_icmp = self.agents[to].last_icmp_at.entry(by).or_default();
                 let outcome = if *last_icmp == Now::default()
@@ -552,7 +557,7 @@ impl GossipNetwork {
         }
     }
 
-    /// The agent at an address, if there is a way.
+    /// Returns the index of the agent at `address`, if agent `by` can reach it.
     fn reachable_agent(&self, by: usize, address: SocketAddr) -> Option<usize> {
         let is_listening = |agent: &VirtualAgent| {
             agent.address == address && agent.state != ProcessState::PoweredOff
@@ -561,7 +566,7 @@ impl GossipNetwork {
         (self.agents[to].side == self.agents[by].side).then_some(to)
     }
 
-    /// Up to 3 ms, as in one building with busy machines.
+    /// Returns a delay of 1 to 3 ms, typical of a LAN with busy hosts.
     fn jitter(&self) -> Duration {
         Duration::from_millis(self.event_count % 3 + 1)
     }
@@ -572,10 +577,10 @@ impl GossipNetwork {
     }
 }
 
-/// What a state takes on a stream, without the handshake.
+/// Returns the number of bytes that `records` occupy on a stream, excluding the handshake.
 fn encoded_size(records: &Vec<MemberRecord>) -> usize {
     HEADER_BYTES + rmp_serde::to_vec_named(records).unwrap().len()
 }
 
-/// What IP and UDP put in front of a datagram.
+/// Size of the IP and UDP headers.
 const HEADER_BYTES: usize = 28;

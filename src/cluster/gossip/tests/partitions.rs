@@ -1,4 +1,4 @@
-//! Links that are off for a while: seconds after they are back, everybody sees everybody alive.
+//! Tests that a pool converges within seconds after a network partition ends.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use lictor_base::model::name::NodeName;
 
 use crate::gossip::tests::{converged_pool, observed_failures};
 
-/// Who is cut off from whom.
 #[derive(Clone, Copy, Debug)]
 enum Partition {
-    /// Everybody from everybody: the switch is off.
+    /// Every agent is isolated, as if the switch were off.
     All,
     One,
     Halves,
 }
 
 impl Partition {
-    /// Agents with the same number still reach each other.
+    /// Returns the side of the partition that `agent` is on. Agents on the same side can reach each
+    /// other.
     fn side(self, agent: usize) -> u8 {
         let side = match self {
             Self::All => agent,
@@ -27,7 +27,7 @@ impl Partition {
     }
 }
 
-/// How long a pool needs after its links were off for so long.
+/// Partitions a pool for `secs` seconds, and returns the time it then takes to converge.
 fn time_to_heal(seed: u64, count: usize, partition: Partition, secs: u64) -> Duration {
     let mut network = converged_pool(seed, count);
     network.run_for(Duration::from_millis(seed * 371 % 5_000));
@@ -43,8 +43,8 @@ fn time_to_heal(seed: u64, count: usize, partition: Partition, secs: u64) -> Dur
         );
         network.run_for(Duration::from_millis(50));
     }
-    // Those that were not cut off from each other did not notice. What half of a pool said of the other one in the last
-    // moment of a short cut may still be under way.
+    // Agents on the same side must not have marked each other as failed. Short partitions are
+    // exempt, since failure reports from the other side may still be propagating when they end.
     let number = |name: &NodeName| name.as_str()[1..].parse().unwrap();
     for (observer, member) in observed_failures(&network) {
         let is_partitioned = partition.side(number(&observer)) != partition.side(number(&member));
@@ -73,7 +73,8 @@ fn pool_heals_within_seconds_after_partition() {
     }
 }
 
-/// A suspicion lasts a little longer. Whoever comes back just before its end gets all of that time again.
+/// The suspicion timeout is slightly longer than this partition, and restarts when connectivity
+/// returns.
 #[test]
 fn partition_under_three_seconds_fails_no_member() {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! Pools on real sockets of this machine.
+//! Tests pools on real loopback sockets.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +22,7 @@ use crate::gossip::{
     PoolSockets,
 };
 
-/// An agent that listens on a port of its own.
+/// A test agent that listens on its own loopback port.
 pub(super) struct SocketAgent {
     pub(super) pool: GossipPool,
     pub(super) address: SocketAddr,
@@ -78,14 +78,15 @@ fn pool_options(
     }
 }
 
-/// The time of day in milliseconds.
+/// Returns the milliseconds since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "these agents run on the clock of the system")]
 pub(super) fn current_generation() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     since.as_millis().try_into().unwrap()
 }
 
-/// Both sockets on one port, which another program may take in between.
+/// Binds a UDP socket and a TCP listener to the same port. Retries if another process has the TCP
+/// port.
 pub(super) async fn bind_sockets() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
@@ -95,7 +96,7 @@ pub(super) async fn bind_sockets() -> (UdpSocket, TcpListener) {
     }
 }
 
-/// Waits until an agent sees these members.
+/// Waits until the agent's member list equals `expected`.
 pub(super) async fn expect_members(agent: &SocketAgent, expected: &[(&str, MemberStatus)]) {
     let mut members = agent.pool.members();
     let is_expected = |members: &Arc<Vec<Member>>| {
@@ -266,7 +267,7 @@ async fn key_rotation_reaches_all_agents() {
     }
     let c = start_encrypted_agent("c", [2; 16], true).await;
     assert_eq!(c.pool.join(&[b.address]).await.joined.len(), 1);
-    // Whoever has no key is not asked for its own, and cannot ask.
+    // An agent without a key runs the operation only locally, where it fails.
     let plain = start_agent("d", "dc1").await;
     let answers = plain.pool.execute_keyring_op(&KeyringOperation::List).await;
     assert!(answers.len() == 1 && answers[0].report.refusal.is_some(), "{answers:?}");
@@ -301,7 +302,7 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
     log.expect_line(&warning).await;
     assert_eq!(a.pool.blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
 
-    // Only datagrams carry user events.
+    // User events are sent only in datagrams, so this exercises the TCP fallback.
     b.pool
         .fire_event(&UserEvent::new(7, "deploy", vec![], EventFilter::default()).unwrap())
         .await
@@ -341,7 +342,8 @@ impl DatagramSocket for FirewalledSocket {
     }
 }
 
-/// An agent with a key, which talks to those without one unless it is strict.
+/// Starts an agent with an encryption key. Unless `is_strict` is set, it sends and accepts
+/// plaintext.
 async fn start_encrypted_agent(name: &str, key: [u8; 16], is_strict: bool) -> SocketAgent {
     let sockets = bind_sockets().await;
     let options = pool_options(name, "dc1", sockets.0.local_addr().unwrap(), None);

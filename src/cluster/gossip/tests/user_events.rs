@@ -1,4 +1,4 @@
-//! User events on the network in memory: each agent gets each of them once.
+//! Tests on the simulated network that each agent receives each user event exactly once.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn fire_event(network: &mut GossipNetwork, agent: usize, id: u128) -> u64 {
         .unwrap()
 }
 
-/// The ids that an agent got, in order.
+/// Returns the sorted IDs of the events that `agent` has received.
 fn received_ids(network: &GossipNetwork, agent: usize) -> Vec<u128> {
     let mut ids: Vec<_> = network.agents[agent].events.iter().map(|event| event.id).collect();
     ids.sort_unstable();
@@ -56,7 +56,7 @@ fn new_member_gets_no_old_events() {
         network.join(2, 1);
         network.run_for(Duration::from_secs(1));
         fire_event(&mut network, 1, 5);
-        // The others are still telling each other.
+        // Join agent 3 while the event is still propagating.
         network.run_for(Duration::from_millis(50));
         network.join(3, 1);
         network.run_for(Duration::from_secs(5));
@@ -101,7 +101,7 @@ fn event_flood_delivers_no_duplicates() {
     assert_eq!(seen.last(), Some(&(count as u128 - 1)), "the last one is missing");
 }
 
-/// Has an agent receive an event from another one, as that one says it.
+/// Delivers `event` from agent `by` to agent `to`, without changing its Lamport time.
 fn inject_event(network: &mut GossipNetwork, by: usize, to: usize, event: &WireUserEvent) {
     let [src, dst] =
         [by, to].map(|agent| network.with_membership(agent, |m, _| m.identity().clone()));
@@ -129,6 +129,6 @@ fn implausible_lamport_time_is_ignored() {
 
 #[test]
 fn older_agents_ignore_event_items() {
-    // They read each item as news, and drop what is none.
+    // Older agents decode every item as a `MemberBroadcast`, and drop it if that fails.
     assert!(MemberBroadcast::decode(&deploy_event(1).encode()).is_err());
 }

@@ -1,4 +1,4 @@
-//! What spreads through the pool beside who is alive: tags, and who leaves.
+//! Defines the broadcasts that accompany SWIM's liveness updates: tag updates and leave notices.
 
 use std::convert::Infallible;
 
@@ -10,17 +10,18 @@ use serde::{Deserialize, Serialize};
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::wire::VersionedTags;
 
-/// News of one member. An agent passes it on a few times, and drops what it does not know.
+/// A tag update or leave notice for one member. Agents rebroadcast it a few times, without any
+/// fields that they do not know.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct MemberBroadcast {
     #[serde(rename = "n")]
     pub(in crate::gossip) name: NodeName,
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) tags: Option<VersionedTags>,
-    /// The member leaves, or left, if it has this generation or an earlier one.
+    /// Marks the member as leaving or left, if its generation is at most this value.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) left: Option<u64>,
-    /// It is to vanish from all lists.
+    /// Whether to remove the member from all member lists.
     #[serde(rename = "p", default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::gossip) is_pruned: bool,
 }
@@ -38,9 +39,8 @@ impl MemberBroadcast {
         Self { name: name.clone(), tags: None, left: Some(generation), is_pruned }
     }
 
-    /// The bytes that foca is to spread.
     pub(in crate::gossip) fn encode(&self) -> Vec<u8> {
-        // Nothing in it can fail to be written to memory.
+        // Serializing into a `Vec` cannot fail.
         rmp_serde::to_vec_named(self).unwrap_or_default()
     }
 
@@ -49,21 +49,21 @@ impl MemberBroadcast {
     }
 }
 
-/// Which item replaces which, for foca. It only ever sees what this agent gives it to spread: `Datagram` takes the
-/// items out of what arrives.
+/// Assigns keys to broadcasts, so that foca can replace outdated ones. It sees only items queued by
+/// this agent, because `GossipDatagram` strips the items from incoming datagrams.
 #[derive(Default)]
 pub(in crate::gossip) struct BroadcastClassifier {
-    /// User events that were spread until now.
+    /// Sequence number of the last user event queued, modulo `EVENT_BROADCASTS_MAX`.
     events: usize,
 }
 
-/// What an item is about.
+/// The subject of a broadcast. A new broadcast replaces a queued one with the same key.
 #[derive(PartialEq)]
 pub(in crate::gossip) enum BroadcastKey {
     Tags(NodeName),
     Leave(NodeName),
-    /// A user event, by its number modulo [`EVENT_BROADCASTS_MAX`]: so many wait at most, and a new one replaces the
-    /// oldest.
+    /// A user event's sequence number modulo [`EVENT_BROADCASTS_MAX`]. This bounds the queue: a new
+    /// event replaces the oldest.
     Event(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Messages and updates of foca ⇄ MessagePack.
+//! Encodes and decodes foca's messages and member updates as MessagePack.
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Incarnation, Message, ProbeNumber};
@@ -8,10 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::wire::MemberRecord;
 
-/// foca's way to bytes and back.
+/// The MessagePack codec for foca's messages.
 pub(in crate::gossip) struct SwimCodec;
 
-/// Why a message of foca is none, or cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::gossip) enum SwimCodecError {
     #[error(transparent)]
@@ -24,7 +23,7 @@ pub(in crate::gossip) enum SwimCodecError {
     MessageParts(u8),
 }
 
-/// A [`Header`] as it travels.
+/// The wire format of a [`Header`].
 #[derive(Serialize, Deserialize)]
 struct WireHeader {
     #[serde(rename = "f")]
@@ -37,12 +36,12 @@ struct WireHeader {
     kind: u8,
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     probe: Option<ProbeNumber>,
-    /// Of an indirect probe: the member that is probed, or the one that asked for it.
+    /// For an indirect probe, the member being probed or the member that requested the probe.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     other: Option<MemberIdentity>,
 }
 
-/// The part of [`WireHeader`] that says what a message is, which takes little time to read.
+/// The subset of [`WireHeader`] that identifies the message type, and is cheap to decode.
 #[derive(Deserialize)]
 pub(super) struct WireHeaderKind {
     #[serde(rename = "k")]
@@ -106,7 +105,7 @@ impl Codec<MemberIdentity> for SwimCodec {
     }
 }
 
-/// Writes all of a value, or nothing where there is no room.
+/// Encodes a value. Writes nothing and returns an error if it does not fit.
 fn encode_value<T: Serialize>(value: &T, mut out: impl BufMut) -> Result<(), SwimCodecError> {
     let bytes = rmp_serde::to_vec_named(value)?;
     if out.remaining_mut() < bytes.len() {
@@ -116,14 +115,14 @@ fn encode_value<T: Serialize>(value: &T, mut out: impl BufMut) -> Result<(), Swi
     Ok(())
 }
 
-/// Reads one value, and leaves what follows it.
+/// Decodes one value, leaving the remaining bytes in the buffer.
 fn decode_value<T: DeserializeOwned>(bytes: impl Buf) -> Result<T, SwimCodecError> {
     Ok(rmp_serde::from_read(bytes.reader())?)
 }
 
 type MessageParts<'a> = (u8, Option<ProbeNumber>, Option<&'a MemberIdentity>);
 
-/// The numbers are never used again for another kind.
+/// Maps a message to its wire fields. Message type numbers must never be reused.
 fn message_to_parts(message: &Message<MemberIdentity>) -> MessageParts<'_> {
     match message {
         Message::Ping(probe) => (PING, Some(*probe), None),

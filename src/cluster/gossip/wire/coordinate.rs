@@ -1,13 +1,14 @@
-//! Coordinates ⇄ the items that carry them in answers to probes.
+//! Encodes the network coordinates that are appended to probe acks.
 
 use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;
 
-/// A [`Coordinate`] as it travels. Numbers of four bytes are exact to nanoseconds.
+/// The wire format of a [`Coordinate`]. `f32` gives nanosecond precision.
 ///
-/// It has neither the field `n` of news nor the field `e` of user events: agents that know only those leave it out.
+/// It has neither the `n` field of broadcasts nor the `e` field of user events, so agents that know
+/// only those item types ignore it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireCoordinate {
     #[serde(rename = "v")]
@@ -32,7 +33,7 @@ impl WireCoordinate {
         }
     }
 
-    /// The coordinate; nothing where a number is not finite.
+    /// Converts to a `Coordinate`. Returns `None` if any value is not finite.
     pub(in crate::gossip) fn to_coordinate(&self) -> Option<Coordinate> {
         let values = CoordinateValues {
             vec: self.vec.map(f64::from),
@@ -43,9 +44,9 @@ impl WireCoordinate {
         Coordinate::new(&values).ok()
     }
 
-    /// Adds it to a datagram, if there is room.
+    /// Appends the coordinate to a datagram, if it fits.
     pub(in crate::gossip) fn append_to(&self, datagram: &mut Vec<u8>) {
-        // Nothing in it can fail to be written to memory.
+        // Serializing into a `Vec` cannot fail.
         let item = rmp_serde::to_vec_named(self).unwrap_or_default();
         let Ok(length) = u16::try_from(item.len()) else { return };
         if datagram.len() + 2 + item.len() <= DATAGRAM_BYTES_MAX {

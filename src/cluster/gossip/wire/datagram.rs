@@ -1,4 +1,4 @@
-//! Bytes of a stranger → a datagram of the pool, or why it is none.
+//! Parses and validates untrusted gossip datagrams.
 
 use bytes::Buf;
 use foca::{Codec, Message, ProbeNumber};
@@ -13,28 +13,29 @@ use crate::gossip::wire::coordinate::WireCoordinate;
 use crate::gossip::wire::event::WireUserEvent;
 use crate::gossip::wire::version::{self, VERSION_BYTE, WireFormatError};
 
-/// A datagram that was read whole.
+/// A fully decoded gossip datagram.
 pub(in crate::gossip) struct GossipDatagram<'a> {
     pub(in crate::gossip) source: MemberIdentity,
-    /// What it says of other members.
+    /// SWIM updates about other members.
     pub(in crate::gossip) updates: Vec<MemberRecord>,
     pub(in crate::gossip) broadcasts: Vec<MemberBroadcast>,
     pub(in crate::gossip) events: Vec<WireUserEvent>,
-    /// Its sender takes this agent for dead.
+    /// Whether the sender considers this agent dead.
     pub(in crate::gossip) is_turn_undead: bool,
-    /// It is the reply to a direct probe.
+    /// Whether this is the reply to a direct probe.
     pub(in crate::gossip) is_ack: bool,
-    /// Where its sender is.
+    /// The sender's network coordinate.
     pub(in crate::gossip) coordinate: Option<WireCoordinate>,
-    /// The part that foca reads: all but the items.
+    /// The bytes to pass to foca: the header and updates, without the trailing items.
     pub(in crate::gossip) message: &'a [u8],
 }
 
-/// Tells the pools of datacenters apart: the checksum of the name, since each datagram carries it.
+/// Identifies the datacenter of a pool. A checksum is used instead of the name because every
+/// datagram carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gossip) struct DatacenterHash(u32);
 
-/// Why a datagram does not count.
+/// The reason for rejecting a datagram.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::gossip) enum DatagramError {
     #[error(transparent)]
@@ -54,7 +55,7 @@ impl DatacenterHash {
         Self(crc32fast::hash(datacenter.folded().as_bytes()))
     }
 
-    /// A message of foca as a datagram.
+    /// Builds a datagram by prefixing a foca message with the version byte and the datacenter hash.
     pub(in crate::gossip) fn wrap_message(self, message: &[u8]) -> Vec<u8> {
         let mut datagram = Vec::with_capacity(HEADER_BYTES + message.len());
         datagram.push(VERSION_BYTE);
@@ -100,7 +101,7 @@ impl<'a> GossipDatagram<'a> {
         Ok(datagram)
     }
 
-    /// Reads what follows a message: items behind their length. One that this version cannot read is left out.
+    /// Decodes the length-prefixed items that follow the foca message. Unknown items are skipped.
     fn decode_items(&mut self, mut bytes: &[u8]) {
         while let Ok(length) = bytes.try_get_u16() {
             let Some((item, rest)) = bytes.split_at_checked(usize::from(length)) else { break };
@@ -116,7 +117,7 @@ impl<'a> GossipDatagram<'a> {
     }
 }
 
-/// A direct probe, or the answer to one.
+/// A direct probe or its ack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gossip) enum ProbeMessage {
     Ping(ProbeNumber),
@@ -124,7 +125,7 @@ pub(in crate::gossip) enum ProbeMessage {
 }
 
 impl ProbeMessage {
-    /// What a datagram of the pool is, if it is one of these.
+    /// Returns the ping or ack in `datagram`, or `None` for any other message.
     pub(in crate::gossip) fn from_datagram(datagram: &[u8]) -> Option<Self> {
         match WireHeaderKind::decode(datagram.get(HEADER_BYTES..)?)? {
             WireHeaderKind { kind: PING, probe: Some(number) } => Some(Self::Ping(number)),
@@ -134,7 +135,7 @@ impl ProbeMessage {
     }
 }
 
-/// Reads a datagram of whatever datacenter it names; whether it is one.
+/// Returns whether `bytes` decode as a datagram, for any datacenter.
 #[doc(hidden)]
 #[must_use]
 pub fn is_valid_datagram(bytes: &[u8]) -> bool {
@@ -144,14 +145,14 @@ pub fn is_valid_datagram(bytes: &[u8]) -> bool {
     })
 }
 
-/// Bytes before foca's message.
+/// Size of the version byte and datacenter hash that precede foca's message.
 const HEADER_BYTES: usize = 5;
 
 /// Bytes that encryption adds to a datagram: a nonce and an authentication tag.
 const ENCRYPTION_OVERHEAD_BYTES: usize = 28;
 
-/// A datagram before it is encrypted, in bytes.
+/// Maximum size of a datagram before encryption.
 pub(super) const DATAGRAM_BYTES_MAX: usize = GOSSIP_DATAGRAM_BYTES_MAX - ENCRYPTION_OVERHEAD_BYTES;
 
-/// What foca may put into one message, in bytes.
+/// Maximum size of a foca message.
 pub(in crate::gossip) const MESSAGE_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER_BYTES;

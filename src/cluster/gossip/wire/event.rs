@@ -1,12 +1,13 @@
-//! User events ⇄ the items that carry them from agent to agent.
+//! Encodes user events as datagram items.
 
 use bytes::Bytes;
 use lictor_base::model::event::{EventError, EventFilter, UserEvent};
 use serde::{Deserialize, Serialize};
 
-/// A [`UserEvent`] as it travels. Its conditions stay text: an agent passes on events without compiling them.
+/// The wire format of a [`UserEvent`]. Filters remain strings, so that agents can forward an event
+/// without compiling them.
 ///
-/// It has no field `n`, without which agents of versions before user events drop an item.
+/// It has no `n` field, so versions that predate user events drop the item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireUserEvent {
     #[serde(rename = "e")]
@@ -39,16 +40,15 @@ impl WireUserEvent {
         }
     }
 
-    /// The event, with its conditions compiled, which may take milliseconds.
+    /// Converts to a `UserEvent`. This compiles the filters, which can take milliseconds.
     pub(in crate::gossip) fn to_event(&self) -> Result<UserEvent, EventError> {
         let filter = EventFilter::new(&self.node, &self.service, &self.tag)?;
         let event = UserEvent::new(self.id, &self.name, self.payload.to_vec(), filter)?;
         Ok(UserEvent { lamport_time: self.lamport_time, ..event })
     }
 
-    /// The bytes that foca is to spread.
     pub(in crate::gossip) fn encode(&self) -> Vec<u8> {
-        // Nothing in it can fail to be written to memory.
+        // Serializing into a `Vec` cannot fail.
         rmp_serde::to_vec_named(self).unwrap_or_default()
     }
 

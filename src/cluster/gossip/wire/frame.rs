@@ -1,4 +1,4 @@
-//! States of members ⇄ frames on a stream.
+//! Reads and writes the frames that agents exchange over streams.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::wire::MemberRecord;
 use crate::gossip::wire::version::{self, ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError};
 
-/// A part of what one agent tells another over a stream.
+/// One frame of a request or response on a gossip stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct StreamFrame {
     #[serde(rename = "m")]
@@ -30,23 +30,23 @@ pub(in crate::gossip) struct StreamFrame {
     pub(in crate::gossip) records: Vec<MemberRecord>,
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::gossip) continues: bool,
-    /// Why there is no answer.
+    /// The reason why the request was rejected.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) refusal: Option<String>,
-    /// What to do with the keys; the part says nothing else then.
+    /// A keyring request. If set, the frame carries no member state.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) keyring_operation: Option<KeyringOperation>,
-    /// The answer to that.
+    /// The response to a keyring request.
     #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) key_report: Option<KeyringReport>,
-    /// A datagram of the TCP fallback, or the replies to it. An agent that supports the fallback ignores the other fields
-    /// then, and always sets this one in its response.
+    /// A datagram sent over the TCP fallback, or the replies to it. If it is set, an agent that
+    /// supports the fallback ignores the other fields, and always sets this field in its response.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) datagrams: Option<Vec<Bytes>>,
 }
 
 impl StreamFrame {
-    /// A part that says who speaks, and nothing yet.
+    /// Creates a frame that only identifies the sender.
     pub(in crate::gossip) fn new(sender: MemberIdentity, datacenter: Datacenter) -> Self {
         Self {
             sender,
@@ -62,18 +62,19 @@ impl StreamFrame {
     }
 }
 
-/// Which members the answer is to name, beside the agent that answers.
+/// Selects the members to include in a response, in addition to the responder itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "WireMemberFilter", into = "WireMemberFilter")]
 pub(in crate::gossip) enum MemberFilter {
     #[default]
     All,
     One(NodeName),
-    /// All, unless the list of the agent that answers has this checksum.
+    /// All members, unless the responder's member list has this checksum.
     Changes(u32),
 }
 
-/// The form that travels. An agent that does not know a field names all members.
+/// The wire format of a `MemberFilter`. An agent that does not recognize a field responds with all
+/// members.
 #[derive(Serialize, Deserialize)]
 struct WireMemberFilter {
     #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
@@ -109,7 +110,6 @@ impl From<MemberFilter> for WireMemberFilter {
     }
 }
 
-/// Why a frame cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::gossip) enum FrameError {
     #[error("the connection broke")]
@@ -126,7 +126,8 @@ pub(in crate::gossip) enum FrameError {
     Encode(#[from] rmp_serde::encode::Error),
 }
 
-/// Reads the next part. Takes no more memory than the other side sent bytes. Orders about keys count only from who has one.
+/// Reads the next frame, allocating at most `GOSSIP_FRAME_BYTES_MAX` bytes for its body. A keyring
+/// operation is dropped unless the frame was encrypted.
 pub(in crate::gossip) async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     keyring: &Keyring,
@@ -179,7 +180,7 @@ pub(in crate::gossip) async fn write_frame(
     Ok(stream.write_all(&encoded).await?)
 }
 
-/// The frame that these bytes begin with, as this version writes it.
+/// Decodes the frame at the start of `bytes` and encodes it again. Returns `None` if it is invalid.
 #[doc(hidden)]
 #[must_use]
 pub fn reencode_frame(mut bytes: &[u8]) -> Option<Vec<u8>> {

@@ -1,13 +1,13 @@
-//! What agents tell each other ⇄ bytes.
+//! Defines the wire format of gossip messages.
 //!
-//! A datagram and a frame on a stream begin with the version of the format (`version.rs`). An encrypted one has a version
-//! of its own, and holds the rest sealed (`gossip/seal.rs`). All else is MessagePack with field names: an agent ignores
-//! the fields, and the kinds of news, that it does not know.
+//! Datagrams and stream frames begin with a version byte (`version.rs`). Encrypted messages have
+//! their own version byte, followed by the encrypted body (`gossip/keyring.rs`). Everything else is
+//! MessagePack with field names, so an agent can ignore unknown fields and unknown kinds of items.
 //!
 //! ```text
-//! datagram  version u8 · mark of the datacenter u32 · message of foca (`codec.rs`) · items
-//! item      length u16 · News (`news.rs`), EventItem (`event.rs`) or CoordinateItem (`coordinate.rs`)
-//! frame     version u8 · length u32 · StatePart (`frame.rs`)
+//! datagram  version u8 · datacenter hash u32 · foca message (`codec.rs`) · items
+//! item      length u16 · MemberBroadcast, WireUserEvent or WireCoordinate
+//! frame     version u8 · length u32 · StreamFrame (`frame.rs`)
 //! ```
 
 mod version;
@@ -49,7 +49,7 @@ pub(in crate::gossip) use crate::gossip::wire::version::{
     ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError,
 };
 
-/// What one agent knows of a member. In datagrams only the first three fields travel.
+/// One agent's view of a member. Datagrams carry only the first three fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct MemberRecord {
     #[serde(rename = "m")]
@@ -60,18 +60,18 @@ pub(in crate::gossip) struct MemberRecord {
     pub(in crate::gossip) state: State,
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) tags: Option<VersionedTags>,
-    /// The last generation of this member that said it leaves.
+    /// The latest generation of this member that announced a leave.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) left: Option<u64>,
-    /// Seconds until a member that is down is forgotten.
+    /// Seconds until a member that is down is removed from the list.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) reap_in_secs: Option<u64>,
-    /// Lamport's time of user events, as the agent has it that speaks of itself.
+    /// The sender's Lamport time for user events. Set only in the sender's own record.
     #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) event_time: Option<u64>,
 }
 
-/// What a member says of itself. The newest version counts.
+/// A member's tags. The highest version wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::gossip) struct VersionedTags {
     #[serde(rename = "v")]
@@ -81,7 +81,7 @@ pub(in crate::gossip) struct VersionedTags {
 }
 
 impl MemberRecord {
-    /// What SWIM alone knows.
+    /// Creates a record that contains only the SWIM state.
     pub(in crate::gossip) fn new(member: &foca::Member<MemberIdentity>) -> Self {
         let (identity, incarnation, state) =
             (member.id().clone(), member.incarnation(), member.state());
@@ -100,13 +100,12 @@ impl MemberRecord {
         self.state != State::Down && self.left < Some(self.identity.generation)
     }
 
-    /// What SWIM is to know.
     pub(in crate::gossip) fn to_swim_member(&self) -> foca::Member<MemberIdentity> {
         foca::Member::new(self.identity.clone(), self.incarnation, self.state)
     }
 }
 
-/// SWIM's states as numbers.
+/// Serializes SWIM states as numbers.
 mod state_number {
     use foca::State;
     use serde::{Deserialize, Deserializer, Serializer, de};

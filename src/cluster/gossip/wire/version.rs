@@ -1,8 +1,9 @@
-//! The first byte of a datagram or a frame → whether this agent can read the rest.
+//! Checks the version byte that begins every datagram and frame.
 //!
-//! Versions count from 0x80 on, where neither text nor the messages of Consul's agents begin.
+//! Version bytes start at 0x80, so that they cannot be confused with the start of ASCII text or of
+//! a Consul gossip message.
 
-/// Why a datagram or a frame cannot be read.
+/// A protocol or encryption mismatch that makes a datagram or frame unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::gossip) enum WireFormatError {
     #[error("the other agent speaks version {0} of the protocol, and this one version {VERSION}")]
@@ -21,7 +22,6 @@ pub(in crate::gossip) enum WireFormatError {
     WrongKey,
 }
 
-/// Checks the first byte.
 pub(super) fn check_version_byte(byte: u8) -> Result<(), WireFormatError> {
     match byte {
         VERSION_BYTE => Ok(()),
@@ -33,20 +33,20 @@ pub(super) fn check_version_byte(byte: u8) -> Result<(), WireFormatError> {
     }
 }
 
-/// The version of this agent's datagrams and frames.
+/// The gossip protocol version of this agent.
 const VERSION: u8 = 1;
 
-/// What they begin with.
+/// The first byte of a plaintext datagram or frame.
 pub(in crate::gossip) const VERSION_BYTE: u8 = VERSIONS_BEGIN + VERSION;
 
-/// What encrypted ones begin with.
+/// The first byte of an encrypted datagram or frame.
 pub(in crate::gossip) const ENCRYPTED_BYTE: u8 = VERSIONS_BEGIN + 2;
 
 const VERSIONS_BEGIN: u8 = 0x80;
 
 const VERSIONS_END: u8 = 0x8f;
 
-/// memberlist numbers the kinds of its messages from 0 to 13, and marks a label in front of them with 244.
+/// Consul's memberlist library uses message types 0 to 13, and 244 for a label header.
 const CONSUL_KINDS_END: u8 = 13;
 
 const CONSUL_LABEL: u8 = 244;

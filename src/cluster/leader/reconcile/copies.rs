@@ -1,4 +1,4 @@
-//! Copies of another cluster's nodes that nobody keeps up to date → Commands that have their checks say since when.
+//! Marks nodes imported from another cluster as stale when the importer stops updating them.
 
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{register_health_check, serf_health_check};
 
-/// When the copies were last brought up to date, and Commands for those that do not say so yet; nothing while the copier
-/// works. The copies stay, and keep their health.
+/// Returns the time of the last import, and commands that add it to the check output of imported
+/// nodes. Returns `None` while the importer is active, or if all nodes are already marked. The
+/// nodes keep their health status.
 #[must_use]
 pub fn mark_stale_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
@@ -32,5 +33,6 @@ pub fn mark_stale_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())
 }
 
-/// How long a copier that still runs may be without an answer of its source.
+/// Time for which a running importer may get no response from its source before the imported nodes
+/// are marked as stale.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Who is alive × what the catalog says → Commands.
+//! Reconciles the catalog with the gossip member list.
 
 mod orphans;
 
@@ -23,7 +23,8 @@ use crate::leader::is_in_datacenter;
 pub use crate::leader::reconcile::copies::mark_stale_copies;
 pub use crate::leader::reconcile::orphans::reap_orphaned_nodes;
 
-/// What the catalog has to be told so that it agrees with who is alive. To be proposed in this order.
+/// Returns the commands that bring the catalog in line with the gossip members. They must be
+/// proposed in order.
 #[must_use]
 pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
     let mut commands = Vec::new();
@@ -33,7 +34,7 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
             MemberStatus::Alive => reconcile_alive_member(member, entry, &mut commands),
             MemberStatus::Failed => mark_failed(member, entry, &mut commands),
             MemberStatus::Left if entry.is_some() => commands.push(deregister_node(&member.name)),
-            // Somebody who is leaving still answers; what a Left one had is gone already.
+            // A leaving member is still responding, and this left member is already deregistered.
             MemberStatus::Leaving | MemberStatus::Left => {}
         }
     }
@@ -51,8 +52,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         && !entry.node.id.is_empty()
         && entry.node.id != id
     {
-        // The gossip knows one machine of this name, so its old owner is gone. The catalog gives a name
-        // away only while its owner is not alive, so that has to be said first.
+        // Gossip allows one node per name, so the previous owner is gone. Mark it as failed first,
+        // because the catalog only reassigns the name of a node that is not alive.
         mark_failed(member, Some(entry), commands);
         node_info = Some(node_attributes(member, id));
     }
@@ -61,7 +62,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     let is_service_current = match (&service, before) {
         (None, _) => true,
         (Some(_), None) => false,
-        // Its agent states a service of this id: two writers would change it back and forth.
+        // The agent has registered its own service with this ID. Leave it alone, or the two writers
+        // would keep overwriting each other.
         (Some(_), Some(before)) if !before.is_leader_managed() => true,
         (Some(service), Some(before)) => {
             let (create_revision, modify_revision) =
@@ -69,7 +71,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             Service { create_revision, modify_revision, ..service.clone() } == **before
         }
     };
-    // The same of its check.
+    // Do not overwrite a `serfHealth` check that the agent has registered itself.
     let has_alive_check = |entry: &NodeEntry| {
         let is_agent_owned =
             entry.checks.get(&alive.id).is_some_and(|check| !check.is_leader_managed());
@@ -83,20 +85,21 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             service: service.clone().filter(|_| !is_service_current),
             checks: if is_node_current { Vec::new() } else { vec![alive] },
         });
-        // A node that is unknown here may have registered itself since: its own word counts.
+        // An unknown node may register itself before this command is applied. `Welcome` does not
+        // overwrite its attributes.
         let is_new = entry.is_none();
         let command = if is_new { Command::Welcome } else { Command::Register };
         commands.push(command(registration));
     }
     if let Some(before) = before.filter(|before| service.is_none() && before.is_leader_managed()) {
-        // It was a server and is a client now.
+        // The node was a server and is now a client agent, so remove its `consul` service.
         let target = DeregistrationTarget::Service(before.id.clone());
         commands.push(Command::Deregister(Deregistration { node: member.name.clone(), target }));
     }
 }
 
 fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    // Nobody has to be told that a node which is not there does not answer.
+    // A node that is not in the catalog needs no failing check.
     let Some(entry) = entry else { return };
     let Ok(failed) = serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
     else {
@@ -107,7 +110,7 @@ fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Co
     }
 }
 
-/// Puts the check in place that says whether a node's agent is alive.
+/// Returns a command that registers or updates a node's liveness check.
 fn register_health_check(node: &NodeName, health: CheckRegistration) -> Command {
     Command::Register(Box::new(Registration {
         node: node.clone(),
@@ -122,7 +125,7 @@ fn deregister_node(node: &NodeName) -> Command {
     Command::Deregister(Deregistration { node: node.clone(), target })
 }
 
-/// As much of a machine as the gossip knows; the rest comes from its agent.
+/// Returns the node attributes that gossip provides. The node's agent registers the rest.
 fn node_attributes(member: &Member, id: &str) -> NodeAttributes {
     NodeAttributes {
         id: id.to_owned(),
@@ -132,7 +135,8 @@ fn node_attributes(member: &Member, id: &str) -> NodeAttributes {
     }
 }
 
-/// The service that a server has, so that `consul.service.consul` names the servers.
+/// Builds a server's `consul` service, so that `consul.service.consul` resolves to the servers.
+/// Returns `None` for a client agent.
 fn consul_service(member: &Member) -> Option<Service> {
     let tag = |key: &str| member.tags.get(key).cloned();
     if !member.is_server() {
@@ -142,7 +146,7 @@ fn consul_service(member: &Member) -> Option<Service> {
     let mut meta = BTreeMap::new();
     let is_non_voter = member.tags.contains_key("nonvoter");
     meta.insert("non_voter".to_owned(), is_non_voter.to_string());
-    // `build` is `VERSION:BUILD_REVISION`.
+    // The `build` tag has the form `VERSION:BUILD_REVISION`.
     let version = tag("build").and_then(|build| build.split(':').next().map(str::to_owned));
     let versions = [
         ("version", version),
@@ -191,7 +195,7 @@ fn has_matching_check(entry: &NodeEntry, state: &CheckRegistration) -> bool {
     })
 }
 
-/// The id and name of the service that servers have.
+/// The ID and name of the service registered for each server.
 const CONSUL_SERVICE: &str = "consul";
 
 #[cfg(test)]

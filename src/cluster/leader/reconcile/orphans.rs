@@ -1,4 +1,5 @@
-//! Nodes whose agents the gossip does not know → Commands that remove them, or that say until when they are awaited.
+//! Deregisters nodes whose agent is not in the gossip pool, after a grace period if they were
+//! restored from a snapshot.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,13 +18,14 @@ use crate::leader::reconcile::{
     CONSUL_SERVICE, deregister_node, has_matching_check, register_health_check, serf_health_check,
 };
 
-/// Takes nodes away that once had an agent whom the gossip knows no more: renamed, or failed for so long
-/// that it was given up. Nodes that somebody registered by hand never had `serfHealth`, and stay.
+/// Returns commands that deregister nodes whose agent is no longer a gossip member, because it was
+/// renamed or failed long ago. Manually registered nodes have no `serfHealth` check, and are kept.
 ///
-/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODE_GRACE`] or as long as the restore
-/// said, so that their agents can join this cluster.
+/// Nodes restored from a snapshot are kept for [`RESTORED_NODE_GRACE`], or for the period given
+/// with the restore, so that their agents can join this cluster.
 ///
-/// `known_for` is how long this server has been in the pool: after a restart it first has to find the others again.
+/// `time_in_pool` is how long this server has been in the pool. After a restart, it needs time to
+/// rediscover the members.
 #[must_use]
 pub fn reap_orphaned_nodes(
     view: &View,
@@ -52,14 +54,16 @@ pub fn reap_orphaned_nodes(
     commands
 }
 
-/// Until when a node is kept whose agent is not there; nothing for one that was registered since the last restore.
+/// Returns the time until which a restored node is kept without an agent, or `None` if the node was
+/// registered after the last restore.
 fn restore_grace_deadline(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
     is_restored
         .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
 }
 
-/// Has the catalog say that a node waits for its agent. It was no server of this cluster.
+/// Marks a restored node as waiting for its agent. Also removes its `consul` service, since it is
+/// not a server of this cluster.
 fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
     let name = &entry.node.name;
     if let Some(service) =
@@ -80,8 +84,9 @@ fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command
     }
 }
 
-/// When a server has certainly found the pool again after its start.
+/// Time after startup by which a server is assumed to have rejoined the pool.
 const POOL_REJOINED_AFTER: Duration = Duration::from_secs(10);
 
-/// When it certainly knows all members: agents whose connection was cut come back within a few minutes.
+/// Time after startup by which a server is assumed to know all members. Disconnected agents
+/// reconnect within a few minutes.
 pub(super) const POOL_CONVERGED_AFTER: Duration = Duration::from_secs(300);

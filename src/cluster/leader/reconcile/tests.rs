@@ -29,7 +29,7 @@ fn member(name: &str, status: MemberStatus, tags: &[(&str, &str)]) -> Member {
     Member { name: node_name(name), address, port: 8301, tags: Arc::new(tags.collect()), status }
 }
 
-/// A server as Consul 1.8.7 describes itself.
+/// Returns a server member with the tags that Consul 1.8.7 advertises.
 fn server_member(name: &str, status: MemberStatus) -> Member {
     let tags = [
         ("role", "consul"),
@@ -72,7 +72,7 @@ fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
     apply_all(catalog, &[Command::Register(Box::new(registration))]);
 }
 
-/// Applies Commands; none may be refused.
+/// Applies the commands, and asserts that none is rejected.
 fn apply_all(catalog: &mut Catalog, commands: &[Command]) {
     for command in commands {
         let revision = Revision(catalog.tables().applied.0 + 1);
@@ -102,7 +102,7 @@ fn format_command(command: &Command) -> String {
     }
 }
 
-/// What a catalog is told about members; once that is done, it has to be told nothing more.
+/// Checks the commands that `reconcile` returns, and that it returns none once they are applied.
 fn check_reconcile(catalog: &mut Catalog, members: &[Member], expected: &Expect) {
     let datacenter = Datacenter::new("DC1").unwrap();
     let commands = reconcile(&View::new(catalog.clone()), members, &datacenter);
@@ -206,7 +206,8 @@ fn orphaned_node_is_reaped_after_pool_converges() {
     assert_eq!(lines, ["deregister forgotten"]);
 }
 
-/// Applies what the leader of a pool without clients does at a moment about the nodes that it does not know.
+/// Reaps orphaned nodes at `now` with an empty member list, applies the commands, and returns them
+/// as strings.
 fn reap_and_apply(catalog: &mut Catalog, now: Now) -> Vec<String> {
     let view = View::new(catalog.clone());
     let commands = reap_orphaned_nodes(&view, &[], POOL_CONVERGED_AFTER, now);
@@ -227,7 +228,7 @@ fn restored_nodes_await_agents_for_grace_period() {
     register_node(&mut saved, "external", "", &["ping"]);
     let restored = Now(1_797_971_206_000);
     let mut catalog = restore_catalog(&saved, restored, None);
-    // Another server may lead by now: what counts is in the catalog.
+    // The grace period is stored in the catalog, so it survives a leader change.
     let applied = reap_and_apply(&mut catalog, restored);
     let awaited = "serfHealth passing";
     assert_eq!(
@@ -244,7 +245,7 @@ fn restored_nodes_await_agents_for_grace_period() {
         .assert_eq(&output(&catalog));
     register_node(&mut catalog, "came-and-went", "c", &["serfHealth"]);
     assert_eq!(reap_and_apply(&mut catalog, restored), ["deregister came-and-went"]);
-    // One agent comes.
+    // One of the agents joins.
     let joined = [client_member("web1", MemberStatus::Alive)];
     let mut with_agent = catalog.clone();
     check_reconcile(&mut with_agent, &joined, &expect!["register web1 serfHealth passing"]);
@@ -283,7 +284,7 @@ fn only_agentless_nodes_are_reaped_after_restore_grace() {
     assert!(["n0", "n1", "n2", "external"].iter().all(|name| catalog.node(name).is_some()));
 }
 
-/// A new catalog into which a saved one was restored.
+/// Returns a new catalog restored from a snapshot of `saved`.
 fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
     let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
     let mut catalog = Catalog::default();

@@ -1,7 +1,8 @@
 //! Computes the commands that align the ACLs of a secondary datacenter with those of the primary.
 //!
-//! A secondary stores local tokens, replicas of the primary's policies and roles, and the policies and roles that it
-//! created itself under an earlier version. Global tokens are looked up at the primary, and are not stored.
+//! A secondary stores local tokens, replicas of the primary's policies and roles, and the policies
+//! and roles that it created itself under an earlier version. Global tokens are looked up at the
+//! primary, and are not stored.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,9 @@ use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::{Command, View};
 
-/// Deletes the global tokens that came from a snapshot, and marks as local those that were created here: they never were
-/// valid elsewhere. The anonymous token and the configured `initial_management` stay as they are.
+/// Deletes the global tokens that came from a snapshot, and marks those created in this datacenter
+/// as local, since they were never valid elsewhere. The anonymous token and the configured
+/// `initial_management` token are unchanged.
 #[must_use]
 pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
     let mut tokens = view.acl_tokens();
@@ -30,8 +32,8 @@ pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<
     commands.collect()
 }
 
-/// Writes the replicas that differ from the primary's policies and roles, and deletes those that the primary has deleted.
-/// A row that was never seen at the primary is left alone.
+/// Writes the replicas that differ from the primary's policies and roles, and deletes those that
+/// the primary has deleted. A row that was never seen at the primary is left alone.
 #[must_use]
 pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
@@ -47,7 +49,9 @@ pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
             }
         }
     }
-    // A primary that lost its data is at a lower revision. Deleting a replica would unlink it from local tokens for good.
+    // Delete only if the primary's revision is newer than the replica's. A lower revision means
+    // that the primary lost its data, and a deletion would permanently unlink the replica from
+    // local tokens.
     let may_delete = |description: &str| {
         replicated_revision(description).is_some_and(|revision| revision < primary.revision)
     };
@@ -94,7 +98,8 @@ fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     (!is_current).then(|| Command::AclRoleSet(Box::new(replica)))
 }
 
-/// The name for a replica. While another row holds the original's name, the id is appended.
+/// Returns the name for a replicated policy or role. If a different row already has the name, the
+/// ID is appended.
 fn replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
     if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
 }

@@ -1,4 +1,4 @@
-//! Members that wait for each other (`bootstrap_expect`) → the first servers of a cluster.
+//! Selects the initial servers of a cluster from the members that use `bootstrap_expect`.
 
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -7,25 +7,27 @@ use lictor_state::cluster::RaftPeer;
 use crate::leader::is_in_datacenter;
 use crate::leader::servers::parse_server_tags;
 
-/// Whether the servers that wait for each other are all there.
+/// Whether enough servers have joined to bootstrap a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapReadiness {
-    /// So many of them are there.
+    /// Only this many of the expected servers have joined.
     Waiting(usize),
-    /// They are all there, and can found a cluster of these servers. The first of them is to begin it.
+    /// These servers can form a cluster. The first one in the list bootstraps it.
     Ready(Vec<RaftPeer>),
-    /// This server waits for another number of servers, so they cannot agree.
+    /// Another server has a different `bootstrap_expect` value.
     ExpectMismatch {
         node: NodeName,
-        /// For how many servers it waits, as its tag says.
+        /// The value of that server's `expect` tag.
         expects: String,
     },
-    /// This server belongs to a cluster or bootstraps alone: its leader will add the others.
+    /// The named server already belongs to a cluster or bootstraps alone. Its leader will add the
+    /// other servers.
     ClusterExists(NodeName),
 }
 
-/// Looks whether `expect` servers of this datacenter are there. Those that say for how many they wait have to say the
-/// same; the others take part in whatever is founded.
+/// Checks whether `expect` servers of this datacenter are alive. All servers that set
+/// `bootstrap_expect` must agree on its value; the other voters are included in the new cluster
+/// too.
 #[must_use]
 pub fn bootstrap_readiness(
     expect: u32,
@@ -42,7 +44,7 @@ pub fn bootstrap_readiness(
             return BootstrapReadiness::ClusterExists(member.name.clone());
         }
         match member.tags.get("expect") {
-            // It can be added without a vote later.
+            // A non-voter can be added after the bootstrap.
             None if !server.peer.is_voter => {}
             None => others.push(server.peer),
             Some(expects) if *expects == expect.to_string() => peers.push(server.peer),
@@ -54,7 +56,7 @@ pub fn bootstrap_readiness(
             }
         }
     }
-    // Only who knows for how many to wait can begin.
+    // Servers with `bootstrap_expect` come first, since only they can start the bootstrap.
     peers.sort_by_key(|peer| peer.id);
     others.sort_by_key(|peer| peer.id);
     peers.extend(others);

@@ -1,8 +1,9 @@
-//! Decides from gossip tags which cluster an agent belongs to, so that empty servers do not replace one that is only down.
+//! Determines from gossip tags which cluster an agent belongs to, so that empty servers do not
+//! replace a cluster that is only down.
 //!
-//! A cluster *may return* while one of its servers is alive or failed. It is gone once each server has left, or has come
-//! back under its name with another data directory. While it may return, its client agents call no other servers, and
-//! empty servers do not bootstrap.
+//! A cluster *may return* while one of its servers is alive or failed. It is gone once every server
+//! has left, or has come back under the same name with a different data directory. While it may
+//! return, its client agents call no other servers, and empty servers do not bootstrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::leader::servers::{TaggedServer, parse_server_tags};
 /// The cluster that a member advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterTag {
-    /// A server of version 0.1.0, or a client agent that is bound to no cluster.
+    /// No tag: a server of version 0.1.0, or a client agent that is not bound to a cluster.
     Absent,
     /// A server without data.
     Empty,
@@ -49,12 +50,13 @@ impl ClusterTag {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingCluster {
     pub failed_servers: Vec<NodeName>,
-    /// Client agents that wait for such a cluster.
+    /// Number of live client agents that are bound to a cluster with no running server.
     pub client_count: usize,
 }
 
 impl MissingCluster {
-    /// What a server has to wait for; `own` is its cluster, if it has one.
+    /// Looks for clusters that are down but may return, which a server must wait for. `local` is
+    /// the ID of this server's cluster, if it has one.
     #[must_use]
     pub fn find(local: Option<u64>, members: &[Member]) -> Option<Self> {
         let running = members.iter().filter(|it| it.is_server() && is_alive(it));
@@ -68,7 +70,8 @@ impl MissingCluster {
             {
                 continue;
             }
-            // A failed server of version 0.1.0 may have data, and may belong to this server's cluster.
+            // A failed server of version 0.1.0 has no cluster tag. It may have data, and may belong
+            // to this server's cluster.
             let is_other = tag != ClusterTag::Absent || local.is_none();
             if member.is_server() && member.status == MemberStatus::Failed && is_other {
                 missing.failed_servers.push(member.name.clone());
@@ -84,16 +87,18 @@ impl MissingCluster {
 /// Binds a client agent to one cluster.
 #[derive(Debug, Default)]
 pub struct ClusterBinding {
-    /// The last cluster. Its list of servers is empty once it is gone.
+    /// The cluster that this agent was last bound to. Its server list is empty once the cluster is
+    /// gone.
     identity: Option<ClusterIdentity>,
-    /// Servers from before this agent's restart that the pool has not mentioned yet.
+    /// Servers known before this agent's restart that have not appeared in the gossip pool yet.
     unseen: BTreeSet<NodeName>,
-    /// Since when another cluster has been running while only unseen servers keep the binding.
+    /// When another cluster was first seen running while none of the bound cluster's servers had
+    /// appeared in the pool.
     contested_since: Option<Now>,
 }
 
 impl ClusterBinding {
-    /// `stored` is the cluster from before a restart.
+    /// Creates a binding from the cluster identity persisted before a restart, if any.
     #[must_use]
     pub fn new(stored: Option<ClusterIdentity>) -> Self {
         let unseen = stored.iter().flat_map(|it| it.servers.keys().cloned()).collect();
@@ -110,7 +115,8 @@ impl ClusterBinding {
         self.bound_cluster().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
     }
 
-    /// When [`ClusterBinding::update`] has to be called even if the members do not change.
+    /// Returns the time at which [`ClusterBinding::update`] must be called even if the members have
+    /// not changed.
     #[must_use]
     pub fn deadline(&self) -> Option<Now> {
         self.contested_since.map(|since| since.after(POOL_MERGE_MAX))
@@ -159,8 +165,9 @@ impl ClusterBinding {
         self.unseen.clear();
     }
 
-    /// The servers to call: those that are alive, and otherwise the failed ones, which may be back before gossip reports
-    /// it. `None` while the pool has no server at all, so that the agent keeps the addresses that it knew.
+    /// Returns the servers to send RPCs to: the live ones, or else the failed ones, which may
+    /// recover before gossip reports it. Returns `None` if the pool has no servers, so that the
+    /// agent keeps its known addresses.
     #[must_use]
     pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
         let (local, others): (Vec<_>, Vec<_>) =
@@ -183,7 +190,7 @@ impl ClusterBinding {
         (!peers.is_empty() || !others.is_empty()).then_some(peers)
     }
 
-    /// The running servers that this agent does not call, if none of its own is running.
+    /// Returns the live servers of other clusters, if no server of the bound cluster is alive.
     #[must_use]
     pub fn ignored_servers(&self, members: &[Member]) -> Vec<NodeName> {
         let alive: Vec<_> =
@@ -210,7 +217,7 @@ impl TaggedServer {
     }
 }
 
-/// The running cluster that the most agents advertise.
+/// Returns the ID of the running cluster that the most agents advertise.
 fn most_advertised_cluster(members: &[Member]) -> Option<u64> {
     let mut counts: BTreeMap<u64, (bool, usize)> = BTreeMap::new();
     for member in members.iter().filter(|it| is_alive(it)) {
@@ -244,6 +251,6 @@ fn is_alive(member: &Member) -> bool {
     member.status == MemberStatus::Alive
 }
 
-/// How long a restarted client agent looks for its servers in a pool that knows only another cluster. After that it
-/// assumes that it was moved there on purpose.
+/// Time for which a restarted client agent waits for its servers in a pool that contains only
+/// another cluster. After that, it assumes that it was moved there on purpose.
 const POOL_MERGE_MAX: Duration = Duration::from_secs(5);

@@ -1,9 +1,10 @@
-//! Cluster × Members over time → the next change of the servers: what Consul calls autopilot.
+//! Plans changes to the set of Raft servers, like Consul's autopilot.
 //!
-//! A new server first copies the log without a vote. It votes once it has been healthy for
-//! `server_stabilization_time`. A server that left is removed, and so is one that lost its data and came back as another.
-//! A failed server is removed only while fewer than half of all servers failed: removing more would let the rest agree
-//! without a majority of the cluster that the operator built.
+//! A new server first replicates the log as a non-voter, and is promoted once it has been healthy
+//! for `server_stabilization_time`. A server is removed if it has left, or has lost its data and
+//! returned with a new Raft ID. A failed server is removed only while fewer than half of all
+//! servers have failed. Otherwise the remaining servers could form a quorum without a majority of
+//! the original cluster.
 
 mod bootstrap;
 
@@ -23,17 +24,17 @@ use crate::leader::is_in_datacenter;
 pub use crate::leader::servers::bootstrap::{BootstrapReadiness, bootstrap_readiness};
 pub use crate::leader::servers::identity::{ClusterBinding, ClusterTag, MissingCluster};
 
-/// Remembers for how long servers have been healthy, or dead.
+/// Plans changes to the set of servers, tracking how long each has been healthy or failed.
 #[derive(Debug, Default)]
 pub struct AutopilotPlanner {
     healthy_since: BTreeMap<u64, Now>,
     failed_since: BTreeMap<u64, Now>,
-    /// When servers last said that they cannot belong to this cluster.
+    /// When each server last refused to join this cluster, by Raft ID.
     refused_at: BTreeMap<u64, Now>,
 }
 
 impl AutopilotPlanner {
-    /// Looks at the servers, and returns the next change to make. Only the leader may make it.
+    /// Returns the next change to the set of servers, if any. Only the leader may apply it.
     #[must_use = "nothing changes until the change is proposed"]
     pub fn next_change(
         &mut self,
@@ -44,7 +45,7 @@ impl AutopilotPlanner {
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
         let (local, datacenter) = local;
-        // A leader that was removed stays in office for a moment, and would add itself again.
+        // A removed leader remains leader briefly, and must not add itself again.
         if !cluster.peers.iter().any(|peer| Some(peer.id) == cluster.leader) {
             return None;
         }
@@ -74,12 +75,13 @@ impl AutopilotPlanner {
             .or_else(|| self.remove_dead_server(now, cluster, settings))
     }
 
-    /// Notes that a server cannot belong to this cluster; whether that is news.
+    /// Records that a server refused to join this cluster. Returns `true` for its first refusal.
     pub fn record_refusal(&mut self, now: Now, id: u64) -> bool {
         self.refused_at.insert(id, now).is_none()
     }
 
-    /// A server whose vote does not fit: one that is ready to vote, or one that shall not vote any more.
+    /// Promotes a non-voter that has been healthy for long enough, or demotes a voter that is
+    /// tagged `nonvoter`.
     fn promote_or_demote(
         &self,
         now: Now,
@@ -99,7 +101,7 @@ impl AutopilotPlanner {
         })
     }
 
-    /// A server that has failed for a while, where the others are enough.
+    /// Removes a server that has been failed for `DEAD_AFTER`, provided that enough servers remain.
     fn remove_dead_server(
         &self,
         now: Now,
@@ -119,21 +121,22 @@ impl AutopilotPlanner {
     }
 }
 
-/// A server as its tags describe it.
+/// A server as described by its gossip tags.
 struct TaggedServer {
     peer: RaftPeer,
     status: MemberStatus,
     cluster: ClusterTag,
 }
 
-/// The servers among the members that are alive.
+/// Returns the Raft peers of all live servers among `members`.
 #[must_use]
 pub fn alive_servers(members: &[Member]) -> Vec<RaftPeer> {
     let members = members.iter().filter(|member| member.status == MemberStatus::Alive);
     members.filter_map(parse_server_tags).map(|server| server.peer).collect()
 }
 
-/// Reads a member's tags; nothing where it is no server, or does not say where its RPC is.
+/// Parses a server's gossip tags. Returns `None` for a client agent, or if the Raft ID or RPC port
+/// is missing.
 fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
     let tag = |key: &str| member.tags.get(key).map(String::as_str);
     if !member.is_server() {
@@ -148,7 +151,8 @@ fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
     Some(TaggedServer { peer, status: member.status, cluster: ClusterTag::from_member(member) })
 }
 
-/// A server that will not come back: it left, or its node has another number now, because its data was lost.
+/// Removes a server that will not return: it has left, or its node has lost its data and now has a
+/// different Raft ID.
 fn remove_departed_server(
     cluster: &ClusterStatus,
     local: &NodeName,
@@ -169,7 +173,7 @@ fn remove_departed_server(
     others.into_iter().find(is_gone).map(|peer| PeerChange::Remove(peer.id))
 }
 
-/// A server that is not in the cluster yet, or is reached elsewhere now.
+/// Adds a live server that is not yet in the cluster, or whose name or address has changed.
 fn add_new_server<'a>(
     cluster: &ClusterStatus,
     servers: impl Iterator<Item = &'a TaggedServer>,
@@ -186,7 +190,8 @@ fn add_new_server<'a>(
     Some(PeerChange::Add(server.peer.clone()))
 }
 
-/// Notes since when each of these has been as it is, and forgets the others.
+/// Records `now` for each ID that is not yet in `since`, and removes the entries that are not in
+/// `ids`.
 fn track_since(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
     since.retain(|id, _| ids.contains(id));
     for id in ids {
@@ -194,13 +199,13 @@ fn track_since(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
     }
 }
 
-/// The tag with a server's number in Raft.
+/// The gossip tag that holds a server's Raft ID.
 pub const RAFT_ID_TAG: &str = "raft_id";
 
-/// How long to leave a server alone that cannot belong to this cluster.
+/// Delay before retrying a server that refused to join this cluster.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How long a server has to be dead before it is removed: a restart takes less.
+/// Time for which a server must be failed before it is removed. A restart takes less than this.
 const DEAD_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use lictor_state::cluster::PeerReport;
 
 use super::*;
 
-/// A server `nID`; `tags` are further ones, as `key=value`.
+/// Returns a server named `n{id}` with additional `key=value` tags.
 fn server_member(id: u64, status: MemberStatus, tags: &[&str]) -> Member {
     named_server(&format!("n{id}"), id, status, tags)
 }
@@ -24,7 +24,7 @@ fn named_server(name: &str, id: u64, status: MemberStatus, tags: &[&str]) -> Mem
     }
 }
 
-/// A cluster that `n1` leads, of voters and of servers without a vote; all say that they are well.
+/// Returns a healthy cluster led by `n1`, with the given voters and non-voters.
 fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
     let peer =
         |id: &u64| parse_server_tags(&server_member(*id, MemberStatus::Alive, &[])).unwrap().peer;
@@ -53,7 +53,7 @@ fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
     }
 }
 
-/// What changes at these seconds, one after the other, while nothing else does.
+/// Polls the planner at each of `seconds` with unchanged inputs, and checks the planned changes.
 fn check_peer_changes(
     cluster: &ClusterStatus,
     members: &[Member],
@@ -139,12 +139,12 @@ fn refusing_server_is_retried_without_blocking_others() {
     assert!(planner.record_refusal(Now(0), 2));
     assert_eq!(sample(4, &mut planner), None);
     assert_eq!(sample(5, &mut planner), added);
-    // That is no news.
+    // A repeated refusal returns `false`.
     assert!(!planner.record_refusal(Now(6_000), 2));
     assert_eq!(sample(10, &mut planner), Some(PeerChange::Promote(3)));
 }
 
-/// The clean-up of failed servers must cost nobody a server that was only cut off.
+/// Dead server cleanup must not permanently remove a server that was only partitioned.
 #[test]
 fn removed_server_is_promoted_again_after_return() {
     let members = [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[])];
@@ -237,7 +237,7 @@ fn bootstrap_is_ready_once_expected_servers_are_alive() {
     let without_expect = |id| server_member(id, ALIVE, &[]);
     for (members, ids) in [
         ([expecting(3, "3"), expecting(2, "3"), expecting(1, "3")], [1, 2, 3]),
-        // One that does not say for how many it waits cannot begin.
+        // A server without `bootstrap_expect` cannot start the bootstrap, so it sorts last.
         ([expecting(3, "3"), without_expect(1), expecting(2, "3")], [2, 3, 1]),
         ([without_expect(2), without_expect(1), expecting(3, "3")], [3, 1, 2]),
     ] {
@@ -264,13 +264,14 @@ fn client_member(cluster: u64) -> Member {
     named_server("c1", 0, ALIVE, &["role=node", &format!("cluster={cluster}")])
 }
 
-/// The Raft IDs of the servers that a client agent calls after it has seen `members` at `second`.
+/// Updates the binding with `members` at `second`, and returns the Raft IDs of the servers that the
+/// client agent would call.
 fn called_server_ids(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
     binding.update(members, Now(second * 1_000));
     binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
 }
 
-/// A server of another cluster, at another address.
+/// Returns a server of another cluster, at a different address.
 fn foreign_server() -> Member {
     Member { address: [10, 0, 0, 9].into(), ..server_member(9, ALIVE, &["cluster=9"]) }
 }
@@ -287,17 +288,18 @@ fn client_agent_rebinds_only_if_cluster_cannot_return() {
     for (members, expected) in [
         (vec![server_member(1, ALIVE, &["cluster=1"]), foreign_server()], vec![1]),
         (vec![server_member(1, FAILED, &["cluster=1"]), foreign_server()], vec![1]),
-        // Another machine has its address.
+        // A server of another cluster has reused the failed server's address.
         (
             vec![server_member(1, FAILED, &["cluster=1"]), server_member(9, ALIVE, &["cluster=9"])],
             vec![],
         ),
-        // Rolled back to version 0.1.0.
+        // The server was rolled back to version 0.1.0, which has no cluster tag.
         (vec![server_member(1, ALIVE, &[]), foreign_server()], vec![1]),
         (vec![left, foreign_server()], vec![9]),
-        // Wiped.
+        // The server's data directory was wiped.
         (vec![named_server("n1", 5, ALIVE, &["cluster=5"])], vec![5]),
-        // Recovered, while a failed server still advertises the old cluster.
+        // The cluster was recovered with a new ID, while a failed server still advertises the old
+        // one.
         (
             vec![server_member(1, ALIVE, &["cluster=7"]), server_member(2, FAILED, &["cluster=1"])],
             vec![1],

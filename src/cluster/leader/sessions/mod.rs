@@ -1,8 +1,9 @@
-//! Sessions with a TTL × renewals × Now → those that are over.
+//! Expires sessions whose TTL has not been renewed.
 //!
-//! A TTL is a promise that a session lives at least so long after it was renewed; Consul ends it after twice
-//! that, so that a client whose clock or network is slow does not lose what it holds. Timers are the leader's
-//! memory: a new leader, which cannot know when anybody renewed, starts each with its full time.
+//! A TTL guarantees that a session lives at least that long after a renewal. As in Consul, a
+//! session expires after twice its TTL, so that a client with a slow clock or network does not lose
+//! its locks. Timers exist only in the leader's memory. A new leader does not know when sessions
+//! were last renewed, so it restarts every timer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,31 +14,31 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::{Command, View};
 
-/// The timers of one leader. Another leader, or the same in another term, begins with new ones.
+/// The leader's session expiry timers. Each leadership term starts with fresh timers.
 #[derive(Debug, Default)]
 pub struct SessionTimers {
-    /// Each session with a TTL.
+    /// One timer for each session that has a TTL.
     timers: BTreeMap<SessionId, SessionTimer>,
-    /// The same in the order in which they are due.
+    /// The session timers, ordered by deadline.
     deadlines: BTreeSet<(Now, SessionId)>,
-    /// Up to when the sessions are known; nothing before the first look.
+    /// The revision of the session table that the timers reflect. `None` before the first poll.
     synced_revision: Option<Revision>,
 }
 
-/// How long a session has.
 #[derive(Clone, Copy, Debug)]
 struct SessionTimer {
-    /// From one renewal to the next.
+    /// Time from a renewal to expiry.
     lifetime: Duration,
-    /// When it is over.
     expires_at: Now,
 }
 
 impl SessionTimers {
-    /// Learns which sessions there are and which were renewed; what to propose for those that are over. To be
-    /// called when sessions begin or end, when some are renewed, and at [`SessionTimers::next_deadline`]; `now` is a
-    /// clock that never goes back, counted from anywhere. What was proposed and comes to nothing is proposed
-    /// again after ten seconds.
+    /// Updates the timers from `view` and `renewed`, and returns commands that destroy the expired
+    /// sessions.
+    ///
+    /// Call this when sessions are created, destroyed or renewed, and at
+    /// [`SessionTimers::next_deadline`]. `now` must be monotonic, but may have any epoch. A command
+    /// that has no effect is returned again after ten seconds.
     #[must_use = "a session lives on until the Command is proposed"]
     pub fn poll(
         &mut self,
@@ -65,19 +66,19 @@ impl SessionTimers {
         commands
     }
 
-    /// When to poll again, if nothing happens before.
+    /// Returns the time at which the next session expires and `poll` must be called.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Now> {
         self.deadlines.first().map(|(due, _)| *due)
     }
 
-    /// How many timers run.
+    /// Returns the number of running timers.
     #[must_use]
     pub fn count(&self) -> usize {
         self.timers.len()
     }
 
-    /// Starts the timers of sessions that are new, and drops those of sessions that ended.
+    /// Starts timers for new sessions, and removes the timers of destroyed sessions.
     fn sync_with_view(&mut self, now: Now, view: &View) {
         let due = &mut self.deadlines;
         self.timers.retain(|id, timer| {
@@ -107,10 +108,10 @@ impl SessionTimers {
     }
 }
 
-/// How many TTLs a session lives without being renewed (Consul's `SessionTTLMultiplier`).
+/// A session expires after this many TTLs without a renewal (Consul's `SessionTTLMultiplier`).
 const TTL_FACTOR: u32 = 2;
 
-/// After how long the end of a session is proposed again, if it is still there.
+/// Delay before proposing again to destroy an expired session that still exists.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -51,8 +51,8 @@ fn create_session(catalog: &mut Catalog, number: u128, ttl: &str) {
     apply_command(catalog, &Command::SessionCreate(Box::new(session)));
 }
 
-/// Polls every second within `seconds`, renews the sessions of a second, and applies what is proposed unless
-/// nobody listens; which session was ended at which second.
+/// Polls once per second, renewing the session that `renew` returns, and applies the commands if
+/// `should_apply` is set. Returns each expiry as `(second, session)`.
 fn run_timers(
     timers: &mut SessionTimers,
     catalog: &mut Catalog,

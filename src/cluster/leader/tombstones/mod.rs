@@ -1,7 +1,7 @@
-//! Revision samples over time → which deletions are old enough to be forgotten.
+//! Decides when KV tombstones are old enough to be removed.
 //!
-//! A tombstone keeps the index of a key from going backwards for those who watch it. Consul forgets it
-//! after 15 minutes, longer than any blocking query waits; so does this.
+//! A tombstone prevents the index of a deleted key from decreasing in blocking queries. As in
+//! Consul, it is removed after 15 minutes, which is longer than any blocking query waits.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::ReapTombstones;
 use lictor_state::catalog::{Command, View};
 
-/// Remembers which revision there was when. Starts anew with each leader: a tombstone then lives a little
-/// longer, which harms nobody.
+/// Samples the KV revision over time to determine the age of tombstones. A new leader starts
+/// without samples, so tombstones then live slightly longer, which is harmless.
 #[derive(Debug, Default)]
 pub struct TombstoneReaper {
-    /// Oldest first, at least [`SAMPLE_INTERVAL`] apart: no more than [`SAMPLES_MAX`].
+    /// Oldest first, at least [`SAMPLE_INTERVAL`] apart, and at most [`SAMPLES_MAX`] entries.
     samples: VecDeque<(Now, Revision)>,
-    /// The newest revision that is old enough.
+    /// The newest sampled revision that is at least `TOMBSTONE_TTL` old.
     reapable_revision: Revision,
 }
 
 impl TombstoneReaper {
-    /// Takes a sample; what to propose, if deletions are old enough. To be called every
-    /// [`SAMPLE_INTERVAL`]; more often does no harm.
+    /// Samples the KV revision, and returns a command that removes expired tombstones, if there are
+    /// any. Call this at least every [`SAMPLE_INTERVAL`].
     #[must_use = "nothing is forgotten until the Command is proposed"]
     pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let latest = self.samples.back().map(|(at, _)| *at);
@@ -39,20 +39,20 @@ impl TombstoneReaper {
         while SAMPLES_MAX < self.samples.len() {
             self.samples.pop_front();
         }
-        // Without a tombstone that old, a Command would only wake the disk.
+        // Avoid a needless disk write if no tombstone has expired.
         let oldest = view.oldest_tombstone()?;
         let revision = self.reapable_revision;
         (oldest <= revision).then_some(Command::ReapTombstones(ReapTombstones { revision }))
     }
 }
 
-/// How long a deletion is remembered, as in Consul.
+/// How long a tombstone is retained, as in Consul.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// How often the revision is noted: so much longer than its time a tombstone may live.
+/// Interval between samples of the KV revision. A tombstone can outlive its TTL by this much.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Samples of one tombstone's life, and one more.
+/// Enough samples to cover `TOMBSTONE_TTL`, with one to spare.
 const SAMPLES_MAX: usize = 32;
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ fn delete_key(catalog: &mut Catalog, key: &str) {
     );
 }
 
-/// Samples every 30 s until a minute; what was proposed, and when. It is applied at once.
+/// Polls every 30 s over the range `minutes`, applies each command immediately, and checks the
+/// `(second, revision)` pairs of the commands.
 fn check_reaping(
     reaper: &mut TombstoneReaper,
     catalog: &mut Catalog,

@@ -1,18 +1,19 @@
-//! The data dir: who owns it, which format it has, and whether its log is what was acknowledged.
+//! Locks the data dir, checks its format, and verifies that the log contains everything that was
+//! acknowledged.
 //!
-//! | file | holds |
+//! | path | contents |
 //! |---|---|
-//! | `LOCK_KEY` | the owner's lock and pid |
-//! | `format` | the version of everything beside it |
-//! | `cluster` | the cluster that the server belongs to |
-//! | `watermark` | how far the log was durable |
+//! | `LOCK` | the lock and the owner's PID |
+//! | `format` | the format version of the data dir |
+//! | `cluster` | the cluster ID |
+//! | `watermark` | the last log position known to be durable |
 //! | `raft/` | the log |
-//! | `state/` | the mirror of the catalog |
-//! | `state.damaged/` | a mirror that could not be read, if the log could stand in for it |
+//! | `state/` | the mirror (the on-disk copy of the catalog) |
+//! | `state.damaged/` | an unreadable mirror, set aside when it was rebuilt from the log |
 //!
-//! The watermark is made before the log, so a log without one has lost it.
+//! The watermark is created before the log, so a log without a watermark indicates data loss.
 //!
-//! All of it is the owner's alone: values often are secrets.
+//! Only the owner can access these files, because stored values are often secrets.
 
 use std::fs::DirBuilder;
 use std::io::{self, Read, Write};
@@ -30,7 +31,7 @@ use crate::raft::log::disk::{DiskLogBackend, LogDatabase, LogExtent, LogMeta, Sh
 use crate::raft::types::LogId;
 use crate::raft::watermark::{DurableMarks, WatermarkError, WatermarkFile};
 
-/// A data dir that this process owns until all clones are dropped.
+/// A data dir that stays locked by this process until all clones are dropped.
 #[must_use = "the data dir is unlocked as soon as this is dropped"]
 #[derive(Clone, Debug)]
 pub struct DataDir {
@@ -38,25 +39,23 @@ pub struct DataDir {
     _lock: Arc<Flock<std::fs::File>>,
 }
 
-/// A log that passed all examinations.
+/// A Raft log that has been opened and verified.
 pub(in crate::raft) struct OpenedLog {
-    /// Where entries are read.
+    /// The handle for reading entries.
     pub(in crate::raft) db: SharedLogDatabase,
-    /// Where they are written.
+    /// The handle for writing entries.
     pub(in crate::raft) journal: DiskLogBackend,
-    /// What is known beside the entries.
     pub(in crate::raft) meta: LogMeta,
-    /// Which entries there are.
     pub(in crate::raft) extent: LogExtent,
-    /// The number of this peer.
     pub(in crate::raft) node_id: u64,
 }
 
 impl DataDir {
-    /// Takes the data dir, creating it where there is none.
+    /// Locks the data dir, creating it if necessary.
     ///
     /// # Errors
-    /// [`RaftNodeError`], where another process has it, Consul or a newer version wrote it, or the file system refuses.
+    /// Returns an error if another process holds the lock, if Consul or a newer version wrote the
+    /// directory, or on I/O failure.
     pub fn open(path: &Path) -> Result<Self, RaftNodeError> {
         if is_consul_data_dir(path) {
             return Err(RaftNodeError::ConsulDataDir(path.into()));
@@ -72,15 +71,14 @@ impl DataDir {
         &self.path
     }
 
-    /// Where the mirror of the catalog is.
     pub(in crate::raft) fn mirror_path(&self) -> PathBuf {
         self.path.join("state")
     }
 
-    /// Moves a damaged mirror to `state.damaged`, over one that was moved there before.
+    /// Moves a corrupt mirror to `state.damaged`, replacing any earlier one.
     ///
     /// # Errors
-    /// [`RaftNodeError::Io`], where the file system refuses.
+    /// Returns [`RaftNodeError::Io`] on I/O failure.
     pub(in crate::raft) fn quarantine_mirror(&self) -> Result<(), RaftNodeError> {
         let (path, quarantine) = (self.mirror_path(), self.path.join("state.damaged"));
         match fs::remove_dir_all(&quarantine) {
@@ -92,10 +90,10 @@ impl DataDir {
         Ok(fs::rename(&path, &quarantine)?)
     }
 
-    /// Opens the log, creating it where there is none, and compares it with the watermark.
+    /// Opens or creates the log, and verifies it against the watermark.
     ///
     /// # Errors
-    /// [`RaftNodeError`], where it is not what was acknowledged.
+    /// Returns an error if the log is corrupt or has lost acknowledged data.
     pub(in crate::raft) fn open_log(&self) -> Result<OpenedLog, RaftNodeError> {
         let path = self.path.join("raft");
         catch_open_panic(&path, || self.open_log_at(&path))
@@ -122,8 +120,8 @@ impl DataDir {
         let node_id = marks.node_id;
         let committed = marks.committed;
         meta.committed = meta.committed.max(committed);
-        // A crash may have come between a write and its note. From now on the write counts as acknowledged, so a later
-        // start has to miss it.
+        // A crash may have occurred between a log write and the watermark update. That write now
+        // counts as acknowledged, so advance the watermark to let a later startup detect its loss.
         let (last, vote, purged) = (extent.last, meta.vote, meta.purged);
         let found = DurableMarks { node_id, last, vote, purged, committed };
         if found != marks {
@@ -150,18 +148,18 @@ impl DataDir {
     }
 }
 
-/// Whether Consul keeps its state there, as a server or as a client, and this program does not.
+/// Returns whether the directory belongs to a Consul server or client agent rather than to lictor.
 fn is_consul_data_dir(data_dir: &Path) -> bool {
     let files = ["raft/raft.db", "raft/peers.info", "serf/local.snapshot", "serf/remote.snapshot"];
     let has = |file: &str| data_dir.join(file).exists();
     files.into_iter().any(has) && !has("watermark")
 }
 
-/// Makes a folder, where it is missing, that nobody else can look into; one that is there stays as it is.
+/// Creates a directory that only its owner can access. An existing directory is left unchanged.
 pub(in crate::raft) fn create_private_dir(path: &Path) -> Result<(), RaftNodeError> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|source| {
-        // The system says of a file in the way that it exists, which sounds as if that were fine.
+        // If a regular file has this path, the OS reports "already exists", which is misleading.
         let is_file = source.kind() == io::ErrorKind::AlreadyExists;
         let source = if is_file { io::ErrorKind::NotADirectory.into() } else { source };
         let text = format!("cannot create `{}`: {source}", path.display());
@@ -169,14 +167,17 @@ pub(in crate::raft) fn create_private_dir(path: &Path) -> Result<(), RaftNodeErr
     })
 }
 
-/// A number that no peer had before. It is drawn, not derived from anything that survives a wiped data dir: who
-/// forgot the log must not vote under the name of who had it. 53 bits, so that any JSON reader keeps it whole.
+/// Generates a new random Raft ID.
+///
+/// The ID is not derived from anything that survives a wiped data dir, because a server that lost
+/// its log must not vote under its old ID. It has 53 bits so that every JSON parser represents it
+/// exactly.
 pub(in crate::raft) fn random_node_id() -> u64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     ((high ^ low.rotate_left(32)) >> 11).max(1)
 }
 
-/// Finds what the log lost since the watermark was written.
+/// Returns an error if the log lacks entries or a vote that the watermark records as durable.
 pub(in crate::raft) fn verify_watermark(
     marks: &DurableMarks,
     meta: &LogMeta,
@@ -207,7 +208,7 @@ pub(in crate::raft) fn verify_watermark(
         return truncated_error(extent.at_watermark, marks.last);
     }
     let is_vote_current = marks.vote.as_ref().is_none_or(|expected| {
-        // Votes are only partially ordered: what is not known to be as new is lost.
+        // Votes are only partially ordered, so an incomparable vote also counts as lost.
         meta.vote.as_ref().is_some_and(|vote| expected <= vote)
     });
     if !is_vote_current {
@@ -249,7 +250,7 @@ fn lock_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError>
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut pid = String::new();
-            // Only a hint for people: without it the fault is the same.
+            // The PID only improves the error message, so a failure to read it is ignored.
             let is_read = Read::by_ref(&mut file).take(20).read_to_string(&mut pid).is_ok();
             let pid = pid.trim();
             let pid = if is_read && !pid.is_empty() { pid } else { "unknown" };
@@ -288,7 +289,7 @@ fn check_format(data_dir: &Path) -> Result<(), RaftNodeError> {
     }
 }
 
-/// Writes a small file of a data dir, whole or not at all, and durably.
+/// Writes a small file in the data dir atomically and durably.
 pub(in crate::raft) fn write_file_atomic(
     data_dir: &Path,
     name: &str,
@@ -308,7 +309,7 @@ pub(in crate::raft) fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// What this version writes.
+/// The data dir format that this version writes.
 const FORMAT_VERSION: u64 = 1;
 
 #[cfg(test)]

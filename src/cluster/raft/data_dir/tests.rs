@@ -1,4 +1,4 @@
-//! Data dirs that are somebody else's, newer, or less than they were.
+//! Tests for data dirs that are locked, belong to Consul, have a newer format or have lost data.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -13,7 +13,8 @@ use crate::raft::state_machine::mirror::CatalogMirror;
 use crate::raft::types::{LeaderId, LogId, Vote};
 use crate::raft::watermark::DurableMarks;
 
-/// Opens a data dir that was opened once and then changed, and shows the fault with all its sources.
+/// Creates a data dir, applies `change`, reopens it, and compares the resulting error chain with
+/// `expected`.
 fn check(change: impl FnOnce(&Path), expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open(dir.path()).unwrap().open_log().unwrap());
@@ -116,7 +117,7 @@ fn log_without_watermark_is_rejected() {
 
 #[test]
 fn wiped_log_opens_if_nothing_was_acknowledged() {
-    // No vote and no entry was ever acknowledged here, so nothing is lost and the number stays.
+    // No vote or entry was ever acknowledged, so no data is lost and the Raft ID is kept.
     check(|dir| fs::remove_dir_all(dir.join("raft")).unwrap(), &expect!["opened"]);
 }
 
@@ -150,7 +151,8 @@ fn interrupted_first_start_is_recoverable() {
     assert!(!dir.path().join("watermark.new").exists());
 }
 
-/// After a restart openraft takes for acknowledged what the log holds, so a later start has to miss it.
+/// After a restart, openraft treats the whole log as acknowledged. The watermark must cover it so
+/// that a later loss is detected.
 #[test]
 fn open_advances_watermark_to_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -163,14 +165,14 @@ fn open_advances_watermark_to_log() {
     assert_eq!(open().journal.watermark().vote, vote);
 }
 
-/// Compares what the watermark says with what the log holds.
+/// Verifies a log against a watermark. Each is given as the `(term, index)` of its last entry.
 fn check_watermark(marks: (u64, u64), log: (u64, u64), expected: &Expect) {
     let id = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1 }, index };
     let last = Some(id(marks)).filter(|id| 0 < id.index);
     let found = Some(id(log)).filter(|id| 0 < id.index);
     let marks = DurableMarks { node_id: 1, last, ..DurableMarks::default() };
     let meta = LogMeta { node_id: Some(1), ..LogMeta::default() };
-    // An entry below the last one has the term of the last one here.
+    // In this test, all entries have the same term as the last one.
     let at = marks.last.map(|mark| id((log.0, mark.index)));
     let at_watermark = at.filter(|at| found.is_some_and(|found| at.index <= found.index));
     let extent = LogExtent { first: Some(0), last: found, at_watermark, bytes: 0 };

@@ -1,4 +1,4 @@
-//! What the log thread writes to: the disk, or a test's idea of a failing one.
+//! Defines the storage interface of the log thread, so that tests can substitute a failing disk.
 
 use std::io;
 use std::ops::Range;
@@ -9,45 +9,45 @@ use crate::raft::health::DiskHealth;
 use crate::raft::types::{LogId, Vote};
 use crate::raft::watermark::DurableMarks;
 
-/// What becomes durable together.
+/// A set of log changes that one sync makes durable.
 #[derive(Default)]
 pub(in crate::raft) struct CommitGroup {
-    /// Encoded entries by index.
+    /// Encoded entries with their indexes.
     pub(in crate::raft) rows: Vec<(u64, Bytes)>,
-    /// The last of them.
+    /// The ID of the last entry in `rows`.
     pub(in crate::raft) last: Option<LogId>,
     pub(in crate::raft) vote: Option<Vote>,
-    /// What is known to be agreed on.
     pub(in crate::raft) committed: Option<LogId>,
-    /// Everything up to here is not needed any more.
+    /// The last entry to purge.
     pub(in crate::raft) purged: Option<LogId>,
-    /// Whether somebody waits until the notes survive a power loss too.
+    /// Whether a caller is waiting for the watermark file to be synced as well.
     pub(in crate::raft) is_flush: bool,
 }
 
-/// A durable place for groups. Any error ends writing for good.
+/// Durable storage for the log. After any error, no further writes are attempted.
 pub(in crate::raft) trait LogBackend: Send + 'static {
-    /// Writes a group; durable on return.
+    /// Writes and syncs a commit group.
     fn write(&mut self, group: &CommitGroup) -> io::Result<()>;
 
-    /// Removes all entries from an index on; durable on return.
+    /// Durably removes all entries at or after index `from`.
     fn truncate(&mut self, from: u64) -> io::Result<()>;
 
-    /// Removes purged entries, some time.
+    /// Deletes the rows of purged entries. The deletion need not be durable.
     fn delete_purged(&mut self, range: Range<u64>) -> io::Result<()>;
 
-    /// Gives back what removed entries take on disk, where that is much and there is room to do so. The log is at rest
-    /// meanwhile.
+    /// Reclaims the disk space of deleted entries, if the gain is large and there is enough free
+    /// space. Blocks the log while it runs.
     fn compact(&mut self, _health: &DiskHealth) -> io::Result<()> {
         Ok(())
     }
 
-    /// The marks that were noted last.
+    /// Returns the most recently written watermark.
     fn watermark(&self) -> DurableMarks;
 
-    /// Notes what is durable: survives the end of the process.
+    /// Writes the watermark without syncing it, so it survives a process crash but not a power
+    /// loss.
     fn write_watermark(&mut self, marks: DurableMarks) -> io::Result<()>;
 
-    /// Makes the notes survive a power loss.
+    /// Syncs the watermark so that it survives a power loss.
     fn sync_watermark(&mut self) -> io::Result<()>;
 }

@@ -1,5 +1,7 @@
-//! The log on disk: two keyspaces of the database `raft/`. `log` holds entries by index (u64, big endian), `meta`
-//! what is known beside them.
+//! Stores the Raft log in the database `raft/`.
+//!
+//! The keyspace `log` holds entries by index (big-endian `u64`), and the keyspace `meta` holds the
+//! [`LogMeta`] fields.
 
 use std::io;
 use std::ops::{Bound, Range};
@@ -22,32 +24,32 @@ use crate::raft::watermark::{DurableMarks, WatermarkFile};
 
 pub(in crate::raft) struct LogDatabase(FjallStore);
 
-/// The database as its readers and the log thread share it; clones are the same one. Empty once it is closed.
+/// A cloneable handle to the log database, shared by readers and the log thread. Holds `None` once
+/// closed.
 #[derive(Clone)]
 pub(in crate::raft) struct SharedLogDatabase(Arc<RwLock<Option<LogDatabase>>>);
 
-/// What the log holds besides its entries.
+/// The metadata stored alongside the log entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::raft) struct LogMeta {
-    /// The number of this peer.
     pub(in crate::raft) node_id: Option<u64>,
     pub(in crate::raft) vote: Option<Vote>,
-    /// The last entry that is known to be agreed on.
+    /// The last entry known to be committed.
     pub(in crate::raft) committed: Option<LogId>,
-    /// The last entry that was purged.
+    /// The last purged entry.
     pub(in crate::raft) purged: Option<LogId>,
 }
 
-/// The entries that a log holds, as a start finds them.
+/// The range and size of the log entries found at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::raft) struct LogExtent {
-    /// The first index that has a row, purged or not.
+    /// The index of the first stored row, which may be purged but not yet deleted.
     pub(in crate::raft) first: Option<u64>,
-    /// The last entry, or the last purged one.
+    /// The last entry, or the last purged entry if the log is empty.
     pub(in crate::raft) last: Option<LogId>,
-    /// The entry at the watermark, if it is there.
+    /// The entry at the index that the watermark records as durable, if the log contains it.
     pub(in crate::raft) at_watermark: Option<LogId>,
-    /// What all rows have, purged or not.
+    /// The total size of all rows, including purged ones.
     pub(in crate::raft) bytes: u64,
 }
 
@@ -59,7 +61,6 @@ impl LogDatabase {
         FjallStore::open(options).map(Self)
     }
 
-    /// Reads what is known beside the entries.
     pub(in crate::raft) fn read_meta(&self) -> Result<LogMeta, CorruptionError> {
         Ok(LogMeta {
             node_id: meta::get(&self.0.meta, NODE_ID_KEY)?,
@@ -69,14 +70,14 @@ impl LogDatabase {
         })
     }
 
-    /// Writes this peer's number, durably.
+    /// Durably stores this server's Raft ID.
     pub(in crate::raft) fn write_node_id(&self, node_id: u64) -> Result<(), fjall::Error> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
         batch.insert(&self.0.meta, NODE_ID_KEY, meta::encode(&node_id));
         batch.commit()
     }
 
-    /// Reads every entry after `purged`: each has to be whole, and none may be missing between two.
+    /// Scans the log, verifying that the entries after `purged` are intact and contiguous.
     pub(in crate::raft) fn scan_extent(
         &self,
         purged: Option<LogId>,
@@ -104,7 +105,7 @@ impl LogDatabase {
         Ok(extent)
     }
 
-    /// The last entry about the servers, if the log has one.
+    /// Returns the last membership entry in the log, if any.
     pub(in crate::raft) fn last_membership(
         &self,
     ) -> Result<Option<StoredMembership>, CorruptionError> {
@@ -118,7 +119,7 @@ impl LogDatabase {
         Ok(None)
     }
 
-    /// Has every entry about the servers name these, durably.
+    /// Durably overwrites every membership entry in the log with `membership`.
     pub(in crate::raft) fn replace_membership(&self, membership: &Membership) -> io::Result<()> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
         for row in self.0.rows.iter() {
@@ -132,8 +133,8 @@ impl LogDatabase {
         batch.commit().map_err(to_io_error)
     }
 
-    /// Reads all entries of a range, or the first of them that have `bytes_max` bytes together, but at least
-    /// one.
+    /// Reads the entries in `range`, up to a total of `bytes_max`. The first entry is returned even
+    /// if it is larger.
     pub(in crate::raft) fn read_entries(
         &self,
         range: Range<u64>,
@@ -165,7 +166,7 @@ impl SharedLogDatabase {
         Self(Arc::new(RwLock::new(Some(db))))
     }
 
-    /// Works with the database; several may do so at a time.
+    /// Runs `operation` with shared access to the database.
     pub(in crate::raft) fn with_db<T>(
         &self,
         operation: impl FnOnce(&LogDatabase) -> io::Result<T>,
@@ -174,17 +175,16 @@ impl SharedLogDatabase {
         operation(db.as_ref().ok_or_else(log_closed_error)?)
     }
 
-    /// The number that the next write gets.
+    /// Returns the fjall sequence number of the next write.
     pub(in crate::raft) fn next_seqno(&self) -> io::Result<u64> {
         self.with_db(|LogDatabase(store)| Ok(store.database.seqno()))
     }
 
-    /// Closes the database, if it is open.
     pub(in crate::raft) fn close(&self) {
         drop(self.0.write().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    /// Takes the database away from all others, and puts back what `work` makes of it.
+    /// Replaces the database with the result of `operation`, holding the exclusive lock throughout.
     fn replace(
         &self,
         operation: impl FnOnce(LogDatabase) -> io::Result<LogDatabase>,
@@ -195,12 +195,12 @@ impl SharedLogDatabase {
     }
 }
 
-/// The log thread's end of the database, with the watermark beside it. The database is closed when this is dropped.
+/// The log thread's write handle to the database and the watermark file. Dropping it closes the
+/// database.
 pub(in crate::raft) struct DiskLogBackend {
     pub(in crate::raft) db: SharedLogDatabase,
-    /// What is said to be durable.
     pub(in crate::raft) watermark: WatermarkFile,
-    /// What all rows have.
+    /// The total size of all rows in the database.
     pub(in crate::raft) row_bytes: u64,
 }
 
@@ -231,7 +231,8 @@ impl LogBackend for DiskLogBackend {
     }
 
     fn delete_purged(&mut self, range: Range<u64>) -> io::Result<()> {
-        // What is purged already stays purged: nothing is lost if this is forgotten.
+        // No sync is needed: the purge position is already durable, so losing this deletion is
+        // harmless.
         self.remove_entries(range, PersistMode::Buffer)
     }
 
@@ -239,7 +240,8 @@ impl LogBackend for DiskLogBackend {
         let needed = self.row_bytes;
         self.db.replace(|LogDatabase(store)| {
             let garbage = store.bytes_on_disk()?.saturating_sub(needed);
-            // The rows are written once more for it: rarely, where they are many.
+            // Compaction rewrites all live rows, so a larger log requires more garbage to justify
+            // it.
             let is_worth_it = GARBAGE_BYTES_MIN.max(2 * needed) <= garbage;
             let is_due = is_worth_it && health.has_free_space(needed);
             let store = if is_due { store.rewrite().map_err(to_io_error)? } else { store };
@@ -294,20 +296,16 @@ fn split_row(row: fjall::Guard) -> Result<(u64, fjall::Slice), CorruptionError> 
     Ok((u64::from_be_bytes(key), bytes))
 }
 
-/// Key of the peer's number.
 const NODE_ID_KEY: &str = "node_id";
 
-/// Key of the vote.
 const VOTE_KEY: &str = "vote";
 
-/// Key of the last entry that is known to be agreed on.
 const COMMITTED_KEY: &str = "committed";
 
-/// Key of the last purged entry.
 const PURGED_KEY: &str = "purged";
 
-/// Blocks kept in memory: the tail serves nearly all reads.
+/// The block cache size. It is small because the in-memory tail serves nearly all reads.
 const CACHE_BYTES: u64 = 512 * 1024;
 
-/// What the database takes on disk besides its rows, in bytes, before it is worth shrinking.
+/// The minimum reclaimable disk space that justifies compacting the log database.
 const GARBAGE_BYTES_MIN: u64 = 16 * 1024 * 1024;

@@ -1,6 +1,8 @@
-//! Entry ⇄ bytes: CRC-32 of all that follows (little endian), a version byte, MessagePack with field names.
+//! Encodes and decodes log entries.
 //!
-//! The checksum is ours because fjall's journal takes whatever it cannot decode for its end.
+//! An entry consists of a little-endian CRC-32 of the remaining bytes, a version byte, and
+//! MessagePack with field names. It needs its own checksum because fjall treats undecodable data as
+//! the end of its journal.
 
 use bytes::Bytes;
 use lictor_base::model::time::Now;
@@ -9,52 +11,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::{EncodedCommand, Entry, LeaderId, LogId, Membership};
 
-/// Why bytes are no entry.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryDecodeError {
-    /// Too short to hold what every entry has.
+    /// The data is too short for the checksum and the version byte.
     #[error("log entry {0} is cut short")]
     Truncated(u64),
     #[error("log entry {0} is damaged: its checksum does not match")]
     Checksum(u64),
-    /// Written by a newer version.
     #[error("log entry {index} has format {version}; this version reads format {FORMAT_VERSION}")]
     Version { index: u64, version: u8 },
-    /// They do not decode.
     #[error("log entry {index} cannot be read")]
     Decode { index: u64, source: rmp_serde::decode::Error },
-    /// An entry stands where another belongs.
+    /// The entry is stored under the wrong index.
     #[error("log entry {found} stands where log entry {index} belongs")]
     IndexMismatch {
         index: u64,
-        /// What it says that it is.
+        /// The index recorded in the entry itself.
         found: u64,
     },
 }
 
-/// An entry as it is stored.
+/// The serialized form of a log entry.
 #[derive(Serialize, Deserialize)]
 struct StoredEntry {
     index: u64,
-    /// The term in which it was proposed.
     term: u64,
-    /// The leader of that term.
+    /// The Raft ID of the leader that proposed the entry.
     leader: u64,
-    /// When it was proposed; the first versions did not write that.
+    /// The time at which the command was proposed. Absent in entries written by early versions.
     #[serde(default)]
     at: Now,
     payload: StoredPayload,
 }
 
-/// What an entry carries, as it is stored.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum StoredPayload {
-    /// Nothing: a new leader's first entry.
+    /// The no-op entry that a new leader appends first.
     Blank,
-    /// An encoded command.
     Command(Bytes),
-    /// Who belongs to the cluster from here on.
     Membership(Membership),
 }
 
@@ -74,7 +69,8 @@ pub(in crate::raft) fn encode(entry: &Entry) -> Bytes {
     let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + body);
     bytes.extend([0, 0, 0, 0, FORMAT_VERSION]);
     if let Err(error) = rmp_serde::encode::write_named(&mut bytes, &row) {
-        // These types hold only bytes, text and numbers, and a Vec takes every write.
+        // Encoding cannot fail: these types contain only bytes, strings and numbers, and writing to
+        // a `Vec` always succeeds.
         unreachable!("an entry did not encode: {error}");
     }
     if let Some((checksum, rest)) = bytes.split_first_chunk_mut::<4>() {
@@ -83,10 +79,11 @@ pub(in crate::raft) fn encode(entry: &Entry) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Decodes the entry that was found at `index`.
+/// Decodes the entry stored at `index`.
 ///
 /// # Errors
-/// [`EntryDecodeError`], where the bytes are not what [`encode`] wrote there.
+/// Returns an error if the bytes are corrupt, have another format version or belong to another
+/// index.
 pub(in crate::raft) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, EntryDecodeError> {
     let (checksum, rest) =
         bytes.split_first_chunk::<4>().ok_or(EntryDecodeError::Truncated(index))?;
@@ -113,8 +110,8 @@ pub(in crate::raft) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, EntryDe
     Ok(Entry { log_id: RaftLogId { leader_id, index }, payload })
 }
 
-/// The format of an entry.
 const FORMAT_VERSION: u8 = 1;
 
-/// What an entry has around its command at most: names of fields, numbers, checksum and version.
+/// An upper bound on an entry's size without its command: field names, numbers, checksum and
+/// version.
 const ENVELOPE_BYTES: usize = 96;

@@ -1,12 +1,17 @@
-//! The log: entries and votes → durable, then acknowledged; and back.
+//! Implements openraft's log storage, which makes entries and votes durable before acknowledging
+//! them.
 //!
-//! `append` makes entries readable at once and queues them; a thread of its own writes all that waits as one
-//! group with one sync, notes the watermark, and tells openraft in order. Votes go the same way and are awaited,
-//! so a vote is durable before any entry of its term. A purge moves a durable mark and returns; the rows are
-//! removed in small portions when nothing else is to do, because openraft waits inside its core for these calls. Once
-//! nothing was written for some seconds, what they took on disk is given back.
+//! `append` makes entries readable immediately and queues them. A dedicated log thread writes all
+//! queued jobs as one group with a single sync, updates the watermark, and notifies openraft in
+//! order. Votes use the same queue and are awaited, so a vote is durable before any entry of its
+//! term.
 //!
-//! Without a data dir (`-dev`) the tail is the whole log and everything counts as durable at once.
+//! A purge only persists the purge position, because openraft's core blocks on the call. The rows
+//! are deleted in small batches when the thread is idle. Their disk space is reclaimed after a few
+//! seconds without writes.
+//!
+//! Without a data dir (`-dev`), the in-memory tail is the whole log and writes complete
+//! immediately.
 
 pub(in crate::raft) mod entry;
 
@@ -41,23 +46,22 @@ use crate::raft::log::writer::{CompletionSender, LogJob, LogWriter, log_closed_e
 use crate::raft::stall::STALL_THRESHOLD_MIN;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
-/// The log; clones are the same one.
+/// A cloneable handle to the Raft log.
 #[derive(Clone)]
 pub(in crate::raft) struct LogStore {
-    /// The queue and the readable tail.
+    /// The job queue and the in-memory tail of the log.
     shared: Arc<SharedLog>,
-    /// Where entries are read that are not in the tail; nothing without a data dir.
+    /// The source of entries that are no longer in memory, or `None` without a data dir.
     db: Option<SharedLogDatabase>,
-    /// The bytes that may wait for the log thread.
+    /// Limits the bytes queued for the log thread.
     queue_permits: Arc<Semaphore>,
-    /// Ends when the log thread has closed the files; nothing without one, and once somebody waits for it.
+    /// Completes when the log thread has closed its files. `None` if there is no thread or `close`
+    /// has taken the receiver.
     writer_exit: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
-    /// Who is told that the disk does not answer.
     health: Arc<DiskHealth>,
 }
 
 impl LogStore {
-    /// A log that forgets everything at the end of the process.
     pub(in crate::raft) fn in_memory() -> Self {
         let shared = Arc::new(SharedLog::default());
         {
@@ -68,10 +72,10 @@ impl LogStore {
         Self::new(shared, None, Arc::new(DiskHealth::new(None, 0)))
     }
 
-    /// A log on disk, with what was found there. Starts the log thread.
+    /// Creates a disk-backed log from an opened database, and starts the log thread.
     ///
     /// # Errors
-    /// The system's, where it gives no thread.
+    /// Returns an error if the thread cannot be spawned.
     pub(in crate::raft) fn on_disk(
         db: SharedLogDatabase,
         (meta, extent): (LogMeta, LogExtent),
@@ -83,14 +87,15 @@ impl LogStore {
         *lock(&log.writer_exit) = Some(end);
         let run = move || {
             writer.run();
-            // Dropped after the writer, whatever ends it.
+            // Signals that the thread has exited. Even after a panic, the sender is dropped after
+            // the writer.
             drop(ended);
         };
         std::thread::Builder::new().name("log".to_owned()).spawn(run)?;
         Ok(log)
     }
 
-    /// The same log, and what its thread has to run.
+    /// Creates a disk-backed log and its `LogWriter`, which the caller must run.
     pub(in crate::raft) fn with_writer<J: LogBackend>(
         db: SharedLogDatabase,
         (meta, extent): (LogMeta, LogExtent),
@@ -117,7 +122,8 @@ impl LogStore {
         Self { shared, db, queue_permits, writer_exit: Arc::default(), health }
     }
 
-    /// Reports a stall while a write of the log thread is overdue. Works for as long as it is polled.
+    /// Reports a disk stall whenever a write by the log thread is overdue. Runs until it is
+    /// dropped.
     pub(in crate::raft) async fn monitor_stalls(self) {
         let current_operation = || self.shared.current_operation.load(Ordering::Acquire);
         loop {
@@ -127,7 +133,8 @@ impl LogStore {
                     tokio::time::sleep(STALL_CHECK_INTERVAL).await;
                 }
             };
-            // A disk that is always slow is not stalled.
+            // Scale the threshold with the usual latency, so that a consistently slow disk does not
+            // count as stalled.
             self.health
                 .stalls
                 .track(ended, STALL_THRESHOLD_MIN.max(4 * self.write_latency()))
@@ -136,14 +143,14 @@ impl LogStore {
         }
     }
 
-    /// Waits until all that was asked for is durable and the files are closed. Later calls fail.
+    /// Flushes all queued jobs and waits until the files are closed. Later writes fail.
     pub(in crate::raft) async fn close(&self) {
         let flushed = self.flush().await;
         self.shared.lock().is_closed = true;
         self.shared.wake_writer();
         let end = lock(&self.writer_exit).take();
         if let Some(end) = end {
-            // An error is all that it ever says.
+            // The sender is only ever dropped, so the error is expected.
             let _ = end.await;
         }
         if let Err(error) = flushed {
@@ -151,12 +158,12 @@ impl LogStore {
         }
     }
 
-    /// Waits until all that was asked for is durable.
+    /// Waits until all queued jobs are durable.
     pub(in crate::raft) async fn flush(&self) -> io::Result<()> {
         self.submit(LogJob::Flush).await
     }
 
-    /// How long the disk takes for a group of entries or votes.
+    /// Returns the typical time to write and sync one commit group.
     pub(in crate::raft) fn write_latency(&self) -> Duration {
         self.shared.lock().write_latency()
     }
@@ -169,7 +176,7 @@ impl LogStore {
         self.shared.lock().vote
     }
 
-    /// Hands a job to the log thread and waits until it is durable.
+    /// Queues a job for the log thread and waits until it is durable.
     async fn submit(&self, job: impl FnOnce(CompletionSender) -> LogJob) -> io::Result<()> {
         let (done, completion) = oneshot::channel();
         {
@@ -183,8 +190,8 @@ impl LogStore {
         completion.await.map_err(|_| log_closed_error())?
     }
 
-    /// Reads all entries of a range, or the first of them that have `bytes_max` bytes together, but at least
-    /// one.
+    /// Reads the entries in `range`, up to a total of `bytes_max`. The first entry is returned even
+    /// if it is larger.
     async fn read_entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (missing, recent) = self.shared.lock().read_tail(range);
         let mut entries = if missing.is_empty() {
@@ -219,7 +226,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read_entries(to_index_range(&range), usize::MAX).await
     }
 
-    // Keeps replication within what one message may carry: openraft does not split what is too large.
+    // Limits a batch to the maximum RPC message size, because openraft does not split oversized
+    // batches.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read_entries(start..end, RAFT_APPEND_BYTES_MAX).await
     }
@@ -228,7 +236,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.vote())
     }
 
-    // Applying a long log must not hold all of it in memory.
+    // Reads in batches, so that applying a long log does not load all of it into memory.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -266,7 +274,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    // Goes to disk with the next group: an older one costs a start some more entries to apply, no truth.
+    // The commit index is persisted lazily with the next commit group. A stale value only leaves
+    // more entries to apply after startup.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut state = self.shared.lock();
         state.committed = committed;
@@ -276,7 +285,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let state = self.shared.lock();
-        // What was lost with a log that is not durable cannot be applied.
+        // The commit index may refer to entries that were lost before they became durable, so cap
+        // it at the last entry.
         Ok(state.committed.min(state.last))
     }
 
@@ -343,7 +353,7 @@ fn enqueue(state: &mut SharedLogState, job: LogJob) -> io::Result<()> {
     Ok(())
 }
 
-/// About what an entry takes, in bytes.
+/// Estimates the encoded size of an entry in bytes.
 fn entry_size(entry: &Entry) -> usize {
     let command = match &entry.payload {
         openraft::EntryPayload::Normal(encoded) => encoded.bytes().len(),
@@ -366,10 +376,10 @@ fn to_index_range(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-/// How often to look whether the log thread still gets on.
+/// How often to check that the log thread is making progress.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What an entry takes besides its command, in bytes.
+/// The approximate size of an entry without its command.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the log thread and its users share: the queue, the readable tail, the marks.
+//! Defines the state that the log thread shares with its callers: the job queue, the in-memory tail
+//! and the log positions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -15,16 +16,15 @@ use crate::raft::log::backend::CommitGroup;
 use crate::raft::log::writer::{LogJob, LogOperation};
 use crate::raft::types::{Entry, LogId, Vote};
 
-/// Shared between the log thread and its users.
 #[derive(Default)]
 pub(in crate::raft) struct SharedLog {
-    /// All of it, held for moments only.
+    /// Locked only briefly.
     state: Mutex<SharedLogState>,
-    /// Wakes the log thread.
     pub(in crate::raft) wake_writer: Condvar,
-    /// Wakes the task that a simulation has instead of the thread.
+    /// Wakes the task that replaces the log thread in simulations.
     pub(in crate::raft) sim_wakeup: Notify,
-    /// The number of the piece of work that the log thread is at; 0 while it waits.
+    /// The sequence number of the operation that the log thread is executing, or 0 while it is
+    /// idle.
     pub(in crate::raft) current_operation: AtomicU64,
 }
 
@@ -33,7 +33,6 @@ impl SharedLog {
         lock(&self.state)
     }
 
-    /// Has the log thread look for work.
     pub(in crate::raft) fn wake_writer(&self) {
         self.wake_writer.notify_one();
         self.sim_wakeup.notify_one();
@@ -42,30 +41,32 @@ impl SharedLog {
 
 #[derive(Default)]
 pub(in crate::raft) struct SharedLogState {
-    /// What waits for the log thread. Bounded: appends by their bytes, the others are awaited one at a time.
+    /// Jobs queued for the log thread. Appends are bounded by their total size, and other jobs are
+    /// awaited one at a time.
     pub(in crate::raft) jobs: VecDeque<LogJob>,
-    /// What the log thread is writing.
+    /// The jobs that the log thread is currently writing.
     in_flight: Vec<LogJob>,
-    /// When it began with that, to measure the disk.
+    /// The start of the current write, for measuring disk latency.
     in_flight_since: Option<Instant>,
-    /// How long the last groups took.
+    /// The durations of the most recent writes.
     write_latencies: VecDeque<Duration>,
-    /// Whether nothing may be added.
+    /// Whether new jobs are rejected.
     pub(in crate::raft) is_closed: bool,
-    /// Whether nothing has to wait for a disk.
     pub(in crate::raft) is_in_memory: bool,
-    /// The newest entries by index, with their encoded size: all that are not durable yet, and some that are.
+    /// The newest entries with their encoded sizes, by index. Includes every entry that is not yet
+    /// durable.
     tail: BTreeMap<u64, (Entry, usize)>,
-    /// The size of all of them.
+    /// The total encoded size of the entries in `tail`.
     tail_bytes: usize,
-    /// How many bytes of durable entries stay in the tail. Without a disk, the tail is all there is.
+    /// The size above which durable entries are evicted from `tail`. Unlimited for an in-memory
+    /// log.
     pub(in crate::raft) tail_bytes_max: usize,
     pub(in crate::raft) vote: Option<Vote>,
-    /// The last entry that is known to be agreed on.
+    /// The last entry known to be committed.
     pub(in crate::raft) committed: Option<LogId>,
-    /// The same, until it is on its way to the disk.
+    /// The value of `committed`, if the log thread has not yet picked it up for writing.
     pub(in crate::raft) committed_unsaved: Option<LogId>,
-    /// The first entry's index, if there are entries.
+    /// The index of the first entry. Meaningless if the log is empty.
     first_index: u64,
     pub(in crate::raft) last: Option<LogId>,
     /// The last purged entry.
@@ -73,7 +74,8 @@ pub(in crate::raft) struct SharedLogState {
 }
 
 impl SharedLogState {
-    /// Takes what is written together: everything up to a truncation or a size; a truncation comes by itself.
+    /// Dequeues the jobs to write with one sync, stopping at `GROUP_BYTES_MAX` or before a
+    /// truncation. A truncation is always executed alone.
     pub(in crate::raft) fn take_group(&mut self) -> LogOperation {
         let mut bytes = 0;
         let mut count = 0;
@@ -107,7 +109,8 @@ impl SharedLogState {
         LogOperation::Commit(group)
     }
 
-    /// What the log thread was writing, for those who wait for it. Nothing, if they were told already.
+    /// Takes the jobs that the log thread was writing, and records the write latency. Returns an
+    /// empty list if they were already taken.
     pub(in crate::raft) fn take_in_flight(&mut self) -> Vec<LogJob> {
         if let Some(since) = self.in_flight_since.take() {
             self.write_latencies.push_front(since.elapsed());
@@ -116,7 +119,7 @@ impl SharedLogState {
         mem::take(&mut self.in_flight)
     }
 
-    /// Takes everything that waits for the log thread, and lets nothing more in.
+    /// Closes the queue, and returns all in-flight and queued jobs.
     pub(in crate::raft) fn close(&mut self) -> Vec<LogJob> {
         self.is_closed = true;
         let mut waiting = self.take_in_flight();
@@ -124,7 +127,8 @@ impl SharedLogState {
         waiting
     }
 
-    /// How long the disk takes for a group: the median of the last few times, once there are some.
+    /// Returns the median of the recent write latencies, or zero if there are fewer than two
+    /// samples.
     pub(in crate::raft) fn write_latency(&self) -> Duration {
         let mut latencies: Vec<Duration> = self.write_latencies.iter().copied().collect();
         latencies.sort_unstable();
@@ -132,7 +136,7 @@ impl SharedLogState {
         latencies.get(median).filter(|_| 1 < latencies.len()).copied().unwrap_or_default()
     }
 
-    /// Makes an entry readable.
+    /// Appends an entry to the in-memory tail, which makes it readable.
     pub(in crate::raft) fn push(&mut self, entry: Entry, bytes: usize) {
         if self.last == self.purged {
             self.first_index = entry.log_id.index;
@@ -144,7 +148,8 @@ impl SharedLogState {
         }
     }
 
-    /// Everything up to `durable` can be read from the disk: keeps only the newest in memory.
+    /// Evicts the oldest entries from memory until the tail fits its size limit. Entries after
+    /// `durable` are not on disk yet, and are never evicted.
     pub(in crate::raft) fn evict_durable(&mut self, durable: Option<LogId>) {
         let Some(durable) = durable else { return };
         while self.tail_bytes_max < self.tail_bytes {
@@ -156,14 +161,14 @@ impl SharedLogState {
         }
     }
 
-    /// Takes everything from an index on out of the tail.
+    /// Removes the entries at or after index `from` from the in-memory tail.
     pub(in crate::raft) fn truncate(&mut self, from: u64, last: Option<LogId>) {
         let removed = self.tail.split_off(&from);
         self.tail_bytes -= removed.values().map(|(_, bytes)| bytes).sum::<usize>();
         self.last = last;
     }
 
-    /// Takes everything up to an entry out of the tail.
+    /// Removes the entries up to and including `purged` from the in-memory tail.
     pub(in crate::raft) fn purge(&mut self, purged: LogId) {
         let retained = self.tail.split_off(&(purged.index + 1));
         self.tail = retained;
@@ -172,7 +177,8 @@ impl SharedLogState {
         self.last = self.last.max(self.purged);
     }
 
-    /// The entries of a range that are in the tail, and the range before them that is not.
+    /// Splits `range` into the indexes that must be read from disk and the subsequent entries that
+    /// are in memory.
     pub(in crate::raft) fn read_tail(&self, range: Range<u64>) -> (Range<u64>, Vec<Entry>) {
         let purged_end = self.purged.map_or(0, |purged| purged.index + 1);
         let start = range.start.max(self.first_index).max(purged_end);
@@ -186,11 +192,12 @@ impl SharedLogState {
     }
 }
 
-/// Groups whose times are remembered.
+/// The number of recent writes used to estimate disk latency.
 const LATENCY_SAMPLES: usize = 5;
 
-/// One group, in bytes: bounds the time that a vote behind it waits.
+/// The size limit of a commit group, which bounds how long a vote queued behind it must wait.
 const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Durable entries that are kept readable in memory, in bytes: what is applied next is among them.
+/// The size of the in-memory cache of durable entries, which holds the entries that are applied
+/// next.
 pub(in crate::raft) const TAIL_BYTES_MAX: usize = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! The log against openraft's own suite, in memory and on disk, and on a disk that does not answer; entries as bytes.
+//! Tests for log storage and entry encoding, including openraft's storage test suite.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,7 +35,6 @@ use crate::raft::types::{
 };
 use crate::raft::watermark::DurableMarks;
 
-/// Makes stores without a data dir.
 struct MemoryStoreBuilder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine> for MemoryStoreBuilder {
@@ -51,7 +50,6 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine> for MemoryStoreBuilder {
     }
 }
 
-/// Makes stores with a data dir each.
 struct DiskStoreBuilder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for DiskStoreBuilder {
@@ -75,7 +73,7 @@ async fn disk_log_passes_openraft_suite() {
     Suite::test_all(DiskStoreBuilder).await.unwrap();
 }
 
-/// A journal that keeps only the marks, and writes when its other end lets it.
+/// A backend that stores only the watermark, and blocks each write until the test releases it.
 struct GatedBackend {
     marks: DurableMarks,
     opened: mpsc::Receiver<()>,
@@ -83,7 +81,7 @@ struct GatedBackend {
 
 impl LogBackend for GatedBackend {
     fn write(&mut self, _group: &CommitGroup) -> io::Result<()> {
-        // An error says that the other end is gone, which lets everything through.
+        // Once the sender is dropped, `recv` fails immediately and all writes proceed.
         let _ = self.opened.recv();
         Ok(())
     }
@@ -105,7 +103,7 @@ impl LogBackend for GatedBackend {
     }
 }
 
-/// A journal that keeps only the marks, and says what was done in which order.
+/// A backend that stores only the watermark, and records the order of its operations.
 #[derive(Clone, Default)]
 struct RecordingBackend(Arc<Mutex<(DurableMarks, Vec<&'static str>)>>);
 
@@ -142,7 +140,7 @@ impl LogBackend for RecordingBackend {
     }
 }
 
-/// Whatever a power loss interrupts, the watermark may not say more than the log has.
+/// A power loss at any point must not leave the watermark ahead of the log.
 #[test]
 fn watermark_is_never_ahead_of_log() {
     let recorder = RecordingBackend::default();
@@ -158,11 +156,12 @@ fn watermark_is_never_ahead_of_log() {
     assert_eq!(execute(LogOperation::Commit(group)), "write note sync");
     let group = CommitGroup { purged: Some(purged), ..CommitGroup::default() };
     assert_eq!(execute(LogOperation::Commit(group)), "write note sync");
-    // A state from the leader reached beyond the log.
+    // The purge position is past the end of the log, as after a snapshot from the leader.
     assert_eq!(recorder.watermark().last, Some(purged));
 }
 
-/// A log whose first rows are gone, but not purged, is refused by the next start.
+/// If rows were deleted before the purge is durable, the next startup could find a gap and reject
+/// the log.
 #[test]
 fn rows_are_deleted_only_after_durable_purge() {
     let (open, opened) = mpsc::channel();
@@ -183,7 +182,7 @@ fn rows_are_deleted_only_after_durable_purge() {
     assert!(matches!(writer.next_maintenance(), Some((_, LogOperation::DeletePurged(6)))));
 }
 
-/// Until an entry is on disk, it can be read nowhere else.
+/// An entry that is not yet durable can only be read from memory.
 #[test]
 fn only_durable_entries_are_evicted() {
     let shared = SharedLog::default();
@@ -215,7 +214,7 @@ async fn truncated_log_reopens() {
     assert_eq!(open().log.last_log_id(), last);
 }
 
-/// A power loss may take entries that the leader had called agreed on.
+/// A power loss can discard entries that the leader had already reported as committed.
 #[tokio::test]
 async fn committed_index_is_capped_at_last_entry() {
     let mut log = LogStore::in_memory();
@@ -239,7 +238,7 @@ async fn replication_batch_is_limited_by_size() {
     assert_eq!(log.limited_get_log_entries(1, 9).await.unwrap().len(), 2);
 }
 
-/// To rewrite the log costs as much as all of it has, whenever the cluster rests.
+/// Compaction rewrites the whole log, which is too expensive to do every time the cluster is idle.
 #[test]
 fn log_is_compacted_only_when_mostly_garbage() {
     let dir = tempfile::tempdir().unwrap();
@@ -251,7 +250,7 @@ fn log_is_compacted_only_when_mostly_garbage() {
         let rows = vec![(index, vec![7_u8; mib].into())];
         backend.write(&CommitGroup { rows, ..CommitGroup::default() }).unwrap();
     }
-    // A database that was rewritten is in another folder.
+    // A rewrite replaces the database directory, which changes its inode.
     let folder = || fs_err::metadata(dir.path().join("raft")).unwrap().ino();
     let before = folder();
     backend.compact(&health).unwrap();
@@ -292,7 +291,6 @@ async fn stalled_write_completes_when_disk_recovers() {
     log.close().await;
 }
 
-/// An entry that carries a command.
 fn command_entry(index: u64) -> Entry {
     let set = KvSet { key: KvKey::new("a").unwrap(), value: "x".into(), flags: 0, cas: None };
     let encoded = EncodedCommand::new(Command::KvSet(set), Now(7)).unwrap();
@@ -342,7 +340,7 @@ fn entry_of_newer_format_is_rejected() {
     assert_eq!(error.to_string(), "log entry 5 has format 2; this version reads format 1");
 }
 
-/// The first versions did not write when an entry was proposed.
+/// Entries written by early versions have no timestamp.
 #[test]
 fn entry_without_timestamp_decodes() {
     #[derive(serde::Serialize)]

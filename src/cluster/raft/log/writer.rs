@@ -1,6 +1,8 @@
-//! The log thread: jobs → groups, each durable with one sync, then acknowledged in order.
+//! Implements the log thread, which writes queued jobs in groups with one sync each and
+//! acknowledges them in order.
 //!
-//! While one sync runs the next group gathers, so the throughput is the group's size over the time of a sync.
+//! The next group accumulates while a sync is running, so throughput is the group size divided by
+//! the sync time.
 
 use std::io;
 use std::ops::Range;
@@ -21,54 +23,51 @@ use crate::raft::telemetry::record_append_time;
 use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::raft::watermark::DurableMarks;
 
-/// Something to be made durable, in the order of asking.
+/// A request to the log thread. Jobs become durable in the order they were queued.
 pub(in crate::raft) enum LogJob {
-    /// Entries, and whom to tell.
     Append {
-        /// Encoded entries by index.
+        /// Encoded entries with their indexes.
         rows: Vec<(u64, bytes::Bytes)>,
-        /// The last of them.
+        /// The ID of the last entry in `rows`.
         last: LogId,
         flushed: IOFlushed<TypeConfig>,
-        /// The bytes' share of what may wait.
+        /// Counts `rows` against the size limit of the job queue.
         permit: OwnedSemaphorePermit,
     },
     Vote(Vote, CompletionSender),
-    /// Everything from an index on goes; the entry before it is now the last.
+    /// Removes all entries at or after an index. The log ID identifies the new last entry.
     Truncate(u64, Option<LogId>, CompletionSender),
-    /// Everything up to an entry is not needed any more.
+    /// Purges all entries up to and including the given one.
     Purge(LogId, CompletionSender),
-    /// Everything before this is durable, the watermark included.
+    /// Completes when all earlier jobs and the watermark are durable.
     Flush(CompletionSender),
 }
 
-/// Told when a job is durable.
+/// Notifies the caller when its job is durable or has failed.
 pub(in crate::raft) type CompletionSender = oneshot::Sender<io::Result<()>>;
 
 pub(in crate::raft) struct LogWriter<J: LogBackend> {
-    /// Where the jobs are.
     pub(in crate::raft) shared: Arc<SharedLog>,
     backend: J,
-    /// Who is told that the disk failed.
     health: Arc<DiskHealth>,
-    /// When the first note was written that is not synced yet.
+    /// The time of the oldest watermark write that has not been synced.
     unsynced_since: Option<Instant>,
-    /// Entries that are durably purged and may still have rows.
+    /// The indexes of durably purged entries whose rows may not have been deleted yet.
     pending_deletes: Range<u64>,
-    /// When the thread last wrote, or began; nothing, if no row was swept since the database last gave back its room.
+    /// The time of the last write or of startup, which starts the idle timer for compaction. `None`
+    /// if no rows were deleted since the last compaction.
     uncompacted_since: Option<Instant>,
 }
 
-/// What to do next.
+/// A unit of work for the log thread.
 pub(in crate::raft) enum LogOperation {
-    /// Write what was asked for.
     Commit(CommitGroup),
-    /// Remove everything from an index on; the entry before it is now the last.
+    /// Removes all entries at or after an index. The log ID identifies the new last entry.
     Truncate(u64, Option<LogId>),
-    /// Remove purged entries below this index.
+    /// Deletes the rows of purged entries below this index.
     DeletePurged(u64),
     SyncWatermark,
-    /// Give back what removed entries take on disk.
+    /// Reclaims the disk space of deleted entries.
     Compact,
 }
 
@@ -83,7 +82,7 @@ impl<J: LogBackend> LogWriter<J> {
         Self { shared, backend, health, unsynced_since: None, pending_deletes, uncompacted_since }
     }
 
-    /// Works until the log is closed.
+    /// Executes operations until the log is closed.
     pub(in crate::raft) fn run(mut self) {
         let mut number = 0;
         while let Some(operation) = self.next_operation() {
@@ -95,17 +94,18 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    /// Does a piece of work, unless the disk has failed.
+    /// Executes an operation unless the disk has already failed, and records any new failure.
     pub(in crate::raft) fn execute_checked(&mut self, operation: LogOperation) -> io::Result<()> {
         let result = match self.health.failure() {
             Some(reason) => Err(io::Error::other(reason)),
             None => catch_io_panic(|| self.execute(operation)),
         };
-        // Known before anybody is told, so that whoever is told finds the reason.
+        // Record the failure before completing the jobs, so that their callers can look up the
+        // cause.
         result.inspect_err(|error| self.health.record_io_error("a write to the log", error))
     }
 
-    /// Tells who waits for the last piece of work what became of it.
+    /// Completes the in-flight jobs with the result of the last operation.
     pub(in crate::raft) fn complete_jobs(&self, result: &io::Result<()>) {
         let written = {
             let mut state = self.shared.lock();
@@ -117,14 +117,16 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    /// Waits for work; jobs come before upkeep. Nothing, once the log is closed.
+    /// Waits for the next operation, preferring jobs to maintenance. Returns `None` once the log is
+    /// closed.
     fn next_operation(&self) -> Option<LogOperation> {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
         loop {
             if !state.jobs.is_empty() {
                 drop(state);
-                // Whoever is about to add to the group does so first: a larger one costs the same sync.
+                // Let other threads add jobs first, because a larger group still needs only one
+                // sync.
                 thread::yield_now();
                 return Some(shared.lock().take_group());
             }
@@ -143,7 +145,7 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    /// What to do if no job comes, and after which time.
+    /// Returns the next maintenance operation, and how long to wait for new jobs before running it.
     pub(in crate::raft) fn next_maintenance(&self) -> Option<(Duration, LogOperation)> {
         if self.health.has_failed() {
             return None;
@@ -176,7 +178,9 @@ impl<J: LogBackend> LogWriter<J> {
                 Ok(())
             }
             LogOperation::SyncWatermark => {
-                // Until now it waited for the next group. A start without a leader applies no more than this.
+                // No further commit group has persisted the commit index, so store it in the
+                // watermark. A server that restarts without a leader applies entries only up to
+                // that index.
                 let committed = self.shared.lock().committed_unsaved.take();
                 if committed.is_some() {
                     self.backend
@@ -198,30 +202,32 @@ impl<J: LogBackend> LogWriter<J> {
             record_append_time(started.elapsed(), group.rows.len());
         }
         if let Some(purged) = group.purged {
-            // Only now: a log whose first rows are gone, but not purged, is refused by the next start.
+            // Delete rows only after the purge is durable. Otherwise the next startup could find a
+            // gap and reject the log.
             self.pending_deletes.end = self.pending_deletes.end.max(purged.index + 1);
         }
         let mut marks = self.backend.watermark();
         marks.last = group.last.or(marks.last);
         marks.vote = group.vote.or(marks.vote);
         marks.purged = group.purged.or(marks.purged);
-        // A snapshot from the leader may reach beyond the log.
+        // A snapshot from the leader may move the purge position past the end of the log.
         if marks.last.map(|last| last.index) < marks.purged.map(|purged| purged.index) {
             marks.last = marks.purged;
         }
         self.backend.write_watermark(marks)?;
         self.unsynced_since = self.unsynced_since.or_else(|| Some(Instant::now()));
         self.uncompacted_since = self.uncompacted_since.map(|_| Instant::now());
-        // A sync for each group would double the cost of a write. What it would add: a power loss that at the
-        // same moment damages synced journal bytes of the last second. A vote is rare and gets it.
+        // Syncing the watermark for every group would double the cost of a write. It would help
+        // only if a power loss also corrupted journal data synced within the last second. Votes are
+        // rare, so they always sync it.
         let is_urgent = group.vote.is_some() || group.purged.is_some() || group.is_flush;
         let is_due =
             self.unsynced_since.is_some_and(|since| WATERMARK_SYNC_DELAY <= since.elapsed());
         if is_urgent || is_due { self.sync_watermark() } else { Ok(()) }
     }
 
-    /// Lowers the watermark first: a crash between the two leaves too many entries, which openraft truncates
-    /// again, and not a log that looks damaged.
+    /// Lowers the watermark before truncating the log. A crash in between then leaves extra
+    /// entries, which openraft truncates again, rather than a log that looks corrupt.
     fn truncate(&mut self, from: u64, last: Option<LogId>) -> io::Result<()> {
         let mut marks = self.backend.watermark();
         marks.last = last;
@@ -237,7 +243,7 @@ impl<J: LogBackend> LogWriter<J> {
 }
 
 impl<J: LogBackend> Drop for LogWriter<J> {
-    /// Nobody may wait for a thread that is gone, however it went.
+    /// Fails all outstanding jobs so that no caller waits forever, even if the thread panicked.
     fn drop(&mut self) {
         let jobs = {
             let mut state = self.shared.lock();
@@ -255,7 +261,7 @@ impl<J: LogBackend> Drop for LogWriter<J> {
 }
 
 impl LogJob {
-    /// What it counts towards a group's size.
+    /// Returns the number of bytes that this job adds to a commit group.
     pub(in crate::raft) fn size_bytes(&self) -> usize {
         match self {
             Self::Append { rows, .. } => rows.iter().map(|(_, bytes)| bytes.len()).sum(),
@@ -263,7 +269,7 @@ impl LogJob {
         }
     }
 
-    /// Tells who waits what became of it.
+    /// Sends `result` to the job's caller.
     pub(in crate::raft) fn complete(self, result: io::Result<()>) {
         match self {
             Self::Append { flushed, permit, .. } => {
@@ -274,19 +280,18 @@ impl LogJob {
             | Self::Truncate(_, _, done)
             | Self::Purge(_, done)
             | Self::Flush(done) => {
-                // Who asked may have gone.
+                // The caller may have been cancelled.
                 let _ = done.send(result);
             }
         }
     }
 }
 
-/// What is said to who comes after the end.
 pub(in crate::raft) fn log_closed_error() -> io::Error {
     io::Error::other("the log is closed")
 }
 
-/// The same result for each job of a group.
+/// Copies a result for each job in a group, since `io::Error` is not `Clone`.
 fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     match result {
         Ok(()) => Ok(()),
@@ -294,11 +299,12 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// How long notes may be in the kernel only.
+/// The longest time for which a watermark write may remain unsynced.
 const WATERMARK_SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// Purged entries that are removed at a time: a vote waits no longer than for that.
+/// The number of purged entries deleted per batch, which bounds how long a deletion can delay a
+/// vote.
 const DELETE_BATCH_MAX: u64 = 1_000;
 
-/// How long the log rests before it gives back its room on disk: a write that comes meanwhile would wait for that.
+/// How long the log must be idle before it is compacted, since compaction blocks new writes.
 const COMPACT_AFTER_IDLE: Duration = Duration::from_secs(5);

@@ -1,6 +1,8 @@
-//! What servers say to each other ⇄ bytes: MessagePack with field names, so that a newer server may add fields.
+//! Defines the Raft messages between servers, encoded as MessagePack with field names so that newer
+//! versions can add fields.
 //!
-//! Votes and log positions look as they do on disk, and entries are the bytes of the log, checksum included.
+//! Votes and log IDs have the same encoding as on disk. Entries are sent as stored in the log,
+//! including the checksum.
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
@@ -10,11 +12,13 @@ use serde::{Deserialize, Serialize};
 use crate::raft::log::entry::{self, EntryDecodeError};
 use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
 
-/// A message, and for which server of which cluster it is. An address is not enough: after a data dir was wiped, another
-/// server of Raft answers there.
+/// A message with its cluster ID and the Raft IDs of sender and recipient.
+///
+/// The address alone does not identify the recipient, because a server with a wiped data dir has a
+/// new Raft ID at the same address.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::raft) struct RaftEnvelope<T> {
-    /// The sender's cluster; nothing before it has one.
+    /// The sender's cluster ID, or `None` if it has not joined a cluster yet.
     #[serde(default)]
     pub(in crate::raft) cluster: Option<u64>,
     pub(in crate::raft) from: u64,
@@ -22,36 +26,35 @@ pub(in crate::raft) struct RaftEnvelope<T> {
     pub(in crate::raft) body: T,
 }
 
-/// The answer to a candidate.
+/// The response to a vote or pre-vote request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::raft) enum VoteReply {
-    /// The vote, granted or not.
+    /// A regular response, which grants or denies the vote.
     Counted(VoteResponse<TypeConfig>),
-    /// The candidate does not belong to the cluster any more.
+    /// The candidate is no longer a member of the cluster.
     Removed,
 }
 
-/// Entries that follow `previous` in the leader's log.
+/// An `AppendEntries` request with the entries that follow `previous` in the leader's log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::raft) struct AppendMessage {
     vote: Vote,
     previous: Option<LogId>,
-    /// Encoded as the log keeps them, each with the index after the one before.
+    /// Consecutive entries in their on-disk encoding.
     #[serde(default)]
     entries: Vec<Bytes>,
     /// The last entry that the leader knows to be committed.
     committed: Option<LogId>,
 }
 
-/// A part of a whole state.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::raft) struct SnapshotChunk {
     pub(in crate::raft) vote: Vote,
-    /// The last entry that the state contains.
+    /// The last log entry that the snapshot includes.
     pub(in crate::raft) last: Option<LogId>,
-    /// The servers at that entry.
+    /// The cluster membership as of the snapshot's last entry.
     pub(in crate::raft) membership: StoredMembership,
-    /// The first part is 0, and begins the transfer anew.
+    /// The zero-based position of this chunk. Chunk 0 starts a new transfer.
     pub(in crate::raft) number: u64,
     pub(in crate::raft) is_last: bool,
     pub(in crate::raft) bytes: Bytes,
@@ -67,8 +70,10 @@ impl AppendMessage {
         }
     }
 
+    /// Decodes the entries and builds openraft's request.
+    ///
     /// # Errors
-    /// [`EntryDecodeError`], where an entry is damaged or of a newer format.
+    /// Returns an error if an entry is corrupt or has a newer format.
     pub(in crate::raft) fn into_request(
         self,
     ) -> Result<AppendEntriesRequest<TypeConfig>, EntryDecodeError> {
@@ -88,13 +93,16 @@ impl AppendMessage {
 pub(in crate::raft) fn encode<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
-        // Messages hold only text, numbers and lists, and a Vec takes every write.
+        // Encoding cannot fail: messages contain only strings, numbers and lists, and writing to a
+        // `Vec` always succeeds.
         Err(error) => unreachable!("a message did not encode: {error}"),
     }
 }
 
+/// Decodes a message.
+///
 /// # Errors
-/// The decoder's, where the bytes are no such message.
+/// Returns an error if the bytes are not a valid `T`.
 pub(in crate::raft) fn decode<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, rmp_serde::decode::Error> {
@@ -112,8 +120,8 @@ mod tests {
     use super::*;
     use crate::raft::types::{EncodedCommand, Entry, LeaderId};
 
-    /// The bytes of a message. Servers of two versions talk to each other while a cluster is brought up to date, so what
-    /// is here may get more fields, and no other change.
+    /// Checks the exact wire encoding of a message. Servers of different versions communicate
+    /// during a rolling upgrade, so adding fields is the only permitted change.
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
     fn check_encoding<T: Serialize>(body: T, expected: Expect) {
         let envelope = RaftEnvelope { cluster: Some(7), from: 1, to: 2, body };

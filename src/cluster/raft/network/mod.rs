@@ -1,4 +1,4 @@
-//! openraft's messages to other servers → calls of the [`RpcTransport`].
+//! Sends openraft's messages to other servers over an [`RpcTransport`].
 
 pub(in crate::raft) mod message;
 
@@ -33,21 +33,21 @@ use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::types::{PeerNode, TypeConfig, Vote};
 
-/// The way to the other servers.
+/// The RPC client for calls to other servers.
 #[derive(Clone)]
 pub(in crate::raft) struct PeerNetwork {
-    /// The number of this server.
+    /// This server's Raft ID.
     pub(in crate::raft) local_id: u64,
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     transport: Arc<dyn RpcTransport>,
     timing: RaftTiming,
-    /// The log of the current run of the consensus, which has this server's latest vote.
+    /// The log of the running openraft instance, used to look up this server's latest vote.
     log: Option<LogStore>,
-    /// Set by a server that refuses to vote, because this one was removed from the cluster.
+    /// Set when a peer rejects a vote request because this server was removed from the cluster.
     pub(in crate::raft) is_removed: Arc<watch::Sender<bool>>,
-    /// Where servers are now, by their numbers. The others are where the log says.
+    /// The current server addresses by Raft ID. They override the addresses in the Raft membership.
     pub(in crate::raft) addresses: Arc<watch::Sender<BTreeMap<u64, SocketAddr>>>,
-    /// The states that are being sent.
+    /// The snapshots that are being sent to other servers.
     pub(in crate::raft) transfers: Arc<SnapshotTransfers>,
 }
 
@@ -70,15 +70,16 @@ impl PeerNetwork {
         }
     }
 
-    /// The same for a run of the consensus at this pace.
+    /// Binds the network to the timing and the log of a new openraft instance.
     pub(in crate::raft) fn for_run(self, timing: RaftTiming, log: LogStore) -> Self {
         Self { timing, log: Some(log), ..self }
     }
 
-    /// Asks a server and waits for its answer, or until the server is somewhere else.
+    /// Calls a server and waits for its response. A call that is not a leader request is aborted if
+    /// the server's address changes.
     ///
     /// # Errors
-    /// [`RpcError`]. An answer that cannot be read counts as none.
+    /// Returns an error if the call fails. An undecodable response is reported as unanswered.
     pub(in crate::raft) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         (to, address): (u64, SocketAddr),
@@ -91,15 +92,17 @@ impl PeerNetwork {
         let mut addresses = self.addresses.subscribe();
         let address = current_address(&addresses.borrow_and_update());
         let envelope = RaftEnvelope { cluster: self.cluster.id(), from: self.local_id, to, body };
-        // Only what the leader is asked for may as well go to its successor.
+        // Only leader requests get a short connect timeout, because they can be retried on the next
+        // leader.
         let connect_timeout = if is_for_leader { timeout.min(CONNECT_TIMEOUT) } else { timeout };
         let call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
-        // The message may be large, and is encoded now.
+        // Free the potentially large message now that it is encoded.
         drop(envelope);
         let response = tokio::select! {
             biased;
             response = self.transport.call(address, call) => response?,
-            // What the leader works on ends with its connection; all else begins anew at the new address.
+            // Abort if the server's address changes, so that the call is retried there. A forwarded
+            // leader request instead waits until its connection closes.
             Ok(_) = addresses.wait_for(|addresses| current_address(addresses) != address), if !is_for_leader => {
                 let reason = "the server is reached elsewhere now".to_owned();
                 return Err(RpcError::Unanswered { to: address, reason });
@@ -128,26 +131,27 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// The way to one server.
+/// The Raft RPC client for one peer.
 pub(in crate::raft) struct PeerConnection {
     network: PeerNetwork,
-    /// The server's number and address.
+    /// The peer's Raft ID and address.
     target: (u64, SocketAddr),
-    /// How entries are sent, and how long an answer may take.
+    /// The RPC method and the timeout for `append_entries`.
     append_call: (RpcMethod, Duration),
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
     type SnapshotData = CatalogSnapshot;
 
-    // openraft would wait for 100 ms only, which a follower's disk may need alone.
+    // Ignores openraft's 100 ms timeout, which a follower's disk write alone can exceed.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft#2245: a replication stream of an earlier term can pair its uncommitted entries with the commit index
-        // of a later term. The later vote is stored before that index exists.
+        // Workaround for openraft#2245: a replication stream from an earlier term can pair its
+        // uncommitted entries with the commit index of a later term. The later vote is stored
+        // before that index exists, so comparing votes detects a stale stream.
         let local_id = self.network.log.as_ref().and_then(LogStore::vote);
         if local_id.is_some_and(|local_id| request.vote.leader_id < local_id.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
@@ -167,7 +171,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         self.request_vote((RpcMethod::Vote, option.hard_ttl()), request).await
     }
 
-    // The default grants without asking, which would defeat the pre-vote.
+    // The default implementation grants the pre-vote without contacting the peer, which defeats its
+    // purpose.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
@@ -176,7 +181,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         self.request_vote((RpcMethod::PreVote, option.hard_ttl()), request).await
     }
 
-    // openraft would give all of the state 200 ms.
+    // Ignores openraft's timeout, which allows only 200 ms for the whole snapshot.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -200,7 +205,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         self.network.call(self.target, call, request).await.map_err(|error| to_rpc_error(&error))
     }
 
-    // A server that is back should have the log soon: its lost messages cost less than its absence.
+    // Retries quickly, because a few wasted messages cost less than delaying a server that has come
+    // back.
     fn backoff(&self) -> Option<Backoff> {
         let pauses = [20, 40, 80].into_iter().chain(std::iter::repeat(100));
         Some(Backoff::new(pauses.map(Duration::from_millis)))
@@ -224,7 +230,7 @@ impl PeerConnection {
         }
     }
 
-    /// Sends a state part by part; only one part is encoded at a time.
+    /// Sends a snapshot in chunks, encoding only one chunk at a time.
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -240,7 +246,8 @@ impl PeerConnection {
             let is_last = bytes.len() < SNAPSHOT_CHUNK_BYTES;
             let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
             let message = SnapshotChunk { vote, last, membership, number, is_last, bytes };
-            // After the last part the other server writes all of them to its disk, one in a second at worst.
+            // After the last chunk, the receiver writes the whole snapshot to disk. Allow one
+            // second per chunk for that.
             let write_allowance = Duration::from_secs(if is_last { number } else { 0 });
             let call = (RpcMethod::InstallSnapshot, SNAPSHOT_CHUNK_TIMEOUT + write_allowance);
             let response: SnapshotResponse<TypeConfig> = self
@@ -256,7 +263,7 @@ impl PeerConnection {
     }
 }
 
-/// Reads [`SNAPSHOT_CHUNK_BYTES`], or what is left.
+/// Reads [`SNAPSHOT_CHUNK_BYTES`] bytes, or fewer at the end of the input.
 fn read_chunk(reader: &mut impl Read) -> Bytes {
     let mut bytes = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
     if let Err(error) = reader.take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut bytes) {
@@ -265,7 +272,7 @@ fn read_chunk(reader: &mut impl Read) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// What openraft should make of a failed call: whether to pause before the next one.
+/// Converts an RPC error for openraft, which backs off after `Unreachable` but not after `Network`.
 fn to_rpc_error(error: &RpcError) -> RPCError<TypeConfig> {
     match error {
         RpcError::Unsent { .. } | RpcError::Refused(_) => {
@@ -275,18 +282,16 @@ fn to_rpc_error(error: &RpcError) -> RPCError<TypeConfig> {
     }
 }
 
-/// How long a leader waits for an answer to entries. A follower makes them durable first, and a slow disk takes long; but
-/// an answer that was lost is not to stop the log for longer.
+/// How long a leader waits for the response to appended entries. It allows for a sync on a slow
+/// follower disk, but limits how long a lost response stalls replication.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an order waits for a connection to the leader, before it looks whether another one leads. The connection is
-/// opened all the same, so that a later try finds it.
+/// How long a leader request waits to connect before it checks for a new leader. The connection
+/// attempt continues in the background, so that a retry can use it.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(25);
 
-/// How long another server may take to read a part of a state.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How much of a state is encoded and sent at a time.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]

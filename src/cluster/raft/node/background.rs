@@ -1,4 +1,5 @@
-//! Background tasks of a Raft node, and a new run of the consensus after the last one ended or when the pace changes.
+//! Runs the background tasks of a Raft node, and restarts openraft after a failure or a timing
+//! change.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::StorageFull;
@@ -27,8 +28,10 @@ use crate::raft::telemetry::count_state_changes;
 use crate::raft::types::Raft;
 
 impl RaftNode {
-    /// Waits until the consensus has ended although nobody stopped it, and cannot start again in this process; says why.
-    /// Waits for ever where the disk failed, since reads go on then.
+    /// Waits until openraft has stopped unexpectedly and cannot be restarted in this process, and
+    /// returns the reason.
+    ///
+    /// Never returns after a disk failure, because the server can still serve reads.
     pub async fn wait_for_fatal_error(&self) -> String {
         let inner = &self.inner;
         inner.terminated.cancelled().await;
@@ -41,7 +44,7 @@ impl RaftNode {
         }
     }
 
-    /// Starts what belongs to the server rather than to one run of the consensus.
+    /// Spawns the tasks that outlive restarts of openraft.
     pub(super) fn spawn_background_tasks(&self) {
         let mut tasks = lock(&self.inner.tasks);
         tasks.spawn(in_current_process(supervise_consensus(Arc::downgrade(&self.inner))));
@@ -50,8 +53,8 @@ impl RaftNode {
         tasks.spawn(in_current_process(shed_while_impaired(Arc::downgrade(&self.inner))));
     }
 
-    /// Ends what is left of the consensus, and starts it again from the disk. What a bug left half-done in memory is not
-    /// used again.
+    /// Stops the old openraft instance and starts a new one from disk, discarding in-memory state
+    /// that a panic may have left inconsistent.
     async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         let path = lock(&inner.data_dir).as_ref().map(DataDir::mirror_path).unwrap_or_default();
@@ -68,7 +71,10 @@ impl RaftNode {
         activate(self).await
     }
 
-    /// Changes the pace where the servers need a slower one, or did without it for a while: `calm_since`.
+    /// Adapts the Raft timing to the measured latency.
+    ///
+    /// A slower timing is applied immediately, and a faster one only after `SPEED_UP_DELAY`,
+    /// measured from `stable_since`.
     async fn adjust_timing(&self, stable_since: &mut Option<Instant>) {
         let now = self.consensus().timing;
         let needed = self.inner.monitor.cluster_timing(&self.consensus());
@@ -78,7 +84,7 @@ impl RaftNode {
             *stable_since = None;
             return;
         }
-        // Where nobody leads, a slow pace only delays the election.
+        // Without a leader, speed up immediately, because long timeouts only delay the election.
         let has_leader = self.inner.leader_contact().has_leader;
         let stable_for = stable_since.get_or_insert_with(Instant::now).elapsed();
         if needed < now && has_leader && stable_for < SPEED_UP_DELAY {
@@ -91,7 +97,8 @@ impl RaftNode {
     async fn apply_timing(&self, timing: RaftTiming) {
         let inner = &self.inner;
         if self.consensus().leadership().0 && inner.leader_contact().has_leader {
-            // The others go first, so that one of them can take over. Where none can, there is an election.
+            // Changing the timing restarts openraft. Let the followers restart first, so that one
+            // of them can take over. If the transfer fails, an election follows.
             sleep(LEADER_TIMING_DELAY).await;
             let _ = self.transfer_leadership(None).await;
         }
@@ -111,17 +118,18 @@ impl RaftNode {
                 let published_index = *running.published_index.borrow();
                 self.resume_after_restart(published_index).await;
             }
-            // Whoever waits for the end of a run starts the next one from the disk.
+            // `supervise_consensus` sees that openraft has stopped, and restarts it from disk.
             Err(error) => {
                 tracing::error!(fault = %error, "the consensus does not start at another pace")
             }
         }
     }
 
-    /// Takes part again. `shown` is the last entry that the published catalog contains.
+    /// Resumes publishing and elections after openraft was restarted. `published_index` is the last
+    /// entry in the catalog published before the restart.
     async fn resume_after_restart(&self, published_index: u64) {
         let running = self.consensus();
-        // An error says that the consensus has ended; the next run opens the machine.
+        // An error means that openraft has stopped again. Its next instance then starts publishing.
         if published_index == 0 || running.start_publishing().await.is_err() {
             self.inner.contact.publish_when_current(&self.consensus());
         }
@@ -129,7 +137,8 @@ impl RaftNode {
         let node = self.clone();
         lock(&self.inner.tasks).spawn(in_current_process(async move {
             let (vote, last_contact) = (node.metrics().vote, node.inner.contact.last_contact());
-            // Time for the others to be back, and for a leader to be heard.
+            // Before campaigning, give the other servers time to restart and a leader time to make
+            // contact.
             let delay = election_delay(&node.consensus(), node.inner.id);
             sleep(running.timing.heartbeat_interval() * 2 + delay).await;
             campaign(&node.consensus(), &node.inner.contact, vote, last_contact).await;
@@ -137,7 +146,8 @@ impl RaftNode {
     }
 }
 
-/// Asks all other servers how they are, so that each server can answer for all of them.
+/// Periodically polls the other servers for their status, so that every server can report on the
+/// whole cluster.
 async fn poll_peer_reports(inner: Weak<RaftNodeInner>) {
     let mut stable_since = None;
     loop {
@@ -147,14 +157,16 @@ async fn poll_peer_reports(inner: Weak<RaftNodeInner>) {
         node.adjust_timing(&mut stable_since).await;
         let has_leader = node.inner.leader_contact().has_leader;
         drop(node);
-        // The servers may need another pace to find a leader.
+        // Poll faster without a leader, because the election may need a timing change to succeed.
         sleep(if has_leader { REPORT_INTERVAL } else { REPORT_INTERVAL / 4 }).await;
     }
 }
 
-/// Starts the consensus again each time that it ends, from the disk: after a bug (openraft#2116 is such a bug), after the
-/// disk was full, and after the database gave up. Gives up where there is no disk, where it failed otherwise, and where
-/// ends follow each other so fast that an entry of the log or the disk must be to blame.
+/// Restarts openraft from disk whenever it stops because of a bug (such as openraft#2116), a full
+/// disk or a poisoned database.
+///
+/// Gives up if there is no data dir, if the disk failed in another way, or if crashes are so
+/// frequent that a log entry or the disk must be causing them.
 async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
     let mut crashes = VecDeque::new();
     loop {
@@ -174,7 +186,7 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         let node = RaftNode { inner };
         let _guard = node.inner.restart_lock.lock().await;
         if !node.consensus().stopped.is_cancelled() {
-            // The next run has begun already.
+            // openraft has already been restarted.
             continue;
         }
         let now = Instant::now();
@@ -201,7 +213,7 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
                 let took_ms = now.elapsed().as_millis();
                 tracing::info!(took_ms, "the consensus runs again");
             }
-            // Others were faster to use the room.
+            // Another process used up the freed disk space first.
             Err(error) if error.is_disk_full() => {
                 node.inner
                     .health
@@ -216,8 +228,8 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Starts what runs beside the consensus until it is aborted: who writes the mirror, who hands proposals on, and who
-/// notes in `ended` that the consensus works no more.
+/// Spawns the tasks that accompany an openraft instance. They write the catalog to disk, submit
+/// queued commands, and cancel `ended` when openraft stops.
 pub(super) fn spawn_consensus_tasks(
     raft: &Raft,
     mirror_writer: &Arc<MirrorWriter>,
@@ -241,7 +253,8 @@ pub(super) fn spawn_consensus_tasks(
         (raft.clone(), ended.clone(), TaskSupervisor::new("consensus", ended));
     tasks.spawn(in_current_process(async move {
         tokio::select! {
-            // A leader that cannot write must not keep the others from electing one that can.
+            // Shut down openraft after a disk failure, so that a leader that cannot write does not
+            // prevent the election of a new one.
             biased;
             () = health.wait_for_failure() => drop(consensus.shutdown().await),
             () = async { while task.should_restart_after(wait_for_consensus_exit(&consensus)).await {} } => {}
@@ -251,7 +264,8 @@ pub(super) fn spawn_consensus_tasks(
     tasks
 }
 
-/// Has a server that was removed ask for no more votes, until a leader talks to it again.
+/// Disables elections after this server is removed from the cluster, until a leader contacts it
+/// again.
 async fn pause_elections_while_removed(raft: Raft, is_removed: Arc<watch::Sender<bool>>) {
     let mut is_removed = is_removed.subscribe();
     loop {
@@ -269,38 +283,39 @@ async fn pause_elections_while_removed(raft: Raft, is_removed: Arc<watch::Sender
     }
 }
 
-/// Waits until the consensus works no more: openraft's core has ended, or its task that applies entries.
+/// Waits until openraft's core task or its state machine task exits.
 async fn wait_for_consensus_exit(raft: &Raft) {
     let applying = async {
         let mut ticks = tokio::time::interval(STATE_MACHINE_PING_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The core notices that the task is gone only when there is the next entry to apply.
+        // Ping the state machine task, because openraft notices its exit only when there is another
+        // entry to apply.
         while raft.with_state_machine(|_| Box::pin(async {})).await.is_ok() {
             ticks.tick().await;
         }
     };
     tokio::select! {
-        // The core owns the metrics, which end with it.
+        // The metrics channel closes when openraft's core task exits.
         biased;
         () = count_state_changes(raft.metrics()) => {}
         () = applying => {}
     }
 }
 
-/// How often the task that applies entries is asked for a sign of life.
+/// How often to check that the state machine task is still running.
 const STATE_MACHINE_PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many bugs within [`CRASH_WINDOW`] the consensus is started again after.
+/// The maximum number of crashes within [`CRASH_WINDOW`] after which openraft is still restarted.
 const CRASHES_MAX: usize = 5;
 
-/// How long a bug counts.
+/// The period over which openraft crashes are counted.
 const CRASH_WINDOW: Duration = Duration::from_secs(60);
 
-/// How much later than the others a leader changes its pace.
+/// How long the leader delays a timing change, so that its followers apply it first.
 const LEADER_TIMING_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the servers have to do without a slow pace before they leave it.
+/// How long the measured latency must allow a faster Raft timing before the servers switch to it.
 const SPEED_UP_DELAY: Duration = Duration::from_secs(30);
 
-/// How often a server asks the others.
+/// How often a server polls the other servers for their status.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

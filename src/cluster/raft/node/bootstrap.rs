@@ -1,9 +1,12 @@
-//! Servers that wait for each other → one cluster, and never two.
+//! Bootstraps exactly one cluster from a set of servers that are waiting for each other.
 //!
-//! All servers that are to begin a cluster know each other by gossip. One of them founds it, after each of the others
-//! promised to take part. A server promises to one founder at a time, and to none once it belongs to
-//! a cluster. Where two sets of servers overlap, the founder with the lower number wins: a server that promised to the
-//! other one asks it to yield, and a founder yields until it has all promises.
+//! The servers discover each other through gossip. One of them, the initiator, initializes the
+//! cluster after all others have promised to join. A server promises to one initiator at a time,
+//! and to none once it belongs to a cluster.
+//!
+//! If two sets of servers overlap, the initiator with the lower Raft ID wins. A server that has
+//! already promised to the other initiator asks it to yield, which it does unless it has collected
+//! all its promises.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,39 +25,40 @@ use crate::raft::node::consensus::Consensus;
 use crate::raft::node::rpc_handler::rejection;
 use crate::raft::types::PeerNode;
 
-/// Decides which cluster this server belongs to: it founds one, or joins that of the first server that calls.
+/// Decides which cluster this server belongs to: it either bootstraps one, or joins the cluster of
+/// the first server that contacts it.
 pub(super) struct ClusterBootstrapper {
     local_node: PeerNode,
     network: PeerNetwork,
     state: Mutex<BootstrapPhase>,
-    /// Other clusters whose servers have called this one. Each is logged once.
+    /// The IDs of other clusters whose servers have contacted this one. Each is logged once.
     foreign_clusters: Mutex<BTreeSet<u64>>,
 }
 
-/// What this server does towards a first cluster.
+/// This server's progress in the bootstrap protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum BootstrapPhase {
     #[default]
     Idle,
-    /// It waits for another server to found the cluster.
+    /// This server has promised to join the cluster that `initiator` is bootstrapping.
     Promised { initiator: u64, address: SocketAddr },
-    /// It asks the others for their promises.
+    /// This server is the initiator, and is asking the others to promise to join.
     CollectingPromises,
-    /// It has them all.
+    /// This server is the initiator, and all others have promised to join.
     Bootstrapped,
-    /// It belongs to this cluster.
+    /// This server has joined the cluster with this ID.
     Joined(u64),
 }
 
-/// What servers say to each other before there is a cluster.
+/// A message of the bootstrap protocol.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum BootstrapMessage {
-    /// Take part in a cluster that the sender founds.
+    /// Asks the recipient to promise to join the cluster that the sender is bootstrapping.
     Promise {
-        /// Where the founder is asked whether it yields.
+        /// The initiator's RPC address, to which a later `Yield` is sent.
         founder: SocketAddr,
     },
-    /// Do not found a cluster with the sender.
+    /// Asks an initiator to abandon its bootstrap attempt and release the sender from its promise.
     Yield,
 }
 
@@ -68,7 +72,7 @@ impl ClusterBootstrapper {
         }
     }
 
-    /// Implements [`RaftNode::bootstrap`](super::RaftNode::bootstrap).
+    /// Implements [`RaftNode::bootstrap_cluster`](super::RaftNode::bootstrap_cluster).
     pub(super) async fn bootstrap(
         &self,
         consensus: &ArcSwap<Consensus>,
@@ -81,7 +85,7 @@ impl ClusterBootstrapper {
             if let BootstrapPhase::Promised { initiator, .. } = &*phase
                 && !servers.iter().any(|server| server.id == *initiator)
             {
-                // The founder is gone.
+                // The initiator is no longer in the server list, so the promise to it is void.
                 *phase = BootstrapPhase::Idle;
             }
             let is_initiator =
@@ -124,12 +128,12 @@ impl ClusterBootstrapper {
         }
     }
 
-    /// Whether this server belongs to a cluster.
+    /// Returns whether this server already belongs to a cluster.
     fn is_member(&self, consensus: &ArcSwap<Consensus>) -> bool {
         self.network.cluster.id().is_some() || consensus.load().log.last_log_id().is_some()
     }
 
-    /// Answers another server that is about to found a cluster.
+    /// Handles a bootstrap message from another server.
     pub(super) async fn handle_message(
         &self,
         consensus: &ArcSwap<Consensus>,
@@ -164,7 +168,8 @@ impl ClusterBootstrapper {
         }
     }
 
-    /// Accepts a call from the server `from` of the cluster `theirs`, and joins that cluster if this server has none.
+    /// Checks that a call from server `from` comes from this server's cluster. A server without a
+    /// cluster joins `remote_cluster`.
     pub(super) async fn verify_cluster(
         &self,
         remote_cluster: u64,
@@ -188,13 +193,15 @@ impl ClusterBootstrapper {
         Ok(())
     }
 
-    /// Returns whether to log the call: once for each cluster, and only for the first few clusters.
+    /// Records a call from another cluster, and returns whether to log it. Each cluster is logged
+    /// once, up to `FOREIGN_CLUSTERS_MAX` clusters.
     fn record_foreign_cluster(&self, cluster: u64) -> bool {
         let mut clusters = lock(&self.foreign_clusters);
         clusters.len() < FOREIGN_CLUSTERS_MAX && clusters.insert(cluster)
     }
 
-    /// Has this server belong to an existing cluster, durably, and returns the cluster that it belongs to.
+    /// Durably joins `cluster` unless this server already has one, and returns the ID of the
+    /// cluster that it belongs to.
     async fn join(&self, cluster: u64) -> Result<u64, RpcError> {
         let local = &self.network.cluster;
         if let Some(local) = local.id() {
@@ -204,9 +211,10 @@ impl ClusterBootstrapper {
         local.get_or_persist(cluster).await.map_err(rejection)
     }
 
-    /// Goes over to `next`, where no founder of another cluster counts on this server. Of two founders the one with the
-    /// lower
-    /// `rank` wins.
+    /// Moves to phase `next` unless this server is bound to a different cluster or initiator.
+    ///
+    /// Of two competing initiators, the one with the lower `rank` wins and the other is asked to
+    /// yield.
     async fn transition_to(
         &self,
         cluster: u64,
@@ -260,11 +268,12 @@ impl ClusterBootstrapper {
     }
 }
 
-/// How long another server may take to promise; it may be far away, and have to ask a third one.
+/// The timeout for a promise request. The recipient may be distant, and may first have to ask
+/// another initiator to yield.
 const PROMISE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How long a founder may take to yield.
+/// The timeout for asking a competing bootstrap initiator to yield.
 const YIELD_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Limit on the number of other clusters that are logged.
+/// The maximum number of other clusters whose calls are logged.
 const FOREIGN_CLUSTERS_MAX: usize = 16;

@@ -1,8 +1,8 @@
-//! Proposals → the consensus, all that are there at one time.
+//! Submits commands to openraft in batches.
 //!
-//! openraft makes one step of all proposals that it finds, and a step costs as much as the rest of a write. But Tokio runs
-//! a task next that another one wakes: it would find a single one each time. So they are handed on by a task that lets
-//! those go first who are about to propose.
+//! openraft processes all waiting commands in one step, and a step costs as much as the rest of a
+//! write. However, Tokio runs a freshly woken task next, so openraft would find only one command at
+//! a time. Commands therefore pass through a task that first yields to other proposers.
 
 use openraft::raft::ClientWriteResult;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -11,22 +11,23 @@ use tokio::task::yield_now;
 use crate::raft::responder::CommandResponder;
 use crate::raft::types::{EncodedCommand, Raft, TypeConfig};
 
-/// Where proposals go. Their number is bounded by the room that each of them holds.
+/// The queue of commands to submit to openraft. It is bounded by the semaphore permits that each
+/// command holds.
 pub(super) struct CommandQueue(UnboundedSender<PendingCommand>);
 
-/// A proposal, and whom to tell what became of it.
+/// A command and the responder that receives its result.
 type PendingCommand = (EncodedCommand, CommandResponder<ClientWriteResult<TypeConfig>>);
 
 pub(super) type CommandReceiver = UnboundedReceiver<PendingCommand>;
 
 impl CommandQueue {
-    /// The place, and what comes there.
     pub(super) fn new() -> (Self, CommandReceiver) {
         let (sender, receiver) = unbounded_channel();
         (Self(sender), receiver)
     }
 
-    /// Proposes something. Where nobody takes it, its responder goes, which says so.
+    /// Queues a command. If the receiver has exited, the responder is dropped, which notifies the
+    /// proposer.
     pub(super) fn push(
         &self,
         encoded: EncodedCommand,
@@ -36,13 +37,13 @@ impl CommandQueue {
     }
 }
 
-/// Hands proposals on until nobody can make one.
+/// Submits queued commands to openraft until the queue is dropped.
 pub(super) async fn submit_queued_commands(raft: &Raft, receiver: &mut CommandReceiver) {
     while let Some(first) = receiver.recv().await {
         yield_now().await;
         let mut next = Some(first);
         while let Some((encoded, responder)) = next {
-            // A consensus that has stopped drops the responder.
+            // If openraft has stopped, it drops the responder, which notifies the proposer.
             let _ = raft.client_write_ff(encoded, Some(responder)).await;
             next = receiver.try_recv().ok();
         }

@@ -1,4 +1,4 @@
-//! Opened log and state → openraft, with the tasks that work beside it.
+//! Starts and stops an openraft instance and its helper tasks.
 
 use std::sync::{Arc, Mutex};
 
@@ -27,29 +27,29 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
-/// What the consensus says of itself.
 pub(super) type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
-/// One run of openraft. A bug in openraft ends the run, and the server begins another one.
+/// A running openraft instance with its storage and tasks. The node replaces it if a bug stops
+/// openraft.
 pub(super) struct Consensus {
     pub(super) raft: Raft,
     pub(super) metrics_rx: MetricsReceiver,
     pub(super) log: LogStore,
-    /// Writes the state to disk.
     pub(super) mirror_writer: Arc<MirrorWriter>,
     pub(super) command_queue: CommandQueue,
-    /// The last log entry that the published View contains.
+    /// The index of the last log entry that the published `View` contains.
     pub(super) published_index: watch::Receiver<u64>,
-    /// The servers that voted when the run began.
+    /// The Raft IDs of the voters when this instance started.
     pub(super) initial_voters: Vec<u64>,
     pub(super) timing: RaftTiming,
     tasks: Mutex<JoinSet<()>>,
-    /// Cancelled once openraft works no more, whatever the reason.
+    /// Cancelled once openraft stops for any reason.
     pub(super) stopped: CancellationToken,
 }
 
 impl Consensus {
-    /// Starts openraft. It takes part in no election before [`Consensus::enable_elections`].
+    /// Starts openraft. Timeout-driven elections stay disabled until
+    /// [`Consensus::enable_elections`] is called.
     pub(super) async fn start(
         storage: RaftStorage,
         network: PeerNetwork,
@@ -63,8 +63,9 @@ impl Consensus {
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
         if voters.iter().any(|voter| *voter != id) {
-            // A vote that is granted right after a restart could make a second leader while the first still reads
-            // under a lease that this peer confirmed before it went down: openraft forgets the lease.
+            // Wait out any leader lease that this server confirmed before it restarted. openraft
+            // does not persist the lease, so an immediate vote could elect a second leader while
+            // the first still serves reads.
             tokio::time::sleep(LEADER_LEASE).await;
         }
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
@@ -99,7 +100,8 @@ impl Consensus {
         })
     }
 
-    /// Ends this run and begins the next one at another pace. Log and state stay open.
+    /// Stops this openraft instance and starts a new one with `timing`. The log and the catalog
+    /// database stay open.
     pub(super) async fn restart_with_timing(
         &self,
         id: u64,
@@ -107,15 +109,17 @@ impl Consensus {
         publisher: Arc<ViewPublisher>,
         timing: RaftTiming,
     ) -> Result<Self, RaftNodeError> {
-        // From now on orders wait for the next run.
+        // Leader requests now wait for the next openraft instance.
         self.stopped.cancel();
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;
         let _ = self.raft.shutdown().await;
-        // The machine applies what it was given before it ends, and its sender goes with it.
+        // Wait for the state machine to finish applying its entries. It drops the sender when it
+        // exits.
         let mut published_index = self.published_index.clone();
         while published_index.changed().await.is_ok() {}
-        // openraft takes everything that it finds in the log for durable.
+        // Flush the log, because a new openraft instance assumes that all existing entries are
+        // durable.
         let flushed =
             self.mirror_writer.health().stalls.track(self.log.flush(), STALL_THRESHOLD_MIN).await;
         flushed.map_err(consensus_error)?;
@@ -125,24 +129,25 @@ impl Consensus {
         Self::start(storage, network, publisher, timing).await
     }
 
-    /// From now on silence starts elections, and a leader finishes what an earlier one began.
+    /// Enables timeout-driven elections, and spawns the task that completes interrupted membership
+    /// changes.
     pub(super) fn enable_elections(&self, membership_lock: &Arc<tokio::sync::Mutex<()>>) {
         self.raft.runtime_config().elect(true);
         self.spawn(finish_joint_consensus(self.raft.clone(), Arc::clone(membership_lock)));
     }
 
-    /// Runs something for as long as this consensus does.
+    /// Spawns a task that is aborted when this openraft instance stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         lock(&self.tasks).spawn(in_current_process(task));
     }
 
-    /// Whether this server leads, and who does as far as openraft knows.
+    /// Returns whether this server is the leader, and the leader's Raft ID according to openraft.
     pub(super) fn leadership(&self) -> (bool, Option<u64>) {
         let metrics = self.metrics_rx.borrow_watched();
         (metrics.state == ServerState::Leader, metrics.current_leader)
     }
 
-    /// The ID and node of the leader, unless it is the server `own`.
+    /// Returns the leader's Raft ID and node, or `None` if there is no leader or it is `local_id`.
     pub(super) fn remote_leader(&self, local_id: u64) -> Option<(u64, PeerNode)> {
         let metrics = self.metrics_rx.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != local_id)?;
@@ -151,14 +156,15 @@ impl Consensus {
     }
 
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        // Cloned at once: a held reference blocks openraft's core.
+        // Clone immediately, because holding the borrow blocks openraft's core task.
         self.metrics_rx.borrow_watched().clone()
     }
 
-    /// Stops in order: everything acknowledged is on disk afterwards.
+    /// Stops openraft cleanly, flushing all acknowledged writes to disk.
     ///
     /// # Errors
-    /// The file system's, where the mirror could not be written; the log still has everything.
+    /// Returns an error if the catalog cannot be written. The log still contains all acknowledged
+    /// writes.
     pub(super) async fn stop(&self) -> std::io::Result<()> {
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("the consensus had stopped before it was told to");

@@ -1,4 +1,4 @@
-//! Messages of the leader → when this server last heard it, and whether the published View is up to date.
+//! Tracks contact with the leader, and delays publishing the catalog until it is up to date.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,18 +13,22 @@ use tokio::time::Instant;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, Vote};
 
-/// When this server last heard its leader.
+/// Tracks when this server last heard from its leader.
 ///
-/// openraft names as the leader whom the last committed vote was for, even if nobody has heard that server for a day.
+/// openraft's `current_leader` is not enough: it names the server of the last committed vote, even
+/// if that server has been unreachable for a day.
 pub(super) struct ContactTracker {
     started: Instant,
-    /// Milliseconds from the start to the last message of a leader.
+    /// The time of the last message from a leader, in milliseconds since `started`.
     last_contact_ms: AtomicU64,
-    /// Milliseconds from the start to the last time that a quorum acknowledged this server as its leader.
+    /// The time at which a quorum last acknowledged this server as leader, in milliseconds since
+    /// `started`.
     acknowledged_ms: AtomicU64,
-    /// The entry up to which everything was committed when a leader was first heard.
+    /// The leader's commit index at first contact. The catalog is published once it has caught up
+    /// to this index.
     committed: watch::Sender<Option<u64>>,
-    /// When the stored catalog is published even without a leader; `None` at a new server, which has none.
+    /// The time at which the stored catalog is published even without a leader. `None` on a new
+    /// server, which has no stored catalog.
     publish_deadline: Mutex<Option<Instant>>,
 }
 
@@ -41,11 +45,12 @@ impl ContactTracker {
         }
     }
 
-    /// Notes a message that the leader sent, and that arrived at `at`.
+    /// Records a message from the leader that arrived at `at`.
     pub(super) fn record_contact(&self, at: Instant, vote: &Vote, committed: Option<LogId>) {
         let ms = at.saturating_duration_since(self.started).as_millis();
         self.last_contact_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
-        // Before a new leader has committed an entry of its own, it does not know how far the log was committed.
+        // A new leader does not know the true commit index until it has committed an entry of its
+        // own term.
         let current_term_commit = committed.filter(|id| id.leader_id.term == vote.leader_id.term);
         if let Some(current_term_commit) = current_term_commit
             && self.committed.borrow().is_none()
@@ -54,51 +59,54 @@ impl ContactTracker {
         }
     }
 
-    /// Time since the last message of a leader, or since the start.
+    /// Returns the time since the last message from a leader, or since startup if there was none.
     pub(super) fn time_since_contact(&self) -> Duration {
         self.started.elapsed().saturating_sub(self.last_contact())
     }
 
-    /// Records that a quorum acknowledged this server as its leader `ago` before now.
+    /// Records that a quorum acknowledged this server as leader at the time `now - ago`.
     pub(super) fn record_quorum(&self, ago: Duration) {
         let ms = self.uptime().saturating_sub(ago).as_millis();
         self.acknowledged_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Time since a leader or this server's own quorum last confirmed the log, or since the start.
+    /// Returns the time since the last leader contact or quorum acknowledgement, or since startup
+    /// if there was neither.
     pub(super) fn time_since_confirmation(&self) -> Duration {
         let acknowledged = Duration::from_millis(self.acknowledged_ms.load(Ordering::Relaxed));
         self.uptime().saturating_sub(self.last_contact().max(acknowledged))
     }
 
-    /// The moment of the last message, as the time from the start to it.
+    /// Returns the time of the last message from a leader, relative to startup.
     pub(super) fn last_contact(&self) -> Duration {
         Duration::from_millis(self.last_contact_ms.load(Ordering::Relaxed))
     }
 
-    /// How long this server runs.
     pub(super) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Forgets up to where everything was committed: the state begins anew.
+    /// Clears the recorded commit index, so that a reloaded catalog must catch up again before it
+    /// is published.
     pub(super) fn reset_committed(&self) {
         self.committed.send_replace(None);
     }
 
-    /// Publishes the catalog as soon as it contains all that the cluster had agreed on when its leader was first heard.
-    /// Before that, readers could see less than they saw before a restart. Without a leader, what is stored is published
-    /// after a while; a new server has nothing to publish.
+    /// Schedules the catalog to be published once it has caught up to the leader's commit index at
+    /// first contact.
+    ///
+    /// Publishing earlier could show readers older data than before a restart. If no leader
+    /// appears, a server with stored state publishes it after `LEADERLESS_PUBLISH_DELAY`.
     pub(super) fn schedule_publishing(&self, consensus: &Consensus, has_state: bool) {
         *lock(&self.publish_deadline) =
             has_state.then(|| Instant::now() + LEADERLESS_PUBLISH_DELAY);
         self.publish_when_current(consensus);
     }
 
-    /// Continues [`ContactTracker::schedule_publishing`] in the current run of the consensus. The deadline stays, because DNS queries
-    /// wait for it.
+    /// Continues [`ContactTracker::schedule_publishing`] on the current openraft instance. The
+    /// deadline is not extended, because DNS queries are waiting for the catalog.
     pub(super) fn publish_when_current(&self, consensus: &Consensus) {
-        // Owned by the consensus, which therefore must not be kept alive by it.
+        // `consensus` owns the task, so the task must not hold a reference to it.
         let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());
         let mut committed = self.committed.subscribe();
         let deadline = *lock(&self.publish_deadline);
@@ -120,14 +128,14 @@ impl ContactTracker {
                     break;
                 }
             }
-            // An error says that the consensus has ended; the next run opens the machine.
+            // An error means that openraft has stopped. Its next instance then starts publishing.
             let _ = start_publishing(&raft).await;
         });
     }
 }
 
 impl Consensus {
-    /// Publishes what was applied, and from now on everything that will be.
+    /// Publishes the current catalog, and enables publishing for all later entries.
     pub(super) async fn start_publishing(
         &self,
     ) -> Result<(), openraft::errors::Fatal<crate::raft::types::TypeConfig>> {
@@ -145,10 +153,10 @@ async fn start_publishing(
     started.await
 }
 
-/// How long a restarted server waits for a leader before it publishes what it has stored.
+/// How long a restarted server waits for a leader before it publishes its stored catalog.
 const LEADERLESS_PUBLISH_DELAY: Duration = Duration::from_secs(3);
 
-/// How often to look whether the catalog is up to date.
+/// How often to check whether the catalog has caught up with the leader.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
@@ -162,12 +170,12 @@ mod tests {
         tokio::time::advance(secs(10)).await;
         contact.record_contact(Instant::now(), &Vote::new_committed(2, 1), None);
         tokio::time::advance(secs(1)).await;
-        // A new leader that no quorum has acknowledged yet.
+        // Simulate a new leader that no quorum has acknowledged yet.
         contact.record_quorum(Duration::MAX);
         assert_eq!(contact.time_since_confirmation(), secs(1));
         tokio::time::advance(secs(3_600)).await;
         contact.record_quorum(secs(1));
-        // It has stepped down, and has not heard its successor.
+        // The server has stepped down, and has had no contact with the new leader.
         tokio::time::advance(secs(1)).await;
         assert_eq!(
             (contact.time_since_confirmation(), contact.time_since_contact()),

@@ -1,4 +1,4 @@
-//! Runs of the consensus that a panic or the disk ends.
+//! Tests how a node handles openraft stopping because of a panic or a disk failure.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::raft::node::tests::{
 };
 use crate::raft::store::to_io_error;
 
-/// Gives the task that applies entries something that panics there.
+/// Triggers a panic in openraft's state machine task.
 async fn panic_in_state_machine(node: &RaftNode) {
     let raft = node.consensus().raft.clone();
     let result = raft.with_state_machine(|_| Box::pin(async { panic!("a bug of the machine") }));
@@ -112,7 +112,7 @@ async fn persistent_consensus_restarts_after_panic() {
         } else {
             node.test_hooks().panic_in_core().await;
         }
-        // Readers go on, and writers wait.
+        // During the restart, reads continue and writes wait.
         assert_eq!(reader.load().keys().count(), 3 + round);
         let key = format!("after{round}");
         while node.propose(&Principal::Agent, kv_set(&key, "1")).await.is_err() {}

@@ -1,4 +1,5 @@
-//! A lost connection to the leader → an election, as soon as the leader's lease allows it.
+//! Starts an election when the connection to the leader is lost, as soon as the leader's lease has
+//! expired.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::request_report;
 use crate::raft::types::Vote;
 
-/// Replaces each leader whose connection breaks.
+/// Attempts a failover each time the connection to the leader is lost.
 pub(super) async fn run_failover(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(lost) = inner.upgrade().map(|inner| Arc::clone(&inner.lost_leader)) else {
@@ -26,7 +27,7 @@ pub(super) async fn run_failover(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Probes the leader, and asks for an election if it does not respond.
+/// Probes the leader, and starts an election if it does not respond.
 async fn fail_over_if_unreachable(
     consensus: &ArcSwap<Consensus>,
     contact: &ContactTracker,
@@ -44,8 +45,11 @@ async fn fail_over_if_unreachable(
     campaign(&consensus.load_full(), contact, vote, last_contact).await;
 }
 
-/// Asks for an election, unless a leader is heard or an election is under way since `vote` and `heard`. Others may have
-/// heard the leader later than this server, and refuse until its lease is over for them too.
+/// Repeatedly triggers an election until a leader makes contact, the vote changes or the election
+/// timeout passes.
+///
+/// Retries are needed because other servers may have heard from the leader more recently, and
+/// refuse to vote until its lease has expired for them too.
 pub(super) async fn campaign(
     consensus: &Consensus,
     contact: &ContactTracker,
@@ -55,7 +59,8 @@ pub(super) async fn campaign(
     let timing = consensus.timing;
     let deadline = Instant::now() + timing.election_timeout_max();
     while Instant::now() < deadline && contact.last_contact() == last_contact {
-        // Once an election is under way, another one would only disturb it.
+        // A changed vote means that an election is under way, which a second one would only
+        // disrupt.
         if consensus.metrics_rx.borrow_watched().vote != vote
             || consensus.raft.trigger().elect(true).await.is_err()
         {
@@ -65,19 +70,19 @@ pub(super) async fn campaign(
     }
 }
 
-/// How long to let other servers go first. Of two candidates openraft prefers the one with the higher number.
+/// Returns how long to wait before campaigning. Voters with higher Raft IDs campaign first, because
+/// openraft prefers them in a tie.
 pub(super) fn election_delay(consensus: &Consensus, local_id: u64) -> Duration {
     let members = consensus.metrics().membership_config;
     let rank = members.voter_ids().filter(|voter| local_id < *voter).count();
     let timing = consensus.timing;
-    // On a slow network, the two questions that an election is.
+    // On a slow network, allow for the two round trips of an election (pre-vote and vote).
     let stagger =
         if 1 < timing.multiplier() { timing.heartbeat_interval() * 2 } else { CANDIDATE_STAGGER };
     stagger * u32::try_from(rank).unwrap_or(u32::MAX)
 }
 
-/// The time between two candidates, in which the first one should win.
+/// The delay between successive candidates, which should be enough for the earlier one to win.
 const CANDIDATE_STAGGER: Duration = Duration::from_millis(15);
 
-/// The time between two questions whether the others would vote.
 const PRE_VOTE_RETRY_INTERVAL: Duration = Duration::from_millis(25);

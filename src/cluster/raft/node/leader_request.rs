@@ -1,9 +1,11 @@
-//! What only the leader can do → done here, or by the server that leads.
+//! Executes requests that only the leader can handle, either locally or by forwarding them.
 //!
-//! An [`LeaderRequest`] is repeated while it certainly was not taken ([`AttemptOutcome`]): no leader was known, the leader could not be
-//! reached, or the server that was asked did not lead. Its caller waits for an election as long as `leader_hold`.
+//! A [`LeaderRequest`] is retried as long as it certainly was not accepted (see
+//! [`AttemptOutcome`]): no leader was known, the leader was unreachable, or the recipient was not
+//! the leader. The caller waits up to `leader_timeout` for an election.
 //!
-//! Read barriers and session renewals are defined here; writes are in `write.rs`, and membership changes in `peers.rs`.
+//! Read barriers and session renewals are defined here. Writes are in `propose.rs`, and membership
+//! changes in `peers.rs`.
 
 use std::time::Duration;
 
@@ -23,37 +25,38 @@ use crate::raft::node::RaftNode;
 use crate::raft::node::lease::VoterRole;
 use crate::raft::types::PeerNode;
 
-/// Something that only the leader can do.
+/// A request that only the leader can execute.
 pub(super) trait LeaderRequest: Serialize + DeserializeOwned + Send + Sync {
-    /// The call that carries it to another server.
+    /// The RPC method used to forward the request to the leader.
     const METHOD: RpcMethod;
-    /// Whether it does no harm to do it twice.
+    /// Whether the request can safely be executed twice.
     const IS_IDEMPOTENT: bool;
     type Result: Serialize + DeserializeOwned + Send;
 
-    /// Does it, where this server leads.
+    /// Executes the request on this server, which is expected to be the leader.
     fn execute(
         &self,
         node: &RaftNode,
     ) -> impl Future<Output = Result<LeaderResponse<Self::Result>, ProposeError>> + Send;
 }
 
-/// What became of an order.
+/// The outcome of a [`LeaderRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum LeaderResponse<T> {
     Done {
-        /// The last log entry that a View must contain to show it.
+        /// The log index that the caller's `View` must reach to reflect the request.
         index: u64,
         result: T,
     },
-    /// Nothing was done: the server that was asked does not lead.
+    /// The request was not executed, because the recipient is not the leader.
     NotLeader,
 }
 
-/// A question for the last log entry that a fresh read must show.
+/// Asks the leader for the log index that a consistent read must wait for.
 #[derive(Serialize, Deserialize)]
 pub(super) struct BarrierRequest {
-    /// Whether a majority has to confirm the leader first; its lease is enough otherwise.
+    /// Whether a quorum must confirm the leadership first. If `false`, the leader's lease is
+    /// enough.
     is_linearizable: bool,
 }
 
@@ -68,9 +71,11 @@ impl LeaderRequest for BarrierRequest {
             return Ok(LeaderResponse::NotLeader);
         }
         let role = VoterRole::from_metrics(&consensus.metrics_rx.borrow_watched(), node.inner.id);
-        // The lease of a leader that was removed binds nobody: the last voter elects itself at once.
+        // A leader that was removed from the voters has no valid lease, because a sole remaining
+        // voter elects itself immediately.
         let has_lease = !self.is_linearizable && role != VoterRole::NonVoter;
-        // On a slow network a lease is over before it is known: then a quorum is asked, as without one.
+        // On a slow network, the lease may expire before its acknowledgement arrives. openraft then
+        // falls back to a quorum check.
         let age_max = if has_lease { LEADER_LEASE } else { Duration::ZERO };
         let confirmed = LinearizerOption::new(Some(age_max), true);
         match consensus.raft.get_read_linearizer(confirmed).await {
@@ -85,7 +90,8 @@ impl LeaderRequest for BarrierRequest {
     }
 }
 
-/// A session that a client renewed. Its timer is in the leader's memory.
+/// Renews a session. The leader must handle it, because session TTL timers exist only in the
+/// leader's memory.
 #[derive(Serialize, Deserialize)]
 pub(super) struct RenewSessionRequest {
     pub(super) session: SessionId,
@@ -97,7 +103,8 @@ impl LeaderRequest for RenewSessionRequest {
     type Result = ();
 
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
-        // A server that only believes that it leads must not say that the session lives on.
+        // Confirm the leadership first, so that a deposed leader cannot report the session as
+        // renewed.
         let outcome = BarrierRequest { is_linearizable: false }.execute(node).await?;
         if let LeaderResponse::Done { .. } = outcome {
             node.inner.renewals.record(self.session);
@@ -107,7 +114,7 @@ impl LeaderRequest for RenewSessionRequest {
 }
 
 impl RaftNode {
-    /// Has the leader do something. The local View shows it when this returns.
+    /// Executes `request` on the leader, and waits until the local `View` reflects the result.
     pub(super) async fn send_to_leader<O: LeaderRequest>(
         &self,
         request: &O,
@@ -125,23 +132,24 @@ impl RaftNode {
         }
         self.inner.health.ensure_writable().map_err(to_unconfirmed_error::<O>)?;
         tracing::warn!(index, "this server is too far behind to show what the leader did");
-        // What was written stays written.
+        // The write has been committed, so it is reported as successful even though the local
+        // `View` lags behind.
         if O::IS_IDEMPOTENT { Err(ProposeError::NoLeader) } else { Ok(result) }
     }
 
-    /// Waits until the published View is fresh enough for a lease read or a linearizable read.
+    /// Waits until the published `View` is recent enough for a lease read or a linearizable read.
     pub(super) async fn confirm_read(&self, is_linearizable: bool) -> Result<(), ProposeError> {
         let inner = &self.inner;
         if inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
-        // A sole voter is its own majority: without it nothing can have been agreed on, so what it published
-        // is the newest there is, even when its disk failed.
+        // Nothing can be committed without a sole voter, so its published catalog is current even
+        // after its disk has failed.
         if self.is_stopped_sole_voter() || (!is_linearizable && inner.holds_lease()) {
             return Ok(());
         }
         match self.send_to_leader(&BarrierRequest { is_linearizable }).await {
-            // The disk may have failed meanwhile.
+            // The disk may have failed while the request was running.
             Err(_) if self.is_stopped_sole_voter() => Ok(()),
             confirmed => confirmed,
         }
@@ -157,7 +165,8 @@ impl RaftNode {
         inner.health.ensure_writable().is_err() && is_sole()
     }
 
-    /// Has the server do it that leads now. Returns the last log entry that a View must contain to show it, and the result.
+    /// Makes one attempt to execute `request` on the current leader. Returns the log index to wait
+    /// for, and the result.
     async fn try_send_to_leader<O: LeaderRequest>(
         &self,
         request: &O,
@@ -182,21 +191,22 @@ impl RaftNode {
         }
     }
 
-    /// Does what another server asks the leader for.
+    /// Executes a leader request that another server forwarded.
     pub(super) async fn handle_forwarded<O: LeaderRequest>(
         &self,
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
         let request: O = self.decode_request(body).await?;
         if self.inner.health.has_failed() {
-            // Its caller waits for the next leader.
+            // Responding with `NotLeader` makes the caller wait for the next leader.
             let not_leader: Result<_, ProposeError> = Ok(LeaderResponse::<O::Result>::NotLeader);
             return Ok(encode(&not_leader));
         }
         Ok(encode(&request.execute(self).await))
     }
 
-    /// Has another server do something.
+    /// Forwards `request` to the leader, and waits for the response for as long as that leader
+    /// stays in contact.
     async fn forward<O: LeaderRequest>(
         &self,
         (leader, node): &(u64, PeerNode),
@@ -208,7 +218,8 @@ impl RaftNode {
         let response = loop {
             match timeout(LEADER_CHECK_INTERVAL, &mut call).await {
                 Ok(response) => break response,
-                // A large command on a slow disk takes long, and the leader is still there.
+                // Keep waiting while the leader is in contact, because a large command can take
+                // long on a slow disk.
                 Err(_elapsed) if self.is_in_contact_with(*leader) => {}
                 Err(_elapsed) => {
                     let (to, reason) = (node.address, "it does not lead any more".to_owned());
@@ -219,14 +230,15 @@ impl RaftNode {
         AttemptOutcome::from_rpc_result(response, O::IS_IDEMPOTENT)
     }
 
-    /// Whether this server follows that leader and has heard it lately.
+    /// Returns whether `leader` is still the leader and has recently contacted this server.
     fn is_in_contact_with(&self, leader: u64) -> bool {
         let (_, current_leader) = self.inner.consensus.load().leadership();
         current_leader == Some(leader)
             && self.inner.contact.time_since_contact() < self.inner.leader_timeout
     }
 
-    /// Waits until the published View contains a log entry, and says whether it does.
+    /// Waits until the published `View` contains the entry at `index`. Returns `false` on timeout
+    /// or failure.
     async fn wait_until_published(&self, index: u64) -> bool {
         if index <= *self.inner.consensus.load().published_index.borrow() {
             return true;
@@ -241,7 +253,7 @@ impl RaftNode {
                 {
                     return true;
                 }
-                // This run of the consensus has ended. The next one shows it.
+                // This openraft instance has stopped. Wait for the next one to publish the entry.
                 tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
             }
             false
@@ -249,39 +261,42 @@ impl RaftNode {
         timeout(self.inner.leader_timeout, reached).await.unwrap_or(false)
     }
 
-    /// Waits for a moment in which there may be a leader again: an election takes less than a second, and who
-    /// is told "no leader" would only come back.
+    /// Waits for a leader change or for the retry interval, and fails once `deadline` has passed.
+    ///
+    /// Waiting is better than failing immediately: an election takes less than a second, and the
+    /// client would retry anyway.
     pub(super) async fn wait_for_leader(&self, deadline: Instant) -> Result<(), ProposeError> {
-        // These change with the leader only. All others change with each question, so that two waits would wake each
-        // other.
+        // Watch `server_metrics`, which change only with the leader. The full metrics change on
+        // every request, so two waiting requests would keep waking each other.
         let mut metrics = self.inner.consensus.load().raft.server_metrics();
-        // A new receiver takes everything for new.
+        // Mark the current value as seen, because a new receiver reports it as changed.
         drop(metrics.borrow_and_update());
         let retry = Instant::now() + LEADER_RETRY_INTERVAL;
-        // A leader whose lease ran out while the process was suspended tells nobody when it holds it again, so
-        // the wait ends by itself too.
+        // The wait needs a timeout: if a leader's lease expired while its process was suspended, no
+        // metrics change signals that it regained the lease.
         let changed = timeout_at(retry.min(deadline), metrics.changed()).await;
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
         if matches!(changed, Ok(Err(_))) {
-            // The consensus has ended; the next run of it begins soon.
+            // openraft has stopped. Sleep until the next retry, since it will restart shortly.
             tokio::time::sleep_until(retry.min(deadline)).await;
         }
         if deadline <= Instant::now() { Err(ProposeError::NoLeader) } else { Ok(()) }
     }
 }
 
-/// What to say of an order that the leader carried out, and that this server cannot show.
+/// Marks `error` as unconfirmed for a non-idempotent request, which the leader may already have
+/// executed.
 fn to_unconfirmed_error<O: LeaderRequest>(error: ProposeError) -> ProposeError {
     if O::IS_IDEMPOTENT { error } else { ProposeError::Unconfirmed(error.to_string()) }
 }
 
-/// How long to wait before another try while nobody is known to lead.
+/// How long to wait before retrying while no leader is known.
 const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
-/// How often to look whether the leader that works on an order still leads.
+/// How often a forwarded request checks that its recipient is still the leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long another server may work on an order, as long as it leads and is heard.
+/// The timeout for a forwarded request whose recipient remains the leader and stays in contact.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(120);

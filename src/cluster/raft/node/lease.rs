@@ -1,7 +1,7 @@
-//! Raft's last metrics → whether a read may be answered at once, and when this server last heard the leader.
+//! Derives the leader's read lease and the time of last contact from openraft's metrics.
 //!
-//! openraft answers such questions in its core, one after the other: two changes of tasks for every read. What it
-//! says of itself after each of its steps is enough to answer most of them here.
+//! Querying openraft's core would serialize reads and cost two task switches each. The metrics that
+//! it publishes after every step are enough for most reads.
 
 use std::time::Duration;
 
@@ -17,9 +17,11 @@ use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, TypeConfig};
 
 impl RaftNodeInner {
-    /// Whether this peer leads, has a lease, and shows all that was agreed on before it led. What it acknowledged
-    /// since then is published first, so what is published is then as fresh as the lease promises. Says no where it
-    /// is not sure: then the consensus itself has to be asked.
+    /// Returns whether this server can serve a lease read from its published `View`.
+    ///
+    /// It must be the leader, hold a valid lease, and have published all entries from earlier
+    /// terms. Entries of its own term are always published before they are acknowledged. If in
+    /// doubt, this returns `false` and the caller must query openraft.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
         self.holds_lease_with(&consensus, &consensus.metrics_rx.borrow_watched())
@@ -34,18 +36,19 @@ impl RaftNodeInner {
         }
         match VoterRole::from_metrics(metrics, self.id) {
             VoterRole::SoleVoter => true,
-            // The moment is that of sending what a quorum answered to, so nobody else was elected since, unless this
-            // server hands over the leadership: its successor need not wait for the end of the lease.
+            // The lease starts when the acknowledged request was sent, so no other leader can be
+            // elected before it expires. The exception is a leadership transfer, whose target does
+            // not wait for the lease.
             VoterRole::OneOfSeveral => {
                 !self.is_transferring_leadership(metrics.current_term)
                     && time_since_quorum_ack(metrics) < LEADER_LEASE
             }
-            // A removed leader hands over by itself.
+            // A leader that was removed from the voters hands over its leadership automatically.
             VoterRole::NonVoter => false,
         }
     }
 
-    /// Whether there is a leader, and whether this server may answer for it: part of every answer to a read.
+    /// Returns the leader and lease status that is attached to every read response.
     pub(super) fn leader_contact(&self) -> LeaderContact {
         let consensus = self.consensus.load();
         let metrics = consensus.metrics_rx.borrow_watched();
@@ -62,13 +65,16 @@ impl RaftNodeInner {
         LeaderContact { has_leader, last_contact, has_lease }
     }
 
-    /// Whether the consensus and the disk work.
+    /// Returns whether openraft is running, the disk has not failed and shutdown has not begun.
     pub(super) fn is_running(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         metrics.running_state.is_ok() && !self.health.has_failed() && !self.is_stopping()
     }
 
-    /// How long ago the catalog was last known to be current. Unlike [`RaftNodeInner::last_contact`], it does not jump when this
-    /// server changes its role: a new leader has no acknowledgement yet, and a deposed one has heard no other leader.
+    /// Returns the time since the catalog was last known to be current.
+    ///
+    /// Unlike [`RaftNodeInner::last_contact`], this does not jump on a role change, when a new
+    /// leader has no quorum acknowledgement yet or a deposed leader has not heard from its
+    /// successor.
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.last_contact(metrics);
         if self.health.has_failed() {
@@ -76,13 +82,14 @@ impl RaftNodeInner {
         }
         let age = last_contact.min(self.contact.time_since_confirmation());
         if self.shedding.is_active() {
-            // Heartbeats still arrive, but the other servers commit entries that this one cannot store.
+            // Count the disk stall as staleness: heartbeats still arrive, but the other servers
+            // commit entries that this one cannot store.
             return age.max(self.health.stalls.longest_stall().unwrap_or_default());
         }
         age
     }
 
-    /// Time since the leader was heard; on the leader, since a quorum of the others was.
+    /// Returns the time since the last contact with the leader or, on the leader, with a quorum.
     pub(super) fn last_contact(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         if let Some(since) = self.health.time_since_failure() {
             return since;
@@ -95,33 +102,32 @@ impl RaftNodeInner {
     }
 }
 
-/// Whether a leader that publishes everything up to `shown` shows all that was agreed on before it led. One that has just
-/// started may have applied more than it publishes yet.
+/// Returns whether the last applied entry is from the current term and has been published, which
+/// implies that all earlier terms are published too. A newly started leader may have applied more
+/// than it has published.
 fn has_published_current_term(metrics: &RaftMetrics<TypeConfig>, published_index: u64) -> bool {
     let is_published =
         |id: LogId| id.leader_id.term == metrics.current_term && id.index <= published_index;
     metrics.last_applied.is_some_and(is_published)
 }
 
-/// Time since a leader sent what a quorum answered.
+/// Returns the time since the leader sent the last request that a quorum acknowledged.
 fn time_since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Duration {
     let acked = metrics.last_quorum_acked.map(SerdeInstant::into_inner);
     acked.map_or(Duration::MAX, |acked| acked.elapsed())
 }
 
-/// Who votes, seen from one server.
+/// A server's position among the cluster's voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum VoterRole {
-    /// Nobody else.
     SoleVoter,
-    /// This server and others.
     OneOfSeveral,
-    /// Only others, or nobody.
     NonVoter,
 }
 
 impl VoterRole {
-    /// Asked for every read: openraft's own list of voters is made anew each time.
+    /// Determines the role of server `id`. This runs on every read, so it avoids openraft's
+    /// `voter_ids`, which builds a new list each time.
     pub(super) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
         let voters = || metrics.membership_config.get_joint_config().iter().flatten();
         match (voters().any(|voter| *voter == id), voters().all(|voter| *voter == id)) {

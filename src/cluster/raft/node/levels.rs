@@ -1,6 +1,7 @@
-//! Keeps commands out of the log that one of the servers could not apply.
+//! Keeps commands out of the log unless every server can apply them.
 //!
-//! Both the server that receives a write and the leader check it, because a leader of version 0.1.0 does not.
+//! Both the server that receives a write and the leader perform this check, because a leader of
+//! version 0.1.0 does not.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,17 +16,19 @@ use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
 use crate::raft::network::PeerNetwork;
 use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 
-/// The level that each other server last reported, by its Raft ID; `None` if it was asked and has never answered.
+/// The command level that each peer last reported, by Raft ID. `None` means that the peer was
+/// queried but has never responded.
 #[derive(Default)]
 pub(super) struct PeerCommandLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
 
 impl PeerCommandLevels {
-    /// Whether the server was asked for its level, with or without success.
+    /// Returns whether the server has been queried for its command level, successfully or not.
     pub(super) fn was_queried(&self, id: u64) -> bool {
         lock(&self.0).contains_key(&id)
     }
 
-    /// Records the result of a request for a server's level, and drops the levels of servers that are not in `members`.
+    /// Records the result of querying a server's command level, and drops the levels of servers
+    /// that are not in `members`.
     pub(super) fn record(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
         let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
@@ -33,7 +36,7 @@ impl PeerCommandLevels {
         *stored = level.or(*stored);
     }
 
-    /// Downgrades the proposal to the lowest level among `servers`, if necessary.
+    /// Downgrades the command to the lowest level that `servers` support, if necessary.
     pub(super) fn downgrade_for<'a>(
         &self,
         encoded: EncodedCommand,
@@ -47,7 +50,8 @@ impl PeerCommandLevels {
     }
 }
 
-/// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.
+/// Infers the command level of a 0.1.0 server, which does not report one. Only builds with dynamic
+/// zones have the `Diagnostics` RPC method.
 pub(super) async fn probe_command_level(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
@@ -76,15 +80,16 @@ fn downgrade_to_lowest_level<'a>(
     }
 }
 
-/// Uses an existing variant, so that older agents can decode the error.
+/// Builds the error for a command that `server` does not support. It reuses an existing variant so
+/// that older agents can decode it.
 pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
     ProposeError::Peers(format!(
         "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
     ))
 }
 
-/// The level assumed for a server that has not answered since this one started. A lower one would stop zone updates and
-/// restores whenever one server is down.
+/// The command level assumed for a server that has not responded since this one started. A lower
+/// level would block zone updates and restores whenever a server is down.
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,7 +113,8 @@ mod tests {
         }))
     }
 
-    /// Proposes an update with an uppercase name while `n2` is current and `n3` has `level`.
+    /// Downgrades a zone update with an uppercase name, for a cluster in which `n2` is current and
+    /// `n3` has `level`.
     fn downgrade_update(level: Option<CommandLevel>) -> Result<Command, String> {
         let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
         let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];

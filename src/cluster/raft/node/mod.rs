@@ -1,5 +1,5 @@
-//! RaftOptions → a running member: opens log and mirror, founds a cluster where it may, proposes, confirms reads,
-//! stops in order.
+//! Implements a Raft node, which opens storage, bootstraps a cluster, proposes commands, confirms
+//! reads and shuts down cleanly.
 
 mod start;
 
@@ -84,108 +84,107 @@ use crate::raft::stall::with_disk_timeout;
 use crate::raft::telemetry::record_consistent_read;
 use crate::raft::types::{LogId, PeerNode, TypeConfig};
 
-/// What a server needs to take part.
+/// The configuration for starting a Raft node.
 pub struct RaftOptions {
-    /// Where log and mirror are kept; nothing is kept on disk without it (`-dev`).
+    /// The directory for the log and the catalog, or `None` to keep both in memory (`-dev`).
     pub data_dir: Option<DataDir>,
     pub node: NodeName,
-    /// The way to the other servers.
     pub transport: Arc<dyn RpcTransport>,
-    /// Where the RPC of this server is reached.
+    /// The RPC address at which other servers reach this one.
     pub address: SocketAddr,
-    /// Whether it may found a cluster of its own.
+    /// Whether this server may bootstrap a single-server cluster.
     pub bootstrap: bool,
-    /// How long a write or a read waits for a leader before it is refused.
+    /// How long a write or read waits for a leader before it fails.
     pub leader_timeout: Duration,
-    /// How many times as long as on a fast network heartbeats and elections take at least, from 1 to 10. On slow networks
-    /// and disks they take longer by themselves.
+    /// The minimum multiplier for heartbeat and election timeouts, from 1 to 10. It is raised
+    /// automatically on slow networks and disks.
     pub multiplier_min: u32,
-    /// Says the moment, which commands are stamped with.
+    /// The clock used to timestamp commands.
     pub clock: fn() -> Now,
 }
 
-/// A running member; clones are the same one.
+/// A cloneable handle to a running Raft node.
 #[derive(Clone)]
 pub struct RaftNode {
-    /// What all clones share.
     inner: Arc<RaftNodeInner>,
 }
 
 struct RaftNodeInner {
-    /// The number of this peer.
+    /// This server's Raft ID.
     id: u64,
-    /// Its name, and where its RPC is reached.
     local_node: PeerNode,
-    /// Whether it may found a cluster of its own.
+    /// Whether this server may bootstrap a single-server cluster.
     bootstrap: bool,
-    /// The way to the other servers.
     network: PeerNetwork,
-    /// The consensus as it runs now: a bug ends it, and another one takes its place.
+    /// The current openraft instance, which is replaced when it restarts, for example after a
+    /// panic.
     consensus: ArcSwap<Consensus>,
-    /// Held while that happens, and by the stop.
+    /// Held while openraft restarts, and during shutdown.
     restart_lock: tokio::sync::Mutex<()>,
     contact: ContactTracker,
-    /// Wakes whoever looks for a leader whose connection broke.
+    /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
     bootstrapper: ClusterBootstrapper,
-    /// Held while the servers are changed.
+    /// Held for the duration of a membership change.
     membership_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The last term in which this server gave up the leadership.
+    /// The last term in which this server started a leadership transfer.
     transfer_term: AtomicU64,
     snapshots: SnapshotReceiver,
     monitor: PeerMonitor,
     publisher: Arc<ViewPublisher>,
-    /// Whether the disk can be written to.
     health: Arc<DiskHealth>,
     shedding: LoadShedding,
-    /// The data dir, until it is unlocked.
+    /// Keeps the data dir locked until shutdown takes it.
     data_dir: Mutex<Option<DataDir>>,
-    /// Whether there is one, from which the consensus can start again.
+    /// Whether there is a data dir from which openraft can restart.
     is_on_disk: bool,
-    /// Bytes that may be proposed at one time.
+    /// Limits the total size of the commands in flight, with one permit per byte.
     command_permits: Arc<Semaphore>,
-    /// Whether nothing is accepted any more.
+    /// Set when shutdown begins. New requests are then rejected.
     is_stopping: AtomicBool,
-    /// How long a write or a read waits for a leader.
+    /// How long a write or read waits for a leader.
     leader_timeout: Duration,
     clock: fn() -> Now,
-    /// Sessions that were renewed while this server leads.
+    /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,
-    /// What runs until the stop.
+    /// Background tasks that run until shutdown.
     tasks: Mutex<JoinSet<()>>,
-    /// Cancelled once the consensus works no more, and cannot start again in this process.
+    /// Cancelled once openraft has stopped and cannot be restarted in this process.
     terminated: CancellationToken,
 }
 
 impl RaftNode {
-    /// The number of this peer.
+    /// Returns this server's Raft ID.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.inner.id
     }
 
-    /// The ID of this server's cluster, once it has one.
+    /// Returns the cluster ID, or `None` if this server has not joined a cluster yet.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         self.inner.network.cluster.id()
     }
 
-    /// Why this server has stopped applying the log, if it has.
+    /// Returns the error that has stopped this server from applying the log, if any.
     #[must_use]
     pub fn storage_error(&self) -> Option<ProposeError> {
         self.inner.health.write_error()
     }
 
-    /// Whether there is room on the disk for writes.
+    /// Returns whether the disk has enough free space to accept writes.
     #[must_use]
     pub fn has_free_space(&self) -> bool {
         self.inner.health.has_free_space(0)
     }
 
-    /// Says where servers are now, as the gossip knows it. Servers that all moved could not find each other by the
-    /// addresses in their log. A server that is not named is where it was last, and else where the log says.
+    /// Updates the server addresses from gossip.
+    ///
+    /// Without this, servers that all changed their addresses could not find each other. A server
+    /// missing from `servers` keeps its last known address, or else the one in the Raft membership.
     pub fn update_peer_addresses(&self, servers: &[RaftPeer]) {
-        // Two machines state one number where one is a copy of the other: the log says which of them is meant.
+        // A cloned machine advertises the same Raft ID as its original. Ignore duplicate IDs, and
+        // keep using the address already known.
         let is_unique = |server: &&RaftPeer| {
             let same_id = servers.iter().filter(|other| other.id == server.id);
             same_id.count() == 1
@@ -198,19 +197,23 @@ impl RaftNode {
         });
     }
 
-    /// Begins a cluster of these servers, which are all that the gossip knows, this one among them. Those that know for
-    /// how many to wait call this, and again whenever the gossip changes or it failed. The first in the list founds the
-    /// cluster, the others are then part of it. Does nothing on a server that belongs to a cluster.
+    /// Bootstraps a cluster from `servers`, the complete list of servers known through gossip,
+    /// including this one.
+    ///
+    /// A server with `bootstrap_expect` calls this, and calls it again after a failure or a gossip
+    /// change. The first server in the list initializes the cluster with the others as members.
+    /// Does nothing if this server already belongs to a cluster.
     ///
     /// # Errors
-    /// [`ProposeError::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
-    /// cluster's leader has to add this server.
+    /// Returns [`ProposeError::Peers`] if another server declines, for example because it already
+    /// belongs to a cluster. That cluster's leader must then add this server.
     pub async fn bootstrap_cluster(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeError> {
         self.inner.bootstrapper.bootstrap(&self.inner.consensus, servers).await
     }
 
-    /// Says that the connection to a server broke. If that server led and cannot be reached again, this one asks for an
-    /// election when the leader's lease is over, without waiting for the silence that starts one otherwise.
+    /// Handles a lost connection to server `id`. If that server is the leader and stays
+    /// unreachable, this server starts an election as soon as the leader's lease expires, without
+    /// waiting for the election timeout.
     pub fn on_connection_lost(&self, id: u64) {
         let leader = self.inner.consensus.load().remote_leader(self.inner.id);
         if leader.is_some_and(|(leader, _)| leader == id) {
@@ -218,23 +221,24 @@ impl RaftNode {
         }
     }
 
-    /// Whether client agents should use another server: the disk of this one is stalled or has failed, and that of another
-    /// voter works.
+    /// Subscribes to whether client agents should switch to another server. The value is `true`
+    /// while this server's disk is stalled or has failed and another voter is healthy.
     #[must_use]
     pub fn subscribe_shedding(&self) -> watch::Receiver<bool> {
         self.inner.shedding.subscribe()
     }
 
-    /// Sessions that are renewed while this server leads, for its timers.
+    /// Returns the sessions renewed on this leader, which its session TTL timers consume.
     #[must_use]
     pub fn renewals(&self) -> SessionRenewals {
         self.inner.renewals.clone()
     }
 
-    /// Stops in order: everything acknowledged is on disk afterwards, and the data dir is unlocked.
+    /// Stops the node cleanly, flushing all acknowledged writes to disk and unlocking the data dir.
     ///
     /// # Errors
-    /// [`RaftNodeError`], where the mirror could not be written or the disk hangs; the log still has everything.
+    /// Returns an error if the catalog cannot be written or the disk hangs. The log still contains
+    /// all acknowledged writes.
     pub async fn shutdown(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
@@ -243,7 +247,8 @@ impl RaftNode {
             let _guard = inner.restart_lock.lock().await;
             lock(&inner.tasks).abort_all();
             let closed = self.consensus().stop().await;
-            // Not after a timeout: a thread may still write there.
+            // This is not reached after a timeout: the data dir then stays locked, because a thread
+            // may still be writing to it.
             drop(lock(&inner.data_dir).take());
             closed
         });
@@ -252,7 +257,7 @@ impl RaftNode {
         closed.map_err(|source| RaftNodeError::MirrorWrite { path, source })
     }
 
-    /// Opens the server's private state to a test.
+    /// Returns hooks that expose the node's internal state to tests.
     #[must_use]
     pub fn test_hooks(&self) -> RaftTestHooks<'_> {
         RaftTestHooks(self)
@@ -296,7 +301,7 @@ impl RaftNode {
         }
     }
 
-    /// What this server says of itself when another asks.
+    /// Builds the status report that this server sends to peers that poll it.
     fn local_report(&self) -> PeerReport {
         let multiplier = self.inner.monitor.local_timing(&self.consensus()).multiplier();
         let report = self.collect_status().local_report(self.inner.id);
@@ -314,25 +319,24 @@ impl RaftNode {
 }
 
 impl RaftNodeInner {
-    /// Whether nothing is accepted any more.
     fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Whether the consensus starts again by itself.
+    /// Returns whether openraft can be restarted without restarting the agent.
     fn can_restart(&self) -> bool {
         self.is_on_disk
             && !self.is_stopping()
             && self.health.recovery() != Some(DiskRecovery::Restart)
     }
 
-    /// Whether the consensus has ended and is about to start again.
+    /// Returns whether openraft has stopped and is about to be restarted.
     fn is_restarting(&self) -> bool {
         let has_ended = self.consensus.load().stopped.is_cancelled();
         has_ended && !self.terminated.is_cancelled() && !self.health.has_failed()
     }
 
-    /// Whether this server has given up the leadership of this term.
+    /// Returns whether this server started a leadership transfer in `term`.
     fn is_transferring_leadership(&self, term: u64) -> bool {
         self.transfer_term.load(Ordering::Acquire) == term
     }
@@ -383,7 +387,7 @@ fn to_raft_peer(id: u64, node: &PeerNode, is_voter: bool) -> RaftPeer {
     RaftPeer { id, node: node.name.clone(), address: node.address, is_voter }
 }
 
-/// The budget of bytes that may be proposed at one time.
+/// Creates the semaphore that limits the total size of the commands in flight.
 fn new_command_permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(PROPOSED_BYTES_MAX))
 }

@@ -20,14 +20,15 @@ use crate::raft::node::levels::{PeerCommandLevels, outdated_server_error, probe_
 use crate::raft::node::timing::TimingEstimator;
 use crate::raft::types::EncodedCommand;
 
-/// This server's knowledge of the other servers.
+/// Caches the status of the other servers.
 ///
-/// The async methods take the [`ArcSwap`], because the consensus may restart while they wait for a reply.
+/// The async methods take the [`ArcSwap`], because openraft may restart while they wait for a
+/// response.
 pub(super) struct PeerMonitor {
-    /// The name of this server.
+    /// This server's node name.
     name: NodeName,
     network: PeerNetwork,
-    /// The latest report of each other server and when it arrived, sorted by Raft ID.
+    /// The latest report from each peer with its arrival time, sorted by Raft ID.
     reports: Mutex<Vec<(PeerReport, Instant)>>,
     levels: PeerCommandLevels,
     timing: TimingEstimator,
@@ -61,19 +62,19 @@ impl PeerMonitor {
         reports.sort_by_key(|(report, _)| report.id);
     }
 
-    /// The reports that have not expired, sorted by Raft ID.
+    /// Returns the peer reports that have not expired, sorted by Raft ID.
     pub(super) fn reports(&self) -> Vec<PeerReport> {
         let reports = lock(&self.reports);
         let fresh = reports.iter().filter(|(_, at)| at.elapsed() < REPORT_AGE_MAX);
         fresh.map(|(report, _)| report.clone()).collect()
     }
 
-    /// The pace that this server needs.
+    /// Returns the timing that this server's network and disk latency requires.
     pub(super) fn local_timing(&self, consensus: &Consensus) -> RaftTiming {
         self.timing.estimate(consensus)
     }
 
-    /// The pace that all voters need.
+    /// Returns the slowest timing that this server or any voter requires.
     pub(super) fn cluster_timing(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
         let reports = lock(&self.reports);
@@ -84,10 +85,10 @@ impl PeerMonitor {
         others.map_or(local, |others| local.max(others))
     }
 
-    /// The proposal in a form that every server supports.
+    /// Converts the command to a form that every server supports.
     ///
     /// # Errors
-    /// [`ProposeError::Peers`] with the name of the oldest server, if there is no such form.
+    /// Returns [`ProposeError::Peers`], naming the oldest server, if there is no such form.
     pub(super) async fn downgrade_for_peers(
         &self,
         consensus: &ArcSwap<Consensus>,
@@ -101,7 +102,8 @@ impl PeerMonitor {
         }
         let members = consensus.load().metrics().membership_config;
         let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
-        // The periodic reports have not covered a server that has just been added, or any server of a new cluster.
+        // Query any server that the periodic poll has not reached yet, such as a newly added server
+        // or the members of a new cluster.
         let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
         let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
@@ -131,7 +133,6 @@ impl PeerMonitor {
     }
 }
 
-/// The request for a [`PeerReport`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ReportRequest {}
 
@@ -143,8 +144,7 @@ pub(super) async fn request_report(
     network.call(server, (RpcMethod::Progress, timeout), ReportRequest {}).await
 }
 
-/// How long an answer may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an answer counts.
+/// How long a cached peer report stays valid.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);

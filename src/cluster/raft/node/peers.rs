@@ -1,4 +1,5 @@
-//! Who belongs to the cluster and who leads it, changed by an operator or by autopilot.
+//! Implements membership changes and leadership transfers, as requested by an operator or by
+//! autopilot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::raft::node::monitor::request_report;
 use crate::raft::node::shedding::choose_successor;
 use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
-/// A change of the servers.
+/// A request to change the cluster membership or to transfer the leadership.
 #[derive(Serialize, Deserialize)]
 pub(super) struct PeerChangeRequest(pub(super) PeerChange);
 
@@ -49,10 +50,12 @@ impl LeaderRequest for PeerChangeRequest {
 type MembershipChange = ChangeMembers<u64, PeerNode>;
 
 impl RaftNode {
-    /// Asks a server that is about to be added whether it can belong to this cluster. One that cannot be reached can.
+    /// Checks whether a server may be added to this cluster. An unreachable server passes the
+    /// check.
     ///
     /// # Errors
-    /// Why it cannot, for people: it belongs to another cluster, or has another number now.
+    /// Returns a human-readable reason if the server belongs to another cluster or its Raft ID has
+    /// changed.
     pub async fn check_can_join(&self, peer: &RaftPeer) -> Result<(), String> {
         match request_report(&self.inner.network, (peer.id, peer.address), JOIN_CHECK_TIMEOUT).await
         {
@@ -61,7 +64,7 @@ impl RaftNode {
         }
     }
 
-    /// Adds a server that does not vote, or notes a new name or address of one that is there.
+    /// Adds a server as a non-voter, or updates the name and address of an existing member.
     async fn add_peer(&self, peer: &RaftPeer) -> Result<LeaderResponse<()>, ProposeError> {
         let node = PeerNode { name: peer.node.clone(), address: peer.address };
         let existing = self.metrics().membership_config.get_node(&peer.id).cloned();
@@ -80,7 +83,8 @@ impl RaftNode {
         self.change_membership(MembershipChange::RemoveNodes(BTreeSet::from([id])), false).await
     }
 
-    /// Takes the vote from a server, which stays in the cluster or leaves it.
+    /// Removes a server from the voters. It stays in the cluster as a non-voter if
+    /// `retain_as_learner` is set.
     async fn remove_voter(
         &self,
         id: u64,
@@ -98,7 +102,7 @@ impl RaftNode {
         .await
     }
 
-    /// Changes the servers, after the change before has ended.
+    /// Applies a membership change, after waiting for any earlier change to finish.
     async fn change_membership(
         &self,
         change: MembershipChange,
@@ -106,7 +110,7 @@ impl RaftNode {
     ) -> Result<LeaderResponse<()>, ProposeError> {
         let consensus = self.inner.consensus.load_full();
         let _guard = self.inner.membership_lock.lock().await;
-        // A leader that was removed stays in office for a moment. The change is left to its successor.
+        // A removed leader keeps its role briefly. Leave the membership change to its successor.
         if self.metrics().membership_config.get_node(&self.inner.id).is_none() {
             return Ok(LeaderResponse::NotLeader);
         }
@@ -131,11 +135,13 @@ impl RaftNode {
         }
     }
 
-    /// Transfers the leadership, if this server has it and the others can do without it. Returns whether it tried.
+    /// Transfers the leadership if this server is the leader and the other voters form a healthy
+    /// quorum. Returns whether a transfer was attempted.
     pub(super) async fn shed_leadership(&self, time_limit: Duration) -> bool {
         let Some(successor) = choose_successor(&self.collect_status()) else { return false };
         tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
-        // openraft may be blocked on the disk. Then its heartbeats stop, and the others hold an election.
+        // The transfer times out if openraft is blocked on the disk. Its heartbeats then stop too,
+        // so the other servers hold an election.
         let _ = timeout(time_limit, self.transfer_leadership(Some(successor))).await;
         true
     }
@@ -147,7 +153,7 @@ impl RaftNode {
         let inner = &self.inner;
         let cluster = self.collect_status();
         let others = cluster.peers.iter().filter(|peer| peer.is_voter && peer.id != inner.id);
-        // The one that has most of the log takes over first.
+        // Prefer the voter with the longest log as the new leader.
         let last_log = |peer: &&RaftPeer| {
             let report = cluster.reports.iter().find(|report| report.id == peer.id);
             report.map(|report| report.last_log)
@@ -165,7 +171,7 @@ impl RaftNode {
             return Err(ProposeError::Peers(format!("failed to transfer leadership: {message}")));
         };
         let consensus = inner.consensus.load_full();
-        // From now on the other one may lead before this one's lease is over.
+        // Give up the read lease, because the target may become leader before it expires.
         inner.transfer_term.store(cluster.term, Ordering::Release);
         let triggered = consensus.raft.trigger().transfer_leader(target.id).await;
         triggered.map_err(|error| restart_required_error(&error.to_string()))?;
@@ -188,8 +194,8 @@ impl RaftNode {
     }
 }
 
-/// Ends a change of the servers that an earlier leader did not end: until then, two majorities have to agree on every
-/// write.
+/// Completes membership changes that an earlier leader left in joint consensus, in which every
+/// write needs two quorums.
 pub(super) async fn finish_joint_consensus(raft: Raft, membership_lock: Arc<Mutex<()>>) {
     let mut ticks = tokio::time::interval(JOINT_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -204,7 +210,7 @@ pub(super) async fn finish_joint_consensus(raft: Raft, membership_lock: Arc<Mute
         if !is_unfinished {
             continue;
         }
-        // Held while this leader makes a change of its own.
+        // If the lock is held, this leader's own membership change is still in progress.
         let Ok(_guard) = membership_lock.try_lock() else { continue };
         let no_change = ChangeMembers::<u64, PeerNode>::AddVoterIds(BTreeSet::new());
         match raft.change_membership(no_change, false).await {
@@ -219,11 +225,12 @@ pub(super) async fn finish_joint_consensus(raft: Raft, membership_lock: Arc<Mute
     }
 }
 
-/// How long a server may take to say whether it can belong to this cluster.
+/// The timeout for asking a server whether it can join this cluster.
 const JOIN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a successor may take. openraft lets this server lead no more in any case: later, silence starts an election.
+/// How long to wait for the target of a leadership transfer to take over. openraft stops leading in
+/// any case, so a failed transfer ends in a regular election.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often to look for a change that was not ended.
+/// How often to check for a membership change that was left in joint consensus.
 const JOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);

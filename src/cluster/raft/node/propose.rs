@@ -1,4 +1,4 @@
-//! Command → Reply, once it is agreed on, applied and published.
+//! Proposes a command, and returns its reply once it is committed, applied and published.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::raft::responder::{CommandResponder, ResponseReceiver};
 use crate::raft::telemetry::record_propose_time;
 use crate::raft::types::{EncodedCommand, TypeConfig};
 
-/// A command, and who asks for it.
+/// A request to commit a command on behalf of a principal.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CommandRequest {
-    /// So that the leader can decide whether to allow it. Today the server that a client asks has vetted the command with
-    /// the same tokens.
+    /// Included so that the leader can authorize the command. Currently the server that receives
+    /// the client's request does that, using the same tokens.
     principal: Principal,
     #[serde(rename = "proposal")]
     command: EncodedCommand,
@@ -33,7 +33,7 @@ pub(super) struct CommandRequest {
 
 impl LeaderRequest for CommandRequest {
     const METHOD: RpcMethod = RpcMethod::Propose;
-    // Another client may have overwritten the value meanwhile.
+    // Repeating a write could overwrite a value that another client has written in the meantime.
     const IS_IDEMPOTENT: bool = false;
     type Result = Reply;
 
@@ -67,7 +67,7 @@ impl RaftNode {
         if self.inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
-        // Without its disk this server could not show what it has written.
+        // With a failed disk, this server could not apply the write and show it to later reads.
         self.inner.health.ensure_writable()?;
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
@@ -76,7 +76,7 @@ impl RaftNode {
             .await
     }
 
-    /// Has a command agreed on once there is room for it.
+    /// Commits a command once it fits within the in-flight limit and the free disk space.
     async fn admit_command(
         &self,
         encoded: &EncodedCommand,
@@ -88,23 +88,26 @@ impl RaftNode {
             return Ok(LeaderResponse::NotLeader);
         }
         if let Command::Restore(_) = encoded.command() {
-            // What was set aside is written once more, beside what it replaces.
+            // A restore writes the staged backup to disk again, alongside the catalog that it
+            // replaces.
             let state = consensus.mirror_writer.latest_replica();
             inner.health.ensure_free_space(
                 state.catalog.staged_restore().map_or(0, |staged| staged.size_bytes()),
             )?;
         }
-        // COMMAND_BYTES_MAX is below the budget, so one command always fits.
+        // `COMMAND_BYTES_MAX` is below the semaphore's capacity, so a single command always fits.
         let size = u32::try_from(encoded.bytes().len()).unwrap_or(u32::MAX);
         let permits = Arc::clone(&inner.command_permits);
         let permit =
             permits.acquire_many_owned(size).await.map_err(|_closed| ProposeError::Stopping)?;
-        // After the wait for the budget: who waited long must find room now.
+        // Check the disk space after acquiring the permits, because it may have run out during a
+        // long wait.
         inner.health.reserve_space(encoded.bytes().len())?;
         self.commit_command(&consensus, encoded.with_timestamp((inner.clock)()), permit).await
     }
 
-    /// Has a command agreed on and applied. Who asked may go away meanwhile.
+    /// Submits a command to openraft, and waits until it is committed and applied. Cancelling the
+    /// caller does not cancel the command.
     async fn commit_command(
         &self,
         consensus: &Consensus,
@@ -125,9 +128,9 @@ impl RaftNode {
                 Ok(LeaderResponse::Done { index: written.log_id.index, result: written.data })
             }
             Err(ClientWriteError::ForwardToLeader(_)) => Ok(LeaderResponse::NotLeader),
-            // The next leader may have it in its log.
+            // The outcome is unknown, because the next leader may still have the entry in its log.
             Err(ClientWriteError::LogEntryDiscarded(_)) => Err(ProposeError::Unknown),
-            // These concern changes of the servers only.
+            // These errors occur only for membership changes.
             Err(
                 ClientWriteError::PreconditionFailed(_)
                 | ClientWriteError::ChangeMembershipError(_),
@@ -135,8 +138,8 @@ impl RaftNode {
         }
     }
 
-    /// Waits for a result, which openraft keeps back for as long as too few servers answer. Nothing, where the consensus
-    /// ended meanwhile.
+    /// Waits for a command's result, which openraft withholds for as long as there is no quorum.
+    /// Returns `None` if openraft stopped in the meantime.
     async fn wait_for_commit(
         &self,
         consensus: &Consensus,
@@ -146,21 +149,22 @@ impl RaftNode {
             match timeout(self.inner.leader_timeout, &mut response).await {
                 Ok(Ok((written, _permit))) => return Ok(Some(written)),
                 Ok(Err(_dropped)) => return Ok(None),
-                // The disk is slow, and has a time limit of its own.
+                // With a quorum, the delay is caused by a slow disk, which has its own timeout.
                 Err(_elapsed) if self.has_quorum(consensus) => {}
                 Err(_elapsed) => return Err(ProposeError::Unknown),
             }
         }
     }
 
-    /// Whether this server leads, and a quorum answered it lately.
+    /// Returns whether this server is the leader and a quorum has responded recently.
     pub(super) fn has_quorum(&self, consensus: &Consensus) -> bool {
         let metrics = consensus.metrics_rx.borrow_watched();
         metrics.state == ServerState::Leader
             && self.inner.last_contact(&metrics) < self.inner.leader_timeout
     }
 
-    /// Why nobody said what became of a command. Other servers may have got it, and the disk may have kept it.
+    /// Builds the error for a command that openraft dropped without a result. The outcome is
+    /// uncertain, because the command may have been replicated or persisted.
     async fn dropped_command_error(&self, consensus: &Consensus) -> ProposeError {
         let error = match consensus.raft.with_raft_state(|_| ()).await {
             Err(fatal) => self.fatal_to_error(&fatal),
@@ -177,14 +181,14 @@ impl RaftNode {
         }
     }
 
-    /// Why the consensus stopped, for a caller whose request it never got.
+    /// Converts a fatal openraft error into the error for a request that openraft never received.
     pub(super) fn fatal_to_error(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
         if self.inner.is_stopping() {
             return ProposeError::Stopping;
         }
         match self.inner.health.write_error() {
             Some(storage_error) => storage_error,
-            // It starts again, and only then knows what it had written.
+            // openraft will restart, and the outcome of its last writes is unknown until then.
             None if self.inner.can_restart() => ProposeError::Unknown,
             None => restart_required_error(&format!("the consensus stopped ({fatal})")),
         }

@@ -1,4 +1,4 @@
-//! A backup restored through the log: on disk, over kills, and from a longer log.
+//! Tests restoring a backup through the log, including crashes and backups with a higher revision.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use lictor_state::publish::ViewReader;
 use crate::raft::RaftNode;
 use crate::raft::node::tests::{copy_dir, kv_set, start_node, write_keys};
 
-/// A backup of a server that had done this much more than any here.
+/// Returns a backup that contains the key `saved` and has revision `index`.
 async fn backup_at_revision(index: u64) -> Vec<u8> {
     let (node, reader) = start_node(None).await;
     node.propose(&Principal::Agent, kv_set("saved", "1")).await.unwrap();
@@ -46,7 +46,7 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
     }
 }
 
-/// Writes one more key; its revision.
+/// Writes the key `next` and returns its revision.
 async fn write_next_key(node: &RaftNode, reader: &ViewReader) -> Revision {
     let value = format!("{}", reader.load().revision());
     let Reply::Done(revision) =
@@ -62,7 +62,7 @@ fn keys(view: &View) -> Vec<String> {
     view.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
 }
 
-/// The data dir as a kill at this moment leaves it, started again.
+/// Starts a node from a copy of a live data dir, which simulates a restart after `kill -9`.
 async fn start_copy(dir: &Path) -> (tempfile::TempDir, RaftNode, ViewReader) {
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir, copy.path());
@@ -79,7 +79,8 @@ async fn restore_and_revisions_survive_crashes() {
     let part_count = stage_backup(&node, &bytes).await;
     assert!(1 < part_count);
 
-    // Killed before the last word: everything is as it was, and the restore can be ended.
+    // After a crash before the final `Restore` command, the old data is intact and the restore can
+    // still be completed.
     let (_copy, other, other_reader) = start_copy(dir.path()).await;
     assert_eq!(keys(&other_reader.load()), ["k0", "k1", "k2"]);
     assert!(Revision(5_000) < restore(&other, part_count).await);
@@ -92,7 +93,7 @@ async fn restore_and_revisions_survive_crashes() {
     assert!(reader.load().staged_restore().is_none());
     assert_eq!(write_next_key(&node, &reader).await, Revision(5_002));
 
-    // Killed afterwards, twice: the numbers go on.
+    // Revisions keep increasing across two crashes after the restore.
     let (copy, other, other_reader) = start_copy(dir.path()).await;
     assert_eq!(keys(&other_reader.load()), ["next", "saved"]);
     let after = write_next_key(&other, &other_reader).await;

@@ -1,8 +1,9 @@
-//! Entries of the log → forgotten, once the saved state contains them and no other server is likely to need them.
+//! Purges log entries once they are in the on-disk catalog and no other server is likely to need
+//! them.
 //!
-//! A server that lacks forgotten entries has to be sent the whole state. While that takes its time others go on
-//! writing, so the log keeps what follows that state; otherwise the next state would be due before the first has
-//! arrived.
+//! A server that needs purged entries must be sent a snapshot. Writes continue during the transfer,
+//! so the log retains the entries after that snapshot. Otherwise the server would need another
+//! snapshot before the first had arrived.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,19 +16,22 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::types::{Raft, TypeConfig};
 
-/// By server, the last entry in the state that it is sent.
+/// Maps the Raft ID of each server that is receiving a snapshot to the last log index in that
+/// snapshot.
 pub(in crate::raft) type SnapshotTransfers = Mutex<BTreeMap<u64, u64>>;
 
-/// Up to where the log could be forgotten, for each reason to do so or not.
+/// The log indexes that determine how far the log is purged.
 #[derive(Clone, Copy, Debug, Default)]
 struct PurgeBounds {
-    /// The saved state contains everything up to here.
+    /// The last entry in the on-disk catalog. Later entries are never purged.
     snapshot: u64,
-    /// Behind this are so many bytes that a server which restarts finds what it missed.
+    /// Entries after this index are retained, so that a restarting server can catch up from the
+    /// log.
     tail: Option<u64>,
-    /// Every other server has everything up to here, or is being sent it.
+    /// The last entry that every other server has, or is receiving in a snapshot.
     followers: Option<u64>,
-    /// Behind this are more bytes than are kept for anybody.
+    /// Entries up to this index exceed the retention size limit, and are purged even if a follower
+    /// needs them.
     limit: Option<u64>,
 }
 
@@ -38,7 +42,7 @@ impl PurgeBounds {
     }
 }
 
-/// Has openraft forget entries, for as long as it is polled.
+/// Purges the log after each snapshot. Runs until it is dropped or openraft stops.
 pub(super) async fn run_log_purger(
     raft: Raft,
     mirror_writer: Arc<MirrorWriter>,
@@ -48,7 +52,7 @@ pub(super) async fn run_log_purger(
         mirror_writer.snapshot_built.notified().await;
         let mut is_done = false;
         while !is_done {
-            // openraft learns a moment later that the state is saved, and followers catch up.
+            // Give openraft time to register the snapshot, and followers time to catch up.
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
             let metrics = raft.metrics().borrow_watched().clone();
             let Some(snapshot) = metrics.snapshot.map(|id| id.index) else { continue };
@@ -75,7 +79,7 @@ fn compute_purge_bounds(
         return PurgeBounds { snapshot, limit: Some(snapshot), ..PurgeBounds::default() };
     }
     let (tail, limit) = mirror_writer.purge_bounds();
-    // Only the leader knows how far the others are.
+    // Only the leader knows the replication progress of the other servers.
     let matched = metrics.replication.as_ref();
     let followers = matched.and_then(|matched| {
         let others = matched.iter().filter(|(id, _)| **id != metrics.id);
@@ -86,7 +90,8 @@ fn compute_purge_bounds(
     PurgeBounds { snapshot, tail, followers, limit }
 }
 
-/// Up to where every other server has everything, or is being sent it. Forgets the transfers that have arrived.
+/// Returns the highest index that every other server has or is receiving in a snapshot. Removes
+/// completed snapshots from `transfers`.
 fn min_follower_index(
     others: &BTreeMap<u64, u64>,
     transfers: &mut BTreeMap<u64, u64>,
@@ -98,7 +103,7 @@ fn min_follower_index(
         .min()
 }
 
-/// How often to look whether followers have caught up.
+/// How often the log purger checks whether followers have caught up.
 const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -110,16 +115,16 @@ mod tests {
         let bounds =
             |snapshot, tail, followers, limit| PurgeBounds { snapshot, tail, followers, limit };
         for (bounds, end) in [
-            // Nobody else is there.
+            // There are no other servers.
             (bounds(100, None, None, Some(100)), 100),
-            // Little was written so far.
+            // The log is still smaller than the retained tail.
             (bounds(100, None, Some(100), None), 0),
             (bounds(100, Some(40), None, None), 40),
             (bounds(100, Some(40), Some(90), None), 40),
-            // A follower is behind, for as long as the limit allows.
+            // Entries are retained for a lagging follower, up to the size limit.
             (bounds(100, Some(40), Some(10), None), 10),
             (bounds(100, Some(40), Some(10), Some(20)), 20),
-            // What is not saved stays.
+            // Entries after the snapshot are never purged.
             (bounds(30, Some(40), Some(90), Some(35)), 30),
         ] {
             assert_eq!(bounds.purge_index(), end, "{bounds:?}");

@@ -1,4 +1,4 @@
-//! Calls of other servers → answers of the consensus.
+//! Handles Raft RPCs from other servers.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -31,7 +31,8 @@ impl RpcHandler for RaftNode {
             let consensus = self.inner.consensus.load_full();
             let raft = &consensus.raft;
             match method {
-                // They would queue up in memory for as long as the disk hangs.
+                // Reject replication while the disk hangs, because the requests would pile up in
+                // memory.
                 RpcMethod::Heartbeat | RpcMethod::Append | RpcMethod::InstallSnapshot
                     if self.inner.health.stalls.is_hung() =>
                 {
@@ -92,7 +93,7 @@ impl RpcHandler for RaftNode {
 }
 
 impl RaftNode {
-    /// Reads a message that is for this server.
+    /// Decodes a message and checks that it is addressed to this server's Raft ID.
     fn decode_envelope<T: DeserializeOwned>(
         &self,
         body: &[u8],
@@ -106,19 +107,21 @@ impl RaftNode {
         Ok(envelope)
     }
 
-    /// Reads a message that is for this server and from its cluster.
+    /// Decodes a message, checks its recipient and cluster ID, and returns its body.
     pub(super) async fn decode_request<T: DeserializeOwned>(
         &self,
         body: &[u8],
     ) -> Result<T, RpcError> {
         let envelope = self.decode_envelope(body)?;
-        // A server that lost the file with its cluster learns it again from the leader.
+        // Accept a message without a cluster ID: the sender may have lost its `cluster` file, and
+        // will learn the ID from the leader.
         let Some(remote_cluster) = envelope.cluster else { return Ok(envelope.body) };
         self.inner.bootstrapper.verify_cluster(remote_cluster, envelope.from).await?;
         Ok(envelope.body)
     }
 
-    /// Answers a candidate, which may not know yet that it was removed: it would ask for votes for ever.
+    /// Handles a vote or pre-vote request. A candidate that was removed from the cluster gets
+    /// `Removed`, since it would otherwise campaign forever.
     async fn handle_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -134,7 +137,7 @@ impl RaftNode {
         Ok(encode(&VoteReply::Counted(vote(request).await.map_err(rejection)?)))
     }
 
-    /// Answers entries or a heartbeat, and notes that the leader was heard.
+    /// Handles appended entries or a heartbeat, and records the contact with the leader.
     async fn handle_append(
         &self,
         message: AppendMessage,
@@ -153,7 +156,7 @@ impl RaftNode {
         Ok(encode(&response))
     }
 
-    /// Takes a part of a whole state; the last one has the state replace everything here.
+    /// Handles a snapshot chunk, and installs the snapshot after the last one.
     async fn handle_snapshot_chunk(
         &self,
         raft: &Raft,
@@ -161,7 +164,7 @@ impl RaftNode {
     ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
         let local_vote = self.metrics().vote;
         if message.vote < local_vote {
-            // The sender does not lead any more.
+            // The sender is no longer the leader.
             return Ok(SnapshotResponse::new(local_vote));
         }
         self.inner.contact.record_contact(Instant::now(), &message.vote, None);
@@ -170,8 +173,9 @@ impl RaftNode {
         let Some(received) = self.inner.snapshots.receive(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));
         };
-        // openraft mishandles a snapshot that ends inside the log: it stalls, or acknowledges entries that are not durable
-        // yet. Committing the entries instead has the same result.
+        // openraft mishandles a snapshot whose last entry is already in the local log: it stalls,
+        // or acknowledges entries that are not yet durable. Committing the local entries instead
+        // has the same result.
         let commit = AppendEntriesRequest {
             vote,
             prev_log_id: last,
@@ -189,8 +193,10 @@ impl RaftNode {
     }
 }
 
-/// Answers a heartbeat. openraft does so when the entries before it are durable; the leader only wants to know whether it
-/// still leads, and must not lose its lease to a slow disk.
+/// Handles a heartbeat without waiting for a slow disk.
+///
+/// openraft responds only once all earlier entries are durable. The leader only needs its
+/// leadership confirmed, and must not lose its lease because of a follower's disk.
 async fn handle_heartbeat(
     raft: &Raft,
     request: AppendEntriesRequest<TypeConfig>,
@@ -198,7 +204,8 @@ async fn handle_heartbeat(
     let vote = request.vote;
     let appended = raft.append_entries(request);
     let has_same_vote = async {
-        // A log that lacks entries of the leader is answered at once, and that answer must win.
+        // Wait briefly, so that openraft's immediate response for a log with missing entries takes
+        // precedence.
         tokio::time::sleep(HEARTBEAT_DISK_TIMEOUT).await;
         raft.with_raft_state(move |state| *state.vote_ref() == vote).await
     };
@@ -215,5 +222,5 @@ pub(super) fn rejection(reason: impl Display) -> RpcError {
     RpcError::Refused(reason.to_string())
 }
 
-/// How long a heartbeat waits for the disk.
+/// How long a heartbeat waits for the disk before it is answered anyway.
 const HEARTBEAT_DISK_TIMEOUT: Duration = Duration::from_millis(30);

@@ -1,4 +1,5 @@
-//! Moves client agents and the leadership to other servers while the disk of this one is stalled or has failed.
+//! Moves client agents and the leadership to other servers while this server's disk is stalled or
+//! has failed.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +11,8 @@ use tokio::time::{Instant, sleep};
 use crate::raft::health::DiskHealth;
 use crate::raft::node::{RaftNode, RaftNodeInner};
 
-/// Whether client agents should use another server; see [`RaftNode::shedding`].
+/// Tracks whether client agents should switch to another server. See
+/// [`RaftNode::subscribe_shedding`].
 pub(super) struct LoadShedding {
     is_active: watch::Sender<bool>,
 }
@@ -32,8 +34,12 @@ impl LoadShedding {
         self.is_active.send_if_modified(|old| std::mem::replace(old, is_active) != is_active);
     }
 
-    /// Waits until a request should stop waiting for openraft, which may be blocked on the disk: the disk hangs, or it is
-    /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL_INTERVAL`] to finish first.
+    /// Returns an error once a request should stop waiting for openraft, which may be blocked on
+    /// the disk.
+    ///
+    /// That is the case if the disk hangs, or if it is stalled and the client can use another
+    /// server. The first check happens after [`REQUEST_POLL_INTERVAL`], so a request that needs no
+    /// disk has time to finish.
     pub(super) async fn wait_for_disk_timeout(&self, health: &DiskHealth) -> ProposeError {
         loop {
             sleep(REQUEST_POLL_INTERVAL).await;
@@ -51,7 +57,8 @@ impl LoadShedding {
     }
 }
 
-/// Updates [`RaftNode::shedding`] and transfers the leadership, for as long as the server runs.
+/// Enables load shedding and transfers the leadership whenever the disk is stalled or has failed.
+/// Runs until the node is dropped.
 pub(super) async fn shed_while_impaired(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
@@ -79,13 +86,14 @@ pub(super) async fn shed_while_impaired(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// The reports of the other voters that work.
+/// Returns the reports of the other voters that are healthy.
 fn healthy_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
     let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
 }
 
-/// The voter that should take over, if this server leads and the others can elect a leader without it.
+/// Returns the healthy voter with the longest log, if this server is the leader and the others form
+/// a quorum without it.
 pub(super) fn choose_successor(cluster: &ClusterStatus) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
     let has_quorum = voters / 2 < healthy_voters(cluster).count();
@@ -93,11 +101,11 @@ pub(super) fn choose_successor(cluster: &ClusterStatus) -> Option<u64> {
     (cluster.is_leader && has_quorum).then_some(best.id)
 }
 
-/// How long a leader stays after its stall was detected. If all servers share the stalled storage, their reports show it
-/// by then.
+/// How long a leader with a stalled disk waits before transferring the leadership. If all servers
+/// share the stalled storage, their reports show that by then.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
-/// How often a waiting request checks the disk.
+/// How often a waiting request checks for a disk stall.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,4 +1,4 @@
-//! Reassembles the snapshot that the leader sends in parts.
+//! Reassembles a snapshot from the chunks that the leader sends.
 
 use std::sync::Mutex;
 
@@ -11,14 +11,15 @@ use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::state_machine::state::SnapshotDecoder;
 use crate::raft::types::{LogId, Vote};
 
-/// Receives one snapshot at a time, because a server has one leader.
+/// Receives one snapshot at a time, since a server has only one leader.
 #[derive(Default)]
 pub(super) struct SnapshotReceiver {
     partial: Mutex<Option<PartialSnapshot>>,
 }
 
 impl SnapshotReceiver {
-    /// Decodes a part, and returns the snapshot after the last one. An error discards the parts received so far.
+    /// Decodes a chunk, and returns the snapshot after the last one. An error discards the chunks
+    /// received so far.
     pub(super) fn receive(
         &self,
         chunk: &SnapshotChunk,
@@ -50,7 +51,6 @@ impl SnapshotReceiver {
 struct PartialSnapshot {
     vote: Vote,
     last: Option<LogId>,
-    /// The number of the part that comes next.
     next_chunk: u64,
     decoder: SnapshotDecoder,
 }

@@ -1,4 +1,4 @@
-//! The start: open, compare, read, catch up, publish.
+//! Starts a Raft node: opens and verifies its storage, applies the log, and publishes the catalog.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,13 +36,13 @@ use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::PeerNode;
 
-/// Opens (or creates) log and mirror, publishes what they hold, takes part in the cluster.
+/// Opens or creates the log and the on-disk catalog, and starts a Raft node.
 ///
-/// A sole voter leads, and shows everything that was acknowledged, when this returns. One of several servers publishes
-/// its catalog once a leader has brought it up to date.
+/// When this returns, a sole voter is the leader and has published all acknowledged writes. In a
+/// multi-server cluster, the catalog is published once it has caught up with a leader.
 ///
 /// # Errors
-/// [`RaftNodeError`], where the data dir does not hold what was acknowledged.
+/// Returns an error if the data dir is corrupt or has lost acknowledged data.
 pub async fn start(
     mut options: RaftOptions,
     publisher: ViewPublisher,
@@ -57,15 +57,14 @@ pub async fn start(
     Box::pin(start_with_storage(options, publisher, health, storage)).await
 }
 
-/// What is opened before openraft starts.
+/// The opened storage that openraft needs in order to start.
 pub(in crate::raft) struct RaftStorage {
-    /// The number of this peer.
+    /// This server's Raft ID.
     pub(in crate::raft) id: u64,
-    /// The cluster that it belongs to.
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     pub(in crate::raft) data_dir: Option<DataDir>,
     pub(in crate::raft) log: LogStore,
-    /// The state that the mirror holds.
+    /// The catalog and its log position, as loaded from disk.
     pub(in crate::raft) state: Replica,
     pub(in crate::raft) mirror_writer: Arc<MirrorWriter>,
 }
@@ -92,7 +91,7 @@ pub(super) async fn open_storage_async(
     tokio::task::spawn_blocking(open).await.map_err(consensus_error)?
 }
 
-/// Starts the thread of a log.
+/// Starts the log thread for an opened log.
 pub(in crate::raft) fn spawn_log_writer(
     opened: OpenedLog,
     health: Arc<DiskHealth>,
@@ -101,14 +100,16 @@ pub(in crate::raft) fn spawn_log_writer(
     LogStore::on_disk(db, (meta, extent), backend, health)
 }
 
-/// Opens what a data dir holds; `serve` has somebody write to the log.
+/// Opens the log and the catalog in a data dir. `spawn_writer` starts the thread or task that
+/// writes the log.
 pub(in crate::raft) fn open_storage(
     data_dir: DataDir,
     health: Arc<DiskHealth>,
     spawn_writer: impl FnOnce(OpenedLog, Arc<DiskHealth>) -> io::Result<LogStore>,
 ) -> Result<RaftStorage, RaftNodeError> {
     let path = data_dir.mirror_path();
-    // A new database takes dozens of syncs and an old one is read whole, so the two are opened side by side.
+    // Open both databases in parallel, because creating one takes dozens of syncs and an existing
+    // one is read in full.
     let (log, mirror) = thread::scope(|scope| {
         let mirror = scope.spawn(|| CatalogMirror::open(&path));
         (data_dir.open_log(), mirror.join().unwrap_or_else(|panic| resume_unwind(panic)))
@@ -116,7 +117,7 @@ pub(in crate::raft) fn open_storage(
     let log = log?;
     let (id, purged) = (log.node_id, log.meta.purged);
     let (mirror, state) = match mirror {
-        // The log still has everything that the mirror should hold.
+        // The log has never been purged, so the corrupt catalog can be rebuilt from it.
         Err(error) if purged.is_none() && error.is_corruption() => {
             tracing::warn!(
                 reason = format_error_sources(&error),
@@ -141,7 +142,7 @@ pub(in crate::raft) fn open_storage(
     Ok(RaftStorage { id, cluster, data_dir: Some(data_dir), log, state, mirror_writer })
 }
 
-/// Starts openraft on what was opened.
+/// Starts a Raft node on storage that is already open.
 pub(in crate::raft) async fn start_with_storage(
     options: RaftOptions,
     publisher: ViewPublisher,
@@ -196,8 +197,10 @@ pub(in crate::raft) async fn start_with_storage(
     Ok(node)
 }
 
-/// Founds a cluster where that is due, catches up as far as this peer can alone, and publishes. Then silence starts
-/// elections: one that began beside the first would only disturb it.
+/// Bootstraps the cluster if needed, applies as much of the log as possible without peers, and
+/// publishes the catalog.
+///
+/// Timeout-driven elections are enabled last, so that they cannot disrupt the initial election.
 pub(super) async fn activate(node: &RaftNode) -> Result<(), RaftNodeError> {
     let running = node.consensus();
     let result = initialize_and_publish(node, &running).await;
@@ -213,31 +216,34 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
         node.inner.contact.schedule_publishing(running, !is_new);
         return Ok(());
     }
-    // Whoever founds a cluster gives it its name. Data dirs of the first versions do not have it yet.
+    // The bootstrapping server's Raft ID becomes the cluster ID. This also adds the ID to data dirs
+    // from early versions, which lack it.
     node.inner.network.cluster.get_or_persist(*id).await?;
     let mut is_elected = false;
     if is_new {
         match raft.initialize(BTreeMap::from([(*id, local_node.clone())])).await {
-            // openraft begins the election itself; a second one would only disturb it.
+            // `initialize` starts an election itself, which a second one would only disrupt.
             Ok(()) => is_elected = true,
-            // Entries without a membership: a leader told them, so there is a cluster already.
+            // The log has entries but no membership. They came from a leader, so a cluster already
+            // exists.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(RaftError::APIError(error)) => return Err(consensus_error(error)),
-            // The disk failed: what is there is published all the same.
+            // The disk has failed. Continue, so that the existing catalog is still published.
             Err(RaftError::Fatal(error)) => {
                 tracing::error!(error = %error, "cannot found a cluster");
             }
         }
     }
     if !is_elected {
-        // Nobody else can win: no reason to wait for a timeout.
+        // A sole voter always wins, so there is no need to wait for the election timeout.
         let _ = raft.trigger().elect(false).await;
     }
     wait_until_applied(node, running).await;
     update_local_address(node, running).await;
     match running.start_publishing().await {
         Ok(()) => Ok(()),
-        // The consensus is down, but what was agreed on before is there to be read.
+        // openraft stopped because the disk failed, but previously committed data can still be
+        // served.
         Err(_) if node.inner.health.has_failed() => {
             node.inner.publisher.replace(running.mirror_writer.latest_replica().view());
             Ok(())
@@ -246,7 +252,7 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
     }
 }
 
-/// Waits until everything in the log is applied, or never will be.
+/// Waits until the whole log is applied, openraft stops or the disk fails.
 async fn wait_until_applied(node: &RaftNode, consensus: &Consensus) {
     let mut metrics = consensus.metrics_rx.clone();
     loop {
@@ -268,7 +274,7 @@ async fn wait_until_applied(node: &RaftNode, consensus: &Consensus) {
     }
 }
 
-/// Tells the cluster of one that its member is called otherwise, or reached elsewhere, than before.
+/// Updates the membership of a single-server cluster if this server's name or address has changed.
 async fn update_local_address(node: &RaftNode, running: &Consensus) {
     let RaftNodeInner { id, local_node, .. } = &*node.inner;
     let stored = node.metrics().membership_config.get_node(id).cloned();
@@ -281,7 +287,8 @@ async fn update_local_address(node: &RaftNode, running: &Consensus) {
     }
 }
 
-/// The reasons of a fault, on one line. Its own text is for those who have to give up.
+/// Formats the causes of `error` on one line. The top-level message is omitted, because its advice
+/// applies only to fatal errors.
 fn format_error_sources(error: &RaftNodeError) -> String {
     let sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
     sources.map(ToString::to_string).collect::<Vec<_>>().join(": ")

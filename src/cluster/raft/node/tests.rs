@@ -1,4 +1,5 @@
-//! A member from start to end: in memory, on disk, on a copied, a damaged, a full and a failing disk.
+//! Tests a single Raft node in memory and on disk, including crashes, corruption, and full or
+//! failing disks.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -60,19 +61,21 @@ pub(super) async fn write_keys(node: &RaftNode, numbers: Range<u32>) {
     }
 }
 
-/// All rows of a View but the log position, which an election moves.
+/// Returns all catalog rows of a `View`. The log position is excluded, because an election changes
+/// it.
 fn rows(view: &View) -> Vec<(Vec<u8>, Vec<u8>)> {
     view.rows().map(|(key, value)| (key.to_bytes(), value)).collect()
 }
 
-/// A file of a data dir: where it is, what is in it before the zeros at its end, how long it is.
+/// A copy of a file in a data dir. `bytes` omits trailing zeros, and `length` is the full file
+/// size.
 struct CapturedFile {
     path: PathBuf,
     bytes: Vec<u8>,
     length: u64,
 }
 
-/// Reads a data dir as `kill -9` would leave it.
+/// Captures the files of a live data dir, as `kill -9` would leave them.
 fn capture_dir(dir: &Path) -> Vec<CapturedFile> {
     let mut files = Vec::new();
     let mut pending_dirs = vec![dir.to_owned()];
@@ -86,7 +89,7 @@ fn capture_dir(dir: &Path) -> Vec<CapturedFile> {
             let path = entry.path().strip_prefix(dir).unwrap().to_owned();
             let mut bytes = fs::read(entry.path()).unwrap();
             let length = bytes.len() as u64;
-            // Journals are long and mostly empty: whole pages of zeros go first, and fast.
+            // Journals are large and mostly zeros, so trim whole zero pages first for speed.
             while bytes.len() % 4096 == 0 && bytes.ends_with(&[0; 4096]) {
                 bytes.truncate(bytes.len() - 4096);
             }
@@ -245,7 +248,7 @@ async fn state_survives_restart_after_log_purge() {
     }
 }
 
-/// Has the log purged and waits for it.
+/// Triggers a snapshot, waits for the log to be purged, and returns the last purged index.
 async fn purge_log(node: &RaftNode) -> u64 {
     use openraft::async_runtime::watch::WatchReceiver;
     node.consensus().raft.trigger().snapshot().await.unwrap();
@@ -327,18 +330,15 @@ async fn corrupt_journal_opens_intact_or_is_rejected() {
             }
         }
     }
-    // Nearly all must be refused, or the surgery missed.
+    // Nearly all corrupted copies must be rejected. Otherwise the corruption missed the relevant
+    // bytes.
     assert!(100 < rejected, "only {rejected} refused, {intact} whole");
 }
 
-/// A way to damage a file.
 #[derive(Debug)]
 enum Corruption {
-    /// One byte is another.
     FlipByte,
-    /// Nothing is left from here on.
     Truncate,
-    /// A page reads as zeros.
     ZeroPage,
 }
 
@@ -361,10 +361,9 @@ impl Corruption {
     }
 }
 
-/// A disk in front of which something happens.
+/// A log backend that calls a hook before each write.
 struct HookedBackend<F> {
     inner: DiskLogBackend,
-    /// What happens before each write.
     before_write: F,
 }
 
@@ -392,7 +391,7 @@ impl<F: FnMut() -> io::Result<()> + Send + 'static> LogBackend for HookedBackend
     }
 }
 
-/// Starts on a disk that does something before each write.
+/// Starts a node whose log calls `before_write` before each write.
 pub(super) async fn start_with_write_hook(
     dir: &Path,
     before_write: impl FnMut() -> io::Result<()> + Send + 'static,
@@ -415,7 +414,7 @@ pub(super) async fn start_with_write_hook(
     )
 }
 
-/// Starts on a disk that fails when the flag says so.
+/// Starts a node whose log writes fail while `is_broken` is set.
 pub(super) async fn start_with_failing_disk(
     dir: &Path,
     is_broken: &Arc<AtomicBool>,
@@ -435,7 +434,7 @@ async fn cancelled_command_holds_permits_until_applied() {
     let is_slow = Arc::new(AtomicBool::new(false));
     let slow = Arc::clone(&is_slow);
     let before_write = move || {
-        // Ends when the test drops the other end.
+        // Block until the test drops the sender.
         let _ = slow.load(Ordering::Acquire).then(|| released.recv());
         Ok(())
     };
@@ -452,13 +451,14 @@ async fn cancelled_command_holds_permits_until_applied() {
     node.shutdown().await.unwrap();
 }
 
-/// Starts on a disk that hangs after three writes, until the sender is dropped. Pauses the clock.
+/// Starts a node, writes three keys, and pauses the clock. Further log writes hang until the
+/// returned sender is dropped.
 async fn start_with_hanging_disk(dir: &Path) -> (RaftNode, ViewReader, mpsc::Sender<()>) {
     let (release, released) = mpsc::channel::<()>();
     let is_stuck = Arc::new(AtomicBool::new(false));
     let stuck = Arc::clone(&is_stuck);
     let before_write = move || {
-        // Ends when the test drops the other end.
+        // Block until the test drops the sender.
         let _ = stuck.load(Ordering::Acquire).then(|| released.recv());
         Ok(())
     };
@@ -475,7 +475,7 @@ async fn hung_disk_rejects_writes_until_it_recovers() {
     let (node, reader, release) = start_with_hanging_disk(dir.path()).await;
     let message = "the disk did not answer for 60 s; reads go on, writes as soon as it answers";
     let rejected = ProposeError::Storage(message.to_owned());
-    // The disk may still do what it was asked for.
+    // The write is unconfirmed rather than rejected, because the hung disk may still complete it.
     let unconfirmed = ProposeError::Unconfirmed(rejected.to_string());
     assert_eq!(node.propose(&Principal::Agent, kv_set("lost", "x")).await, Err(unconfirmed));
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
@@ -517,7 +517,7 @@ async fn failed_disk_rejects_writes_but_serves_reads() {
     );
     let unconfirmed = ProposeError::Unconfirmed(rejected.to_string());
     assert_eq!(proposed.await, vec![Err(unconfirmed); 8]);
-    // A disk that comes back is not trusted before a restart.
+    // Even if the disk recovers, writes are rejected until the agent restarts.
     is_broken.store(false, Ordering::Release);
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
     assert_eq!(reader.load().keys().count(), 3);

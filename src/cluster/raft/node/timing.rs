@@ -1,7 +1,8 @@
-//! Round trips to the other servers, and the time that disks take → the times of heartbeats and elections.
+//! Estimates heartbeat and election timeouts from the measured network and disk latency.
 //!
-//! openraft reads its times when it starts, so another pace is another run of it, on the same log and state. All servers
-//! go at the pace that the slowest voter needs, as they say in their reports. `background.rs` applies a change.
+//! openraft reads its timeouts only at startup, so a timing change restarts it on the same log and
+//! catalog. All servers use the timing that the slowest voter reports. `background.rs` applies
+//! changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -12,13 +13,13 @@ use lictor_base::model::lock::lock;
 use crate::raft::config::RaftTiming;
 use crate::raft::node::consensus::Consensus;
 
-/// Estimates the pace that this server needs.
+/// Estimates the Raft timing that this server needs.
 pub(super) struct TimingEstimator {
-    /// The Raft ID of this server.
+    /// This server's Raft ID.
     local_id: u64,
-    /// The fastest pace that the operator allows.
+    /// The fastest timing that the configuration allows.
     timing_min: RaftTiming,
-    /// The latest round-trip times to each server.
+    /// The most recent round-trip times to each server, by Raft ID.
     round_trips: Mutex<BTreeMap<u64, VecDeque<Duration>>>,
 }
 
@@ -41,8 +42,8 @@ impl TimingEstimator {
         RaftTiming::for_latency(round_trip, consensus.log.write_latency()).max(self.timing_min)
     }
 
-    /// The round-trip time to the farthest of these servers. Each server's minimum is used, because slower replies
-    /// measure its load and not its distance.
+    /// Returns the round-trip time to the most distant of `servers`. Each server's minimum is used,
+    /// because slower responses reflect its load rather than its distance.
     fn longest_round_trip(&self, servers: impl Iterator<Item = u64>) -> Duration {
         let samples = lock(&self.round_trips);
         let measured = servers.filter_map(|server| samples.get(&server));
@@ -52,5 +53,5 @@ impl TimingEstimator {
     }
 }
 
-/// Round trips that are remembered for each server.
+/// The number of round-trip times retained per server.
 const ROUND_TRIP_SAMPLES: usize = 3;

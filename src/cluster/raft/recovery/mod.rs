@@ -1,11 +1,12 @@
-//! What to do when a majority of the servers is gone for good.
+//! Recovers a cluster that has permanently lost its quorum.
 //!
-//! A start reads `raft/peers.json` once, as Consul does, and takes the servers in it for the whole cluster. Every entry
-//! about servers, in the log and in the state, then names these. Positions and terms stay what they are, so the servers
-//! that remain elect the one with the most entries, as always, and nothing is taken for agreed on before they have a
-//! leader.
+//! As in Consul, startup reads `raft/peers.json` once and uses its servers as the new membership.
+//! Every membership entry in the log and in the on-disk catalog is overwritten. Indexes and terms
+//! are unchanged, so the remaining servers elect the one with the most complete log as usual, and
+//! no entry is treated as committed before they have a leader.
 //!
-//! A server that goes on alone gets a new cluster: it refuses the messages of servers that were given up and come back.
+//! A server that recovers alone gets a new cluster ID, so that it rejects messages from abandoned
+//! servers that come back.
 //!
 //! [`StoppedServer`] reads data dirs for `lictor operator recover`.
 
@@ -28,11 +29,11 @@ use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::{Membership, PeerNode, StoredMembership};
 
-/// Obeys and removes `raft/peers.json`, if it is there. A crash on the way leaves the file, and the next start does all of
-/// it again.
+/// Applies and then removes `raft/peers.json`, if it exists. After a crash the file is still there,
+/// so the next startup repeats the procedure.
 ///
 /// # Errors
-/// The file makes no sense, or the data dir is damaged.
+/// Returns an error if the file is invalid or the data dir is corrupt.
 pub(in crate::raft) async fn apply_peers_file(data_dir: DataDir) -> Result<DataDir, RaftNodeError> {
     let apply = move || apply_peers_file_blocking(&data_dir).map(|()| data_dir);
     tokio::task::spawn_blocking(apply).await.map_err(io::Error::other)?
@@ -63,8 +64,8 @@ fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
     Ok(())
 }
 
-/// Has log and state name other servers wherever they name some. `choose` gets those that the data dir knows, and the
-/// number of its own.
+/// Overwrites the membership in the log and the on-disk catalog with the result of `choose`, which
+/// receives the known servers and this server's Raft ID.
 fn replace_membership(
     data_dir: &DataDir,
     choose: impl FnOnce(&[KnownServer], u64) -> Result<Membership, RaftNodeError>,
@@ -82,7 +83,7 @@ fn replace_membership(
     Ok(chosen)
 }
 
-/// The servers that the last entry about them names, in the log or in the state.
+/// Returns the more recent of the membership in the log and the one applied to `state`.
 fn latest_membership(logged: Option<StoredMembership>, state: &Replica) -> Membership {
     let applied = &state.position.membership;
     let logged = logged.filter(|logged| applied.log_id() < logged.log_id());
@@ -96,7 +97,7 @@ fn known_servers(
     local_id: u64,
 ) -> Vec<KnownServer> {
     let view = state.view();
-    // The catalog may not have the server itself yet.
+    // Read the local node ID from its file, because this server may not be in the catalog yet.
     let local_uuid = fs::read_to_string(data_dir.join("node-id")).unwrap_or_default();
     let server = |(id, node): (&u64, &PeerNode)| {
         let registered = view.node(node.name.folded()).map(|entry| entry.node.id.clone());
@@ -110,10 +111,10 @@ fn known_servers(
     servers.nodes().map(server).collect()
 }
 
-/// The file, in the folder of the log.
+/// The name of the recovery file in the `raft/` directory.
 const PEERS_FILE: &str = "peers.json";
 
-/// What is read of it, in bytes: room for thousands of servers.
+/// The read limit for `peers.json`, which is enough for thousands of servers.
 const PEERS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The text of a `peers.json` × the servers that a data dir knows → the servers that remain.
+//! Parses `peers.json` and matches its entries to the servers recorded in the data dir.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -7,17 +7,16 @@ use serde::Deserialize;
 
 use crate::raft::types::{Membership, PeerNode};
 
-/// A server that the data dir knows.
+/// A cluster member recorded in the data dir.
 #[derive(Clone, Debug)]
 pub(super) struct KnownServer {
-    /// Its number in Raft.
+    /// The server's Raft ID.
     pub(super) id: u64,
-    /// Its node's UUID; empty if it is unknown.
+    /// The server's node UUID, or an empty string if it is unknown.
     pub(super) uuid: String,
     pub(super) node: PeerNode,
 }
 
-/// A server as the file states it.
 #[derive(Deserialize)]
 struct PeersFileEntry {
     id: PeersFileId,
@@ -26,7 +25,7 @@ struct PeersFileEntry {
     non_voter: bool,
 }
 
-/// A node's UUID, or a server's number in Raft.
+/// A server's node UUID or Raft ID.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum PeersFileId {
@@ -34,10 +33,10 @@ enum PeersFileId {
     Number(u64),
 }
 
-/// Reads the file of the server `own`.
+/// Parses `peers.json` into a membership, which must include the server `local_id`.
 ///
 /// # Errors
-/// What is wrong with it, as the end of a sentence that begins with its path.
+/// Returns the problem as a sentence fragment that follows the file's path.
 pub(super) fn parse(
     text: &str,
     known: &[KnownServer],
@@ -69,7 +68,8 @@ pub(super) fn parse(
     Membership::new(vec![voters], nodes).map_err(|error| format!("is wrong: {error}"))
 }
 
-/// Id, address, and whether it votes, of each server. Consul's older form is a list of addresses.
+/// Returns the ID, address and voter status of each server in `peers.json`. Also accepts Consul's
+/// legacy format, a list of addresses.
 fn parse_entries(
     text: &str,
     known: &[KnownServer],

@@ -1,4 +1,4 @@
-//! The data dir of a stopped server → how far its log is, and what it has that another one lacks.
+//! Reads the data dir of a stopped server and compares its log with those of other servers.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -23,54 +23,53 @@ use crate::raft::recovery::{PEERS_FILE, latest_membership};
 use crate::raft::state_machine::mirror::CatalogMirror;
 use crate::raft::types::{Entry, LogId};
 
-/// A server that does not run. Its data dir stays locked, and is read in a copy: opening a database changes it.
+/// The log and membership of a stopped server. Its data dir is locked and read through a temporary
+/// copy, because opening a database modifies it.
 pub struct StoppedServer {
     data_dir: PathBuf,
     id: u64,
     cluster_id: Option<u64>,
     servers: Vec<RaftPeer>,
-    /// The last entry that the log forgot, because it is in the state.
+    /// The last entry that was purged from the log.
     purged: Option<LogId>,
-    /// The entries of the log, in their order.
+    /// The IDs of the log entries, in order.
     entries: Vec<LogId>,
     log: DiskLogBackend,
     _copy: TempDataDir,
     _lock: Flock<std::fs::File>,
 }
 
-/// A position in the log. The later one is the more up to date.
+/// A position in the Raft log. A greater position means a more up-to-date log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
-    /// The term of its leader.
     pub term: u64,
-    /// The index of the entry.
     pub index: u64,
 }
 
-/// What a server has and another one lacks.
+/// The log entries that one server has and another lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostEntries {
-    /// How many entries that is.
+    /// The total number of lost entries.
     pub count: u64,
-    /// The last of them.
+    /// The most recent lost entries, up to `LISTED_ENTRIES_MAX`.
     pub last: Vec<LostEntry>,
 }
 
-/// An entry, as people are told of it.
+/// A summary of a lost log entry, for display to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostEntry {
     pub to_log_position: LogPosition,
-    /// When it was proposed; zero for entries of Raft itself.
+    /// The time at which the command was proposed, or zero for Raft's internal entries.
     pub proposed_at: Now,
-    /// What it does, without values.
+    /// A description of the entry that omits stored values.
     pub description: String,
 }
 
 impl StoppedServer {
-    /// Reads a data dir.
+    /// Locks and reads the data dir of a stopped server.
     ///
     /// # Errors
-    /// [`RaftNodeError`], where the server runs, or the data dir is damaged or none.
+    /// Returns an error if the server is running, or if the directory is corrupt or not a data dir.
     pub fn open(data_dir: &Path) -> Result<Self, RaftNodeError> {
         let lock = lock_stopped_data_dir(data_dir)?;
         let copy = TempDataDir::copy_from(data_dir)?;
@@ -104,42 +103,43 @@ impl StoppedServer {
         Ok(stopped)
     }
 
-    /// Where it was read.
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// The cluster that it belongs to, if it does.
+    /// Returns the cluster ID, or `None` if the server never joined a cluster.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         self.cluster_id
     }
 
-    /// The servers of its cluster.
+    /// Returns the members of the server's cluster.
     #[must_use]
     pub fn servers(&self) -> &[RaftPeer] {
         &self.servers
     }
 
-    /// The server itself, unless it was removed from its cluster or never had one.
+    /// Returns this server's membership entry, or `None` if it was removed or never joined a
+    /// cluster.
     #[must_use]
     pub fn local_peer(&self) -> Option<&RaftPeer> {
         self.servers.iter().find(|server| server.id == self.id)
     }
 
-    /// The last entry of its log.
+    /// Returns the position of the last log entry.
     #[must_use]
     pub fn last_position(&self) -> Option<LogPosition> {
         self.entries.last().copied().or(self.purged).map(to_log_position)
     }
 
-    /// The entries that this server has and `other` lacks.
+    /// Returns the entries that this server has and `other` lacks.
     ///
     /// # Errors
-    /// The log cannot be read.
+    /// Returns an error if the log cannot be read.
     pub fn entries_missing_from(&self, other: &Self) -> io::Result<LostEntries> {
-        // Two logs that agree on an entry agree on all before it, and what a log forgot was agreed on by a majority.
+        // Search backwards for the last common entry. Logs that match at one entry match at all
+        // earlier ones, and purged entries are known to be committed.
         let settled = self.first_index().max(other.first_index());
         let mut common = self.end_index().min(other.end_index());
         while settled < common && self.log_id_at(common - 1) != other.log_id_at(common - 1) {
@@ -154,23 +154,23 @@ impl StoppedServer {
         Ok(LostEntries { count: self.end_index() - common, last })
     }
 
-    /// Has the next start of this server go on alone: writes its `raft/peers.json`.
+    /// Writes a `raft/peers.json` that makes this server the only cluster member at its next start.
     ///
     /// # Errors
-    /// The file system's.
+    /// Returns an error if the file cannot be written.
     pub fn write_single_peer_file(&self) -> io::Result<()> {
         let address = self.local_peer().map(|peer| peer.address);
         let text = json!([{ "id": self.id.to_string(), "address": address, "non_voter": false }]);
         write_file_atomic(&self.data_dir.join("raft"), PEERS_FILE, &text.to_string())
     }
 
-    /// The index of the first entry that the log has not forgotten.
+    /// Returns the index of the first entry that has not been purged.
     #[must_use]
     pub fn first_index(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    /// The index after the last entry.
+    /// Returns the index after the last entry.
     #[must_use]
     pub fn end_index(&self) -> u64 {
         self.last_position().map_or(0, |last| last.index + 1)
@@ -208,7 +208,7 @@ fn to_log_position(id: LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
 }
 
-/// Locks the data dir of a server that does not run, without changing it.
+/// Locks the data dir of a stopped server without modifying it.
 fn lock_stopped_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError> {
     let path = data_dir.join("LOCK");
     let file = match File::open(&path) {
@@ -228,7 +228,7 @@ fn lock_stopped_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNo
     })
 }
 
-/// A private copy of a data dir, which lasts as long as this.
+/// A private temporary copy of a data dir, which is deleted on drop.
 struct TempDataDir(PathBuf);
 
 impl TempDataDir {
@@ -271,8 +271,7 @@ fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }
 
-/// Lost entries that are told one by one.
+/// The maximum number of lost entries that are listed individually.
 const LISTED_ENTRIES_MAX: u64 = 10;
 
-/// What is read of a log at one time, in bytes.
 const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;

@@ -29,7 +29,8 @@ fn peer_node(number: u64) -> PeerNode {
     PeerNode { name, address: SocketAddr::from(([10, 0, 0, last], 8300)) }
 }
 
-/// What server 1 of three makes of a file.
+/// Parses `text` as the `peers.json` of server 1 in a three-server cluster, and checks that the
+/// result starts with `expected`.
 fn check_peers_file(text: &str, expected: &str) {
     let uuid = |id| format!("5b4a7f0c-6c1d-4a53-9d0e-00000000000{id}");
     let known = [1, 2, 3].map(|id| KnownServer { id, uuid: uuid(id), node: peer_node(id) });
@@ -77,7 +78,7 @@ fn peers_file_accepts_uuid_raft_id_or_address() {
     }
 }
 
-/// A network, and the servers that answer on it.
+/// An in-memory network and the RPC server tasks listening on it.
 #[derive(Default)]
 struct TestNetwork {
     network: MemoryDialer,
@@ -95,7 +96,6 @@ impl TestNetwork {
     }
 }
 
-/// Starts server `number` of a network.
 async fn start_server(
     net: &TestNetwork,
     number: u64,
@@ -120,7 +120,7 @@ async fn start_server(
     Ok((node, reader))
 }
 
-/// Starts a server that may found a cluster of its own.
+/// Starts a server that may bootstrap a single-server cluster.
 async fn start_bootstrap_server(data_dir: &Path) -> Result<(RaftNode, ViewReader), RaftNodeError> {
     start_server(&TestNetwork::default(), 1, data_dir, true).await
 }
@@ -131,7 +131,7 @@ async fn write_key(node: &RaftNode, key: &str) -> Result<(), ProposeError> {
     node.propose(&Principal::Agent, command).await.map(|_| ())
 }
 
-/// Makes servers that never answer part of a cluster.
+/// Adds unreachable voters to the membership stored in a data dir.
 fn add_absent_servers(data_dir: &Path, absent: &[u64]) {
     let home = DataDir::open(data_dir).unwrap();
     let choose = |known: &[KnownServer], _| {
@@ -143,7 +143,7 @@ fn add_absent_servers(data_dir: &Path, absent: &[u64]) {
     replace_membership(&home, choose).unwrap();
 }
 
-/// Every file with what is in it.
+/// Returns the CRC-32 of every file under `dir`.
 fn file_checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {

@@ -1,21 +1,22 @@
-//! Applied entries → how far back in the log so many bytes reach.
+//! Tracks the sizes of applied entries, to convert a retention size in bytes into a log index.
 
 use std::collections::VecDeque;
 
-/// The sizes of the newest applied entries, as far as [`LogSizeIndex::BYTES_MAX`] reaches.
+/// The cumulative sizes of the most recently applied entries, covering up to
+/// [`LogSizeIndex::BYTES_MAX`].
 #[derive(Debug, Default)]
 pub(in crate::raft) struct LogSizeIndex {
-    /// All bytes that were noted.
     total_bytes: u64,
-    /// Indexes, and the bytes up to and including them: one for about [`CHECKPOINT_BYTES`].
+    /// Pairs of a log index and the cumulative size up to and including it, about
+    /// [`CHECKPOINT_BYTES`] apart.
     checkpoints: VecDeque<(u64, u64)>,
 }
 
 impl LogSizeIndex {
-    /// What can be asked for at most.
+    /// The largest tail size that `index_before_tail` can look up.
     pub(in crate::raft) const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-    /// Notes entries up to `index`.
+    /// Records newly applied entries that end at `index` and have a total size of `bytes`.
     pub(in crate::raft) fn record(&mut self, index: u64, bytes: u64) {
         self.total_bytes = self.total_bytes.saturating_add(bytes);
         let mut newest = self.checkpoints.iter().rev().map(|(_, total)| *total);
@@ -34,14 +35,15 @@ impl LogSizeIndex {
         }
     }
 
-    /// The last entry that is followed by at least so many bytes, if that is known.
+    /// Returns the last checkpointed index that is followed by at least `bytes` bytes of entries,
+    /// if any.
     pub(in crate::raft) fn index_before_tail(&self, bytes: u64) -> Option<u64> {
         let end = self.checkpoints.partition_point(|(_, total)| *total + bytes <= self.total_bytes);
         Some(self.checkpoints.get(end.checked_sub(1)?)?.0)
     }
 }
 
-/// The bytes between two marks.
+/// The approximate distance between checkpoints.
 const CHECKPOINT_BYTES: u64 = 64 * 1024;
 
 #[cfg(test)]
@@ -58,7 +60,7 @@ mod tests {
         let mib = 1024 * 1024;
         assert_eq!(sizes.index_before_tail(0), Some(1_000));
         assert_eq!(sizes.index_before_tail(1_000 * mib), None);
-        // 32 entries have a mebibyte, and every second one has a mark.
+        // 32 entries make up 1 MiB, and every second entry is a checkpoint.
         let found = sizes.index_before_tail(mib).unwrap();
         assert!((966..=968).contains(&found), "{found}");
         assert!(sizes.checkpoints.len() < 510, "{}", sizes.checkpoints.len());

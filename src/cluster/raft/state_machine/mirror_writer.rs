@@ -1,8 +1,9 @@
-//! Keeper: applied changes → the mirror, some time after the writers got their answers.
+//! Writes applied changes to the mirror (the on-disk catalog) in the background.
 //!
-//! The log is what makes a write durable; the mirror only saves a start from applying all of it. So changes are
-//! gathered, the longer the larger they are, and a row that changed a hundred times is written once. The mirror is synced
-//! before openraft is told that a state is saved, which is what allows the log to be purged up to there.
+//! The log makes writes durable, and the mirror only spares startup from replaying all of it.
+//! Changes are therefore batched, with longer delays after larger batches, so a row that changes a
+//! hundred times is written once. The mirror is synced before a snapshot is reported to openraft,
+//! which allows the log to be purged up to that point.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -21,47 +22,44 @@ use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::Raft;
 
-/// What stands between machine and mirror; shared by both.
+/// Buffers the state machine's changes and writes them to the on-disk catalog.
 pub(in crate::raft) struct MirrorWriter {
-    /// What is not in the mirror yet.
     pending: Mutex<PendingChanges>,
-    /// Wakes the task: something is pending.
+    /// Wakes the writer task when changes are pending.
     changed: Notify,
-    /// Wakes the task: so much is pending that it should not wait.
+    /// Wakes the writer task when so many changes are pending that it should flush immediately.
     flush_due: Notify,
-    /// Wakes whoever has the log forget entries: the mirror contains more of them durably.
+    /// Wakes the log purger after the catalog has been synced for a snapshot.
     pub(in crate::raft) snapshot_built: Notify,
-    /// The mirror; nothing without a data dir and once closed. Held while it is written to.
+    /// The on-disk catalog, or `None` without a data dir or after closing. Locked for the duration
+    /// of a write.
     mirror: Mutex<Option<CatalogMirror>>,
-    /// Whether there is a data dir.
     is_on_disk: bool,
-    /// The number of the first batch of the mirror that a power loss may take.
+    /// The sequence number of the first unsynced batch, which a simulated power loss may discard.
     first_unsynced_seqno: std::sync::atomic::AtomicU64,
-    /// Who is told that the disk failed.
     health: Arc<DiskHealth>,
-    /// How many applied entries stay in the log before it is purged.
+    /// The number of applied entries that triggers a log purge.
     purge_entries: u64,
-    /// How many bytes of applied commands stay in the log before it is purged.
+    /// The total size of applied commands that triggers a log purge.
     purge_bytes: usize,
-    /// How many bytes stay in the log for servers that are away briefly, and at most for any server.
+    /// The log size retained for briefly absent servers, and the maximum retained for any lagging
+    /// server.
     retention_bytes: (u64, u64),
 }
 
-/// What is not in the mirror yet.
+/// Applied changes that have not been written to the on-disk catalog yet.
 #[derive(Default)]
 struct PendingChanges {
     state: Replica,
-    /// What changed since the last write.
     dirty: DirtyRows,
-    /// Entries applied since the last write.
+    /// The number of entries applied since the last write to disk.
     entries: u64,
-    /// Bytes of their commands.
+    /// The size of the commands applied since the last write to disk.
     bytes: usize,
-    /// Entries applied since the log was last purged.
+    /// The number of entries applied since the last log purge.
     entries_in_log: u64,
-    /// Bytes of commands applied since the log was last purged.
+    /// The size of the commands applied since the last log purge.
     bytes_in_log: usize,
-    /// The sizes of entries.
     sizes: LogSizeIndex,
 }
 
@@ -71,7 +69,7 @@ impl MirrorWriter {
         state: Replica,
         health: Arc<DiskHealth>,
     ) -> Self {
-        // A log in memory is kept small; nobody starts from it.
+        // An in-memory log is never replayed at startup, so it uses smaller limits.
         let is_on_disk = mirror.is_some();
         let ((purge_entries, purge_bytes), retention_bytes) = if is_on_disk {
             (PURGE_ON_DISK, RETENTION_ON_DISK)
@@ -93,24 +91,26 @@ impl MirrorWriter {
         }
     }
 
-    /// The same with a log that is purged after few entries, and perhaps of what other servers need.
+    /// Makes the log purge after only a few entries, for tests. With `purges_eagerly`, no entries
+    /// are retained for other servers.
     pub(in crate::raft) fn with_early_purge(self, purges_eagerly: bool) -> Self {
         let retention_bytes = if purges_eagerly { (0, 0) } else { RETENTION_IN_MEMORY };
         Self { purge_entries: 50, retention_bytes, ..self }
     }
 
-    /// The newest applied state.
+    /// Returns the most recently applied state.
     pub(in crate::raft) fn latest_replica(&self) -> Replica {
         lock(&self.pending).state.clone()
     }
 
-    /// Closes the mirror as it is. Returns the number of its first batch that a power loss may take.
+    /// Closes the database without flushing it, and returns the sequence number of its first
+    /// unsynced batch.
     pub(in crate::raft) fn simulate_power_loss(&self) -> u64 {
         drop(lock(&self.mirror).take());
         self.first_unsynced_seqno.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Takes note of what applied entries changed.
+    /// Queues the changes of a batch of applied entries for writing to disk.
     pub(in crate::raft) fn record_applied(
         &self,
         state: Replica,
@@ -138,27 +138,28 @@ impl MirrorWriter {
         }
     }
 
-    /// The last entries that the log may forget although other servers may need them: because servers that were away
-    /// briefly do not, and because nobody may need more.
+    /// Returns the log indexes that precede the minimum and the maximum retained tail.
+    ///
+    /// Briefly absent servers do not need entries up to the first index. Entries up to the second
+    /// are purged even if a server needs them.
     pub(in crate::raft) fn purge_bounds(&self) -> (Option<u64>, Option<u64>) {
         let (tail_bytes, bytes_max) = self.retention_bytes;
-        // A server that is behind is no reason to fill the disk.
+        // If disk space is low, do not retain extra entries for a lagging server.
         let bytes_max = if self.health.has_free_space(bytes_max) { bytes_max } else { tail_bytes };
         let pending = lock(&self.pending);
         (pending.sizes.index_before_tail(tail_bytes), pending.sizes.index_before_tail(bytes_max))
     }
 
-    /// Whether the disk works that it writes to.
     pub(in crate::raft) fn health(&self) -> &Arc<DiskHealth> {
         &self.health
     }
 
-    /// Writes what is pending to the mirror.
+    /// Writes the pending changes to the database without syncing it.
     async fn flush(self: &Arc<Self>) -> io::Result<()> {
         self.with_mirror(Self::write_pending).await
     }
 
-    /// Writes what is pending to the mirror and makes it survive a power loss.
+    /// Writes the pending changes to the database and syncs it.
     pub(in crate::raft) async fn persist(self: &Arc<Self>) -> io::Result<()> {
         self.with_mirror(|writer, mirror| {
             let mirror = writer.write_pending(mirror)?;
@@ -171,7 +172,7 @@ impl MirrorWriter {
         .await
     }
 
-    /// Takes a state that another server sent in the place of everything, durably.
+    /// Durably replaces the whole on-disk catalog with a snapshot received from another server.
     pub(in crate::raft) async fn install_snapshot(
         self: &Arc<Self>,
         state: Replica,
@@ -181,7 +182,7 @@ impl MirrorWriter {
         self.persist().await
     }
 
-    /// Closes the mirror with all that is pending in it.
+    /// Persists the pending changes, unless the disk has failed, and closes the database.
     pub(in crate::raft) async fn close(self: &Arc<Self>) -> io::Result<()> {
         let result = if self.health.has_failed() { Ok(()) } else { self.persist().await };
         if !self.is_on_disk {
@@ -193,14 +194,16 @@ impl MirrorWriter {
         result
     }
 
-    /// Works for as long as it is polled: flushes, has the log purged, and keeps the mirror small.
+    /// Flushes changes, triggers log purges and compacts the database, until it is dropped or an
+    /// operation fails.
     pub(in crate::raft) async fn run(self: Arc<Self>, raft: Raft) {
         let mut uncompacted_since = None;
         let mut next_flush_at = Instant::now();
         loop {
             let due = uncompacted_since.map_or_else(Instant::now, |since| since + COMPACT_DELAY);
             tokio::select! {
-                // The clock first: there may always be another change.
+                // Check the compaction timer first, so that a steady stream of changes cannot
+                // starve it.
                 biased;
                 () = tokio::time::sleep_until(due), if uncompacted_since.is_some() => {
                     if self.with_mirror(Self::compact).await.is_err() {
@@ -211,7 +214,7 @@ impl MirrorWriter {
                 }
                 () = self.changed.notified() => {}
             }
-            // Gathers for a while; an error here is the elapsed time.
+            // Let changes accumulate until the deadline, unless a flush becomes due earlier.
             let end = next_flush_at.max(Instant::now() + FLUSH_DELAY);
             let _ = tokio::time::timeout_at(end, self.flush_due.notified()).await;
             let bytes = u64::try_from(lock(&self.pending).bytes).unwrap_or(u64::MAX);
@@ -240,7 +243,8 @@ impl MirrorWriter {
         should_purge
     }
 
-    /// Runs `work` on a thread that may block; nothing to do without a mirror. After a fault there is none any more.
+    /// Runs `operation` on a blocking thread, or does nothing if there is no database. If
+    /// `operation` fails, the database stays closed.
     async fn with_mirror<F>(self: &Arc<Self>, operation: F) -> io::Result<()>
     where
         F: FnOnce(&Self, CatalogMirror) -> io::Result<CatalogMirror> + Send + 'static,
@@ -252,7 +256,8 @@ impl MirrorWriter {
         let writer = Arc::clone(self);
         let locked = move || {
             let mut slot = lock(&writer.mirror);
-            // Under the lock: who waited for it behind a fault must not take the lost mirror for none.
+            // Check for a failure under the lock. A failed operation leaves the slot empty, which
+            // the next caller must not mistake for success without a database.
             if let Some(reason) = writer.health.failure() {
                 return Err(io::Error::other(reason));
             }
@@ -261,13 +266,14 @@ impl MirrorWriter {
                 return Ok(());
             };
             let mirror = catch_io_panic(|| operation(&writer, mirror)).inspect_err(|error| {
-                // The log would go on, but could never be purged again and would fill the disk.
+                // Treat this as a disk failure. Otherwise the log would keep growing without ever
+                // being purged, and would fill the disk.
                 writer.health.record_io_error("a write to the state", error);
             })?;
             *slot = Some(mirror);
             Ok(())
         };
-        // All rows may have to be written.
+        // Allow enough time to rewrite the whole catalog.
         let bytes = || self.latest_replica().catalog.estimated_bytes();
         let done = self.health.stalls.track_bulk(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
@@ -288,42 +294,44 @@ impl MirrorWriter {
 }
 
 impl PendingChanges {
-    /// Counts everything as written; what was not.
+    /// Takes the dirty rows and resets the flush counters.
     fn take_dirty(&mut self) -> DirtyRows {
         (self.entries, self.bytes) = (0, 0);
         std::mem::take(&mut self.dirty)
     }
 }
 
-/// How long changes gather before they are written.
+/// How long changes accumulate before they are written to disk.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
 
-/// How many entries gather before they are written.
+/// The number of pending entries that triggers an immediate flush.
 const FLUSH_ENTRIES: u64 = 2_000;
 
-/// How many bytes of commands gather before they are written.
+/// The total size of pending commands that triggers an immediate flush.
 const FLUSH_BYTES: usize = 4 * 1024 * 1024;
 
-/// How many bytes are written in a second while nothing is urgent: what is overwritten meanwhile is never written here.
+/// The target write rate for non-urgent flushes. Delaying them avoids writing values that are soon
+/// overwritten.
 const FLUSH_BYTES_PER_SECOND: u64 = 4 * 1024;
 
-/// How long after a change to look whether the mirror takes more of the disk than it should.
+/// How long after a change to check whether the catalog database needs compaction.
 const COMPACT_DELAY: Duration = Duration::from_secs(10);
 
-/// How many applied entries, and bytes of their commands, stay in a log on disk before it is purged.
+/// The entry count and total command size at which an on-disk log is purged.
 const PURGE_ON_DISK: (u64, usize) = (8_192, 16 * 1024 * 1024);
 
-/// The same for a log in memory.
+/// The entry count and total command size at which an in-memory log is purged.
 const PURGE_IN_MEMORY: (u64, usize) = (2_048, 4 * 1024 * 1024);
 
-/// How many bytes stay in a log on disk for servers that are away briefly, and at most for any server: more than others
-/// write while a large state is sent.
+/// The bytes that an on-disk log retains for briefly absent servers, and at most for any lagging
+/// server. The maximum exceeds the writes expected during a large snapshot transfer.
 const RETENTION_ON_DISK: (u64, u64) = (16 * 1024 * 1024, LogSizeIndex::BYTES_MAX);
 
-/// The same for a log in memory.
+/// The bytes that an in-memory log retains for briefly absent servers, and at most for any lagging
+/// server.
 const RETENTION_IN_MEMORY: (u64, u64) = (4 * 1024 * 1024, 64 * 1024 * 1024);
 
-/// What an entry takes besides its command, in bytes.
+/// The approximate size of a log entry without its command.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 #[cfg(test)]
@@ -342,7 +350,8 @@ mod tests {
         writer.close().await.unwrap();
     }
 
-    /// openraft has the log purged once a state counts as saved.
+    /// A false success from `persist` would let openraft purge entries that are not in the on-disk
+    /// catalog.
     #[tokio::test]
     async fn persist_queued_behind_failure_fails() {
         let dir = tempfile::tempdir().unwrap();
@@ -380,7 +389,7 @@ mod tests {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let stuck = writer.with_mirror(move |_, mirror| {
             entered.send(()).unwrap();
-            // Ends when the test drops the other end.
+            // Block until the test drops the sender.
             let _ = released.recv();
             Ok(mirror)
         });

@@ -1,8 +1,9 @@
-//! The machine: agreed entries → catalog, View and Replies, in this order.
+//! Applies committed log entries to the catalog.
 //!
-//! A portion of entries is applied, one View is published for all of it, and only then do the writers get their
-//! Replies: who wrote reads it. Nothing is published before [`StateMachine::start_publishing`], so that after a restart nobody
-//! sees less than was seen before.
+//! Entries are applied in batches. One `View` is published per batch before the replies are sent,
+//! so clients can read their own writes. Publishing is disabled until
+//! [`StateMachine::start_publishing`] is called, so that readers never see older data than before a
+//! restart.
 
 pub(in crate::raft) mod state;
 
@@ -31,30 +32,27 @@ use crate::raft::state_machine::state::Replica;
 use crate::raft::telemetry::record_apply_time;
 use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
 
-/// The state machine that openraft drives; it lives in one task and needs no lock.
+/// The state machine that openraft drives. It is owned by a single task and needs no lock.
 pub(in crate::raft) struct StateMachine {
     state: Replica,
     publisher: Arc<ViewPublisher>,
-    /// Whether they go there.
+    /// Whether applied entries are published to readers.
     is_publishing: bool,
-    /// The last entry that the published View contains.
+    /// The index of the last log entry that the published `View` contains.
     published_index: watch::Sender<u64>,
-    /// Who brings changes to the mirror.
     mirror_writer: Arc<MirrorWriter>,
 }
 
-/// A saved state with its position in the log.
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>;
 
-/// Entries that were applied and are not published yet.
+/// The effects of entries that have been applied but not yet published.
 #[derive(Default)]
 struct ApplyBatch {
     changes: Changes,
-    /// Who gets which Reply.
     replies: Vec<(ApplyResponder<TypeConfig>, Reply)>,
-    /// How many they are.
+    /// The number of entries in the batch.
     entries: u64,
-    /// The size of their commands.
+    /// The total encoded size of the batch's commands.
     bytes: usize,
 }
 
@@ -73,12 +71,12 @@ impl StateMachine {
         }
     }
 
-    /// Follows the last log entry that the published View contains.
+    /// Subscribes to the index of the last log entry that the published `View` contains.
     pub(in crate::raft) fn published_index(&self) -> watch::Receiver<u64> {
         self.published_index.subscribe()
     }
 
-    /// Publishes what was applied, and from now on everything that will be.
+    /// Publishes the current catalog, and enables publishing for all later entries.
     pub(in crate::raft) fn start_publishing(&mut self) {
         self.is_publishing = true;
         self.publisher.replace(self.state.view());
@@ -118,7 +116,8 @@ impl StateMachine {
         }
     }
 
-    /// Publishes, then answers, then leaves the rows to the keeper: no writer waits for the mirror.
+    /// Publishes the batch, sends its replies, and then passes the changes to `MirrorWriter`.
+    /// Replies therefore never wait for the catalog to be written to disk.
     fn finish_batch(&mut self, batch: ApplyBatch) {
         let ApplyBatch { changes, replies, entries, bytes } = batch;
         let count = u32::try_from(entries).unwrap_or(u32::MAX);
@@ -151,7 +150,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             if matches!(&entry.payload, EntryPayload::Normal(encoded) if !encoded.is_supported()) {
-                // Skipping it would make this replica differ from the others permanently.
+                // Stop at an unsupported command. Skipping it would make this replica diverge
+                // permanently.
                 self.finish_batch(batch);
                 let reason = format!(
                     "log entry {} was written by a newer version of lictor: upgrade this server",
@@ -200,16 +200,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
-        // The state of now, whatever was saved last: keeping an old one would keep all that was deleted since.
+        // Return the current state rather than the last saved snapshot, which would keep deleted
+        // data in memory.
         Ok(self.state.position.applied.is_some().then(|| self.state.clone().into_snapshot()))
     }
 }
 
-/// Saves a state: what it shows must be durable in the mirror before the log may forget it.
+/// Builds a snapshot, first making its state durable on disk so that the log can be purged up to
+/// it.
 pub(in crate::raft) struct CatalogSnapshotBuilder {
-    /// The state as it was when saving it was asked for.
+    /// The state at the time the snapshot was requested.
     state: Replica,
-    /// Who brings it to the mirror.
     mirror_writer: Arc<MirrorWriter>,
 }
 
@@ -217,7 +218,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CatalogSnapshotBuilder {
     type SnapshotData = CatalogSnapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
-        // The mirror may get ahead of this state; never behind it.
+        // The on-disk catalog may be newer than this snapshot, but must never be older.
         self.mirror_writer.persist().await?;
         self.mirror_writer.snapshot_built.notify_one();
         Ok(self.state.clone().into_snapshot())
@@ -233,7 +234,8 @@ impl Replica {
     }
 }
 
-/// Entries behind one View: bounds how long the first writer of them waits.
+/// The maximum number of entries applied before a `View` is published, which bounds the latency of
+/// the first write in a batch.
 const BATCH_ENTRIES_MAX: u64 = 512;
 
 #[cfg(test)]

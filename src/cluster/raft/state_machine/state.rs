@@ -1,4 +1,5 @@
-//! The replicated state with its position in the log, and its encoding as a backup that one peer sends another.
+//! Defines the replicated state with its log position, and its encoding as a snapshot for other
+//! servers.
 
 use std::io::{self, Read};
 
@@ -9,69 +10,71 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::{LogId, StoredMembership};
 
-/// The catalog, and up to which entry it is what the log says. A clone costs a few reference counts.
+/// The catalog and the log position up to which it has been applied. Cloning only increments a few
+/// reference counts.
 #[derive(Clone, Default)]
 pub(in crate::raft) struct Replica {
     pub(in crate::raft) catalog: Catalog,
-    /// What stands beside it.
     pub(in crate::raft) position: AppliedPosition,
 }
 
-/// Where in the log a state is.
+/// The log position of a catalog, with the membership at that position.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::raft) struct AppliedPosition {
-    /// The last entry that was applied.
+    /// The last applied entry.
     #[serde(default)]
     pub(in crate::raft) applied: Option<LogId>,
-    /// Who belonged to the cluster then.
+    /// The cluster membership as of the last applied entry.
     #[serde(default)]
     pub(in crate::raft) membership: StoredMembership,
-    /// How far revisions are ahead of log positions. A restored backup raises it: a log cannot jump, and
-    /// revisions must not go back.
+    /// The offset of revisions from log indexes. Restoring a backup raises it, because log indexes
+    /// cannot jump and revisions must never decrease.
     #[serde(default)]
     pub(in crate::raft) index_base: u64,
 }
 
 impl AppliedPosition {
-    /// Follows a command that took a revision ahead of its log position, as a restored backup does, which may come
-    /// from a longer log: the next position then has the next revision.
+    /// Raises `index_base` after a command produced the revision `actual` instead of `revision`, so
+    /// that later revisions continue from there. This happens when a backup from a longer log is
+    /// restored.
     pub(in crate::raft) fn advance_index_base(&mut self, revision: Revision, actual: Revision) {
         self.index_base = self.index_base.saturating_add(actual.0.saturating_sub(revision.0));
     }
 
-    /// The revision of a log position. The first entry has revision 1, since 0 means "never".
+    /// Returns the revision for a log index. The first entry has revision 1, since 0 means "never".
     pub(in crate::raft) fn revision_at(&self, index: u64) -> Revision {
         Revision(index.saturating_add(1).saturating_add(self.index_base))
     }
 }
 
 impl Replica {
-    /// The state as readers get it.
+    /// Returns a read-only `View` of the catalog.
     pub(in crate::raft) fn view(&self) -> View {
         View::new(self.catalog.clone())
     }
 }
 
-/// A state that was set aside for a peer that is too far behind for the log. The catalog's parts are shared with
-/// the living state, so keeping one costs what changed since.
+/// A snapshot for a server that is too far behind to catch up from the log. It shares data with the
+/// live catalog, so it uses memory only for later changes.
 #[derive(Clone)]
 pub struct CatalogSnapshot {
     pub(in crate::raft) catalog: Catalog,
-    /// How far revisions are ahead of log positions.
+    /// The offset of revisions from log indexes.
     pub(in crate::raft) index_base: u64,
 }
 
 impl CatalogSnapshot {
-    /// The bytes that go to the peer: `index_base` (little endian), then a backup. They are made while they are read.
+    /// Returns a reader that lazily encodes the snapshot as a little-endian `index_base` followed
+    /// by a catalog backup.
     pub(in crate::raft) fn reader(&self) -> impl Read + Send + '_ {
         io::Cursor::new(self.index_base.to_le_bytes())
             .chain(backup::BackupEncoder::new(&self.catalog))
     }
 }
 
-/// A [`CatalogSnapshot`] that is read as its bytes arrive.
+/// Decodes a [`CatalogSnapshot`] incrementally as its bytes arrive.
 pub(in crate::raft) struct SnapshotDecoder {
-    /// The bytes of `index_base` that have arrived.
+    /// The bytes of the `index_base` header received so far.
     index_base: Vec<u8>,
     catalog: backup::BackupDecoder,
 }
@@ -81,10 +84,10 @@ impl SnapshotDecoder {
         Self { index_base: Vec::new(), catalog: backup::BackupDecoder::with_staged() }
     }
 
-    /// Reads the next bytes, wherever they are cut.
+    /// Decodes the next bytes of the snapshot, which may be split at any offset.
     ///
     /// # Errors
-    /// [`BackupError`], where they cannot be those of a state.
+    /// Returns an error if the bytes are not part of a valid snapshot.
     pub(in crate::raft) fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let missing = INDEX_BASE_BYTES.saturating_sub(self.index_base.len()).min(bytes.len());
         let (index_base, rest) = bytes.split_at(missing);
@@ -92,10 +95,10 @@ impl SnapshotDecoder {
         self.catalog.push(rest)
     }
 
-    /// Ends the reading.
+    /// Returns the decoded snapshot.
     ///
     /// # Errors
-    /// [`BackupError`], where bytes are missing.
+    /// Returns an error if the input was incomplete.
     pub(in crate::raft) fn finish(self) -> Result<CatalogSnapshot, BackupError> {
         let length = u64::try_from(self.index_base.len()).unwrap_or(u64::MAX);
         let index_base =
@@ -107,5 +110,4 @@ impl SnapshotDecoder {
     }
 }
 
-/// Bytes of `index_base` in the encoding.
 const INDEX_BASE_BYTES: usize = 8;

@@ -1,4 +1,5 @@
-//! A saved state on its way to a peer.
+//! Tests snapshot encoding and installation, log retention, and the handling of unsupported
+//! commands.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -70,7 +71,8 @@ fn revision_is_log_index_plus_base() {
     assert_eq!(position(u64::MAX).revision_at(7), Revision(u64::MAX));
 }
 
-/// Otherwise this server would give other revisions than the one that sent the state.
+/// Without the snapshot's `index_base`, this server would assign different revisions than the
+/// sender.
 #[tokio::test]
 async fn installed_snapshot_persists_its_position() {
     let dir = tempfile::tempdir().unwrap();
@@ -88,7 +90,7 @@ async fn installed_snapshot_persists_its_position() {
     let meta = SnapshotMeta { last_log_id: applied, last_membership: membership };
     machine.install_snapshot(&meta, sample_snapshot()).await.unwrap();
     assert_eq!(machine.state.position, position);
-    // The log forgets all before it.
+    // The position must survive a power loss, because the log is purged up to the snapshot.
     mirror_writer.simulate_power_loss();
     assert_eq!(CatalogMirror::open(&dir.path().join("state")).unwrap().1.position, position);
 }
@@ -108,7 +110,7 @@ fn low_disk_space_reduces_log_retention() {
         mirror_writer.purge_bounds()
     };
     assert_eq!(purge_bounds(Some(Path::new("/"))), (Some(2), Some(2)));
-    // A server that is behind may need all of it.
+    // With enough disk space, all entries are retained for a lagging server.
     assert_eq!(purge_bounds(None), (Some(2), None));
 }
 

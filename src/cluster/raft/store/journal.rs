@@ -1,11 +1,13 @@
-//! Repairs the journals of a database before fjall opens them: removes a torn write, and rewrites pages that may exist
-//! only in the page cache.
+//! Repairs a database's journals before fjall opens them, by removing a torn write and rewriting
+//! pages that may exist only in the page cache.
 //!
-//! fjall writes a batch as a start, its items, and an end with their checksum. It cuts off a batch without an end. Where the
-//! end is there and a page before it is not, it refuses the whole database, although nobody was told that this batch is
+//! fjall writes each batch as a start marker, the items, and an end marker with their checksum. It
+//! discards a batch without an end marker. But if the end marker is present and an earlier page is
+//! missing, it rejects the whole database, even though that batch was never acknowledged as
 //! durable.
 //!
-//! The format is private to fjall, which is therefore pinned. The tests compare it with what fjall writes.
+//! The journal format is private to fjall, so its version is pinned. The tests compare this parser
+//! with fjall's output.
 
 use std::io::{self, BufReader, Read, Seek, Write as _};
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -17,21 +19,22 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::raft::data_dir::sync_dir;
 use crate::raft::health::is_storage_full;
 
-/// The whole batches at the beginning of a journal.
+/// Describes the intact batches at the start of a journal.
 #[derive(Default)]
 pub(in crate::raft) struct JournalScan {
-    /// The number of the last one, if there is one.
+    /// The sequence number of the last intact batch, if any.
     pub(super) last_seqno: Option<u64>,
     pub(in crate::raft) end_offset: u64,
 }
 
-/// Cuts a torn batch off, with all that follows it. Returns the whole batches of the newest journal.
+/// Truncates the newest journal at its first torn batch, and returns the extent of the intact
+/// batches.
 pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
     let Some(path) = newest_path(database)? else { return Ok(JournalScan::default()) };
     let JournalScan { last_seqno, end_offset } = scan(&path, u64::MAX)?;
     let mut journal = File::open(&path)?;
     journal.seek(io::SeekFrom::Start(end_offset))?;
-    // Zeros are what was not written yet.
+    // A zero byte after the last batch is unwritten space rather than a torn write.
     let is_torn = BufReader::new(journal).bytes().next().transpose()?.is_some_and(|byte| byte != 0);
     if is_torn {
         tracing::info!(journal = %path.display(), end = end_offset, "cut off a write that was not finished");
@@ -42,10 +45,11 @@ pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
     Ok(JournalScan { last_seqno, end_offset })
 }
 
-/// Writes all journals to disk again. Only the first `end` bytes of the newest one are in use.
+/// Rewrites all journals to disk. Only the first `end_offset` bytes of the newest one are in use.
 ///
-/// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync writes them (Rebello et al.,
-/// USENIX ATC 2020). Tables need no rewrite, because fjall refers to a table only after its sync has succeeded.
+/// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync
+/// writes them (Rebello et al., USENIX ATC 2020). Tables need no rewrite, because fjall references
+/// a table only after its sync has succeeded.
 pub(super) fn rewrite_all(database: &Path, end_offset: u64) -> io::Result<()> {
     let mut journals = list_journals(database)?;
     if let Some(newest) = journals.pop() {
@@ -57,19 +61,21 @@ pub(super) fn rewrite_all(database: &Path, end_offset: u64) -> io::Result<()> {
     sync_dir(database)
 }
 
-/// Replaces a file with a durable copy of its first bytes. A new file does not depend on how the file system left the
-/// blocks of the failed write.
+/// Replaces a file with a synced copy of its first `length` bytes. A new file is unaffected by the
+/// state in which a failed write left the old blocks.
 fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let copied = File::create(&temporary).and_then(|file| copy_prefix(path, length, file));
     let replaced = match copied {
         Ok(file) => {
-            // `operator recover` may run as root. Any other user owns the copy anyway.
+            // Preserve the file's owner, since `operator recover` may run as root. For other users
+            // `chown` is unnecessary, so errors are ignored.
             let original = fs::metadata(path)?;
             let _ = chown(&temporary, Some(original.uid()), Some(original.gid()));
             file.sync_all().and_then(|()| fs::rename(&temporary, path))
         }
-        // A server must start on a full disk to answer reads. Overwriting needs no space.
+        // If the disk is full, overwrite the file in place, which needs no space. The server must
+        // still start in order to serve reads.
         Err(error) if is_storage_full(&error) => {
             let _ = fs::remove_file(&temporary);
             return copy_prefix(path, length, OpenOptions::new().write(true).open(path)?)?
@@ -80,7 +86,8 @@ fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
     replaced.inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
-/// Copies through user space: `copy_file_range` may share the blocks of the source instead of writing them.
+/// Copies the first `length` bytes through user space, because `copy_file_range` may share the
+/// source's blocks instead of writing them.
 fn copy_prefix(source: &Path, length: u64, mut target: File) -> io::Result<File> {
     let mut source = File::open(source)?.take(length);
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
@@ -93,7 +100,8 @@ fn copy_prefix(source: &Path, length: u64, mut target: File) -> io::Result<File>
     }
 }
 
-/// Reads a journal up to the first batch that is not whole, or has this number or a higher one.
+/// Scans a journal up to the first batch that is torn or has a sequence number of at least
+/// `seqno_limit`.
 pub(in crate::raft) fn scan(path: &Path, seqno_limit: u64) -> io::Result<JournalScan> {
     let mut journal = BufReader::new(File::open(path)?);
     let mut result = JournalScan::default();
@@ -102,19 +110,19 @@ pub(in crate::raft) fn scan(path: &Path, seqno_limit: u64) -> io::Result<Journal
             Ok(Some(number)) if number < seqno_limit => result.last_seqno = Some(number),
             Ok(_) => return Ok(result),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(result),
-            // Of what cannot be read, nobody knows whether it is whole.
+            // Propagate read errors, because an unreadable batch may still be intact.
             Err(error) => return Err(error),
         }
         result.end_offset = journal.stream_position()?;
     }
 }
 
-/// The journal that is written to.
+/// Returns the path of the active journal, if any.
 pub(in crate::raft) fn newest_path(database: &Path) -> io::Result<Option<PathBuf>> {
     Ok(list_journals(database)?.pop())
 }
 
-/// All journals, oldest first. Their names are numbers.
+/// Returns the paths of all journals, oldest first according to their numeric file names.
 fn list_journals(database: &Path) -> io::Result<Vec<PathBuf>> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(database)? {
@@ -127,7 +135,7 @@ fn list_journals(database: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(journals.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Reads a batch and returns its number; nothing, where it is not whole.
+/// Reads a batch and returns its sequence number, or `None` if the batch is torn.
 fn read_batch(journal: &mut impl Read) -> io::Result<Option<u64>> {
     if read_array::<1>(journal)? != [TAG_START] {
         return Ok(None);
@@ -170,21 +178,21 @@ fn read_array<const LENGTH: usize>(journal: &mut impl Read) -> io::Result<[u8; L
     Ok(bytes)
 }
 
-/// The size of the buffer for copying a journal.
 const COPY_BUFFER_BYTES: usize = 256 * 1024;
 
-/// What a batch begins with: then come the count of its items and its number (u32 and u64, little endian).
+/// Starts a batch. Followed by the item count (`u32`) and the sequence number (`u64`), both
+/// little-endian.
 const TAG_START: u8 = 1;
 
-/// Then come the kind of change, the compression, the keyspace (u64), the lengths of key (u16) and value (u32, plain and as
-/// stored), key and value.
+/// Starts an item. Followed by the operation type, the compression type, the keyspace ID (`u64`),
+/// the key length (`u16`), the plain and stored value lengths (`u32` each), the key and the value.
 const TAG_ITEM: u8 = 2;
 
-/// Then come the checksum of all items (u64) and [`MAGIC`].
+/// Ends a batch. Followed by the checksum of its items (`u64`) and [`MAGIC`].
 const TAG_END: u8 = 3;
 
-/// Then comes a keyspace (u64), of which all is gone.
+/// Clears a keyspace. Followed by the keyspace ID (`u64`).
 const TAG_CLEAR: u8 = 4;
 
-/// What a whole batch ends with.
+/// The trailer of a complete journal batch.
 const MAGIC: [u8; 4] = *b"FJL\x03";

@@ -1,17 +1,23 @@
-//! Store: a fjall database with two keyspaces, rows and what is known beside them, as `raft/` and `state/` are.
+//! Wraps a fjall database with one keyspace for rows and one for metadata, as used for `raft/` and
+//! `state/`.
 //!
-//! The traps of fjall that shape this:
-//! - `clear()` on a keyspace pins its journals for ever (fjall#288), so it is never called.
-//! - A recovery encodes journal entries anew to check them, so the journal is not compressed.
-//! - A compaction writes all rows anew that lie between those that were removed: most of a log each time. Large values
-//!   are therefore kept apart, in files that go once most of them is out of date.
-//! - A journal is freed only after 64 MB of writes, and removed rows stay in their tables until a compaction passes by:
-//!   an idle database does not shrink by itself, so a new one takes its place ([`FjallStore::replace`]).
-//! - It refuses a journal with a torn write in it, so that is cut off before ([`journal`]).
-//! - After a failed sync it reads its journal from the page cache, and appends behind pages that are not on disk. A failure
-//!   cannot be recorded on the disk that failed, so success is: a database without the file `closed` has its journals
-//!   rewritten before it is opened.
-//! - A creation that was interrupted is neither finished nor opened, so the first one is made beside its place too.
+//! The design works around these fjall behaviors:
+//!
+//! - `clear()` on a keyspace pins its journals forever (fjall#288), so it is never called.
+//! - Recovery re-encodes journal entries to verify them, so journal compression is disabled.
+//! - Compaction rewrites all rows between the deleted ones, which for a log is most of it. Large
+//!   values are therefore stored in separate blob files, which are deleted once they are mostly
+//!   stale.
+//! - A journal is freed only after 64 MB of writes, and deleted rows stay in their tables until
+//!   they are compacted. An idle database therefore never shrinks, and is replaced instead
+//!   ([`FjallStore::replace`]).
+//! - fjall rejects a journal with a torn write, so the torn write is truncated first ([`journal`]).
+//! - After a failed sync, fjall reads its journal from the page cache and appends after pages that
+//!   never reached the disk. A failed disk cannot record its failure, so a clean close is recorded
+//!   instead: if the file `closed` is missing, the journals are rewritten before the database is
+//!   opened.
+//! - fjall can neither complete nor open a partially created database, so even the first one is
+//!   created in a temporary directory and renamed.
 
 pub(in crate::raft) mod journal;
 
@@ -30,22 +36,18 @@ use crate::raft::data_dir::{create_private_dir, sync_dir};
 use crate::raft::dir_swap;
 use crate::raft::store::journal::JournalScan;
 
-/// Which database it is.
 #[derive(Clone, Debug)]
 pub(in crate::raft) struct StoreOptions {
     pub(in crate::raft) path: PathBuf,
-    /// The name of the keyspace with the rows.
     pub(in crate::raft) rows_keyspace: &'static str,
-    /// Blocks that are kept in memory, in bytes.
+    /// The size of the block cache.
     pub(in crate::raft) cache_bytes: u64,
 }
 
 pub(in crate::raft) struct FjallStore {
     pub(in crate::raft) database: Database,
     pub(in crate::raft) rows: Keyspace,
-    /// What is known beside the rows.
     pub(in crate::raft) meta: Keyspace,
-    /// Which one it is.
     options: StoreOptions,
 }
 
@@ -62,11 +64,13 @@ impl FjallStore {
         if !options.path.join(CLOSED_FILE).exists() {
             journal::rewrite_all(&options.path, end)?;
         }
-        // A replacement may have failed between its rename and its sync.
+        // Sync the parent directory, in case an earlier replacement failed between its rename and
+        // its sync.
         options.path.parent().map_or(Ok(()), sync_dir)?;
         let store = Self::open_database(options)?;
-        // The journal is synced before its rows go to a table. If it ends before them it lost more than a torn write, and
-        // the tables hold parts of what is gone.
+        // fjall syncs the journal before flushing its rows to a table. A journal that ends before
+        // the tables has therefore lost more than a torn write, and the tables contain parts of the
+        // lost batches.
         let tables = [&store.rows, &store.meta].map(|rows| rows.tree.get_highest_persisted_seqno());
         if last.is_some() && last < tables.into_iter().max().flatten() {
             return Err(fjall::Error::Unrecoverable);
@@ -74,15 +78,15 @@ impl FjallStore {
         Ok(store)
     }
 
-    /// Puts a new database in the place of this one, durably. `fill` gets this one and the new one, and writes all that
-    /// the new one shall hold. Nobody else may use this one meanwhile.
+    /// Durably replaces this database with a new one, which `fill(old, new)` populates. The caller
+    /// must have exclusive access.
     pub(in crate::raft) fn replace(
         self,
         fill: impl FnOnce(&Self, &Self) -> Result<(), fjall::Error>,
     ) -> Result<Self, fjall::Error> {
         let options = self.options.clone();
         Self::create(&options, |new| fill(&self, new)).inspect_err(|_| {
-            // Half a database takes room that others may wait for.
+            // Remove the partial database to free its disk space.
             let _ = dir_swap::prepare(&options.path);
         })?;
         drop(self);
@@ -90,8 +94,8 @@ impl FjallStore {
         Self::open_database(options)
     }
 
-    /// Puts a new database with the same rows in the place of this one, which gives back what removed rows and the journal
-    /// take on disk.
+    /// Copies all rows into a new database, which reclaims the disk space of deleted rows and the
+    /// journal.
     pub(in crate::raft) fn rewrite(self) -> Result<Self, fjall::Error> {
         self.replace(|old, new| {
             for (source, target) in [(&old.rows, &new.rows), (&old.meta, &new.meta)] {
@@ -106,7 +110,8 @@ impl FjallStore {
         })
     }
 
-    /// Writes a database beside its place, durably, and closes it.
+    /// Creates a database in the replacement directory (`NAME.new`), then fills, syncs and closes
+    /// it.
     fn create(
         options: &StoreOptions,
         fill: impl FnOnce(&Self) -> Result<(), fjall::Error>,
@@ -116,12 +121,13 @@ impl FjallStore {
         let new = Self::open_database(StoreOptions { path: path.clone(), ..options.clone() })?;
         fill(&new)?;
         new.database.persist(PersistMode::SyncAll)?;
-        // fjall syncs what is in the folder of a keyspace, and not its name.
+        // fjall syncs the contents of each keyspace directory, but not the directory entry itself.
         Ok(sync_dir(&path.join("keyspaces"))?)
     }
 
     fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
-        // Needs no sync: a restart of the machine, which could undo it, also empties the page cache.
+        // Removing the clean-close marker needs no sync: only a reboot could undo the removal, and
+        // that also empties the page cache.
         match fs::remove_file(options.path.join(CLOSED_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             Ok(()) | Err(_) => {}
@@ -135,7 +141,8 @@ impl FjallStore {
             .manual_journal_persist(true)
             .open()?;
         let keyspace = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
-        // A database of an earlier version goes on without it until it is rewritten.
+        // A database created by an earlier version has no key-value separation until it is
+        // rewritten.
         let large = KvSeparationOptions::default().file_target_size(BLOB_FILE_BYTES);
         let separate = || keyspace().with_kv_separation(Some(large));
         let rows = database.keyspace(options.rows_keyspace, separate)?;
@@ -143,7 +150,6 @@ impl FjallStore {
         Ok(Self { database, rows, meta, options })
     }
 
-    /// What the database takes on disk.
     pub(in crate::raft) fn bytes_on_disk(&self) -> io::Result<u64> {
         bytes_on_disk(&self.options.path)
     }
@@ -151,15 +157,17 @@ impl FjallStore {
 
 impl Drop for FjallStore {
     fn drop(&mut self) {
-        // fjall refuses this after any failed write or sync.
+        // `persist` fails after any failed write or sync, so the marker file is created only on a
+        // clean close.
         if !std::thread::panicking() && self.database.persist(PersistMode::SyncAll).is_ok() {
-            // Without the file, the next start only takes longer.
+            // A failure is harmless: without the marker file, the next startup only takes longer.
             let _ = fs::File::create(self.options.path.join(CLOSED_FILE));
         }
     }
 }
 
-/// What the file system said, where it was that. It may have said so to a thread of the database.
+/// Converts a fjall error to an I/O error, unwrapping the underlying OS error if there is one. That
+/// error may come from a fjall background thread.
 pub(in crate::raft) fn to_io_error(fault: fjall::Error) -> io::Error {
     match fault {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error,
@@ -168,19 +176,21 @@ pub(in crate::raft) fn to_io_error(fault: fjall::Error) -> io::Error {
     }
 }
 
-/// The database takes no writes any more, because an earlier one or a thread of its own failed. Only its own log says why.
+/// fjall rejects all writes because an earlier write or a background thread failed. The cause
+/// appears only in fjall's log output.
 #[derive(Debug, thiserror::Error)]
 #[error("the database gave up after an earlier failure")]
 pub(in crate::raft) struct DatabasePoisonedError;
 
-/// What the files of a folder take on disk, which is less than their length where they have holes.
+/// Returns the disk space allocated to the files under `dir`, which for sparse files is less than
+/// their length.
 pub(in crate::raft) fn bytes_on_disk(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = match entry.metadata() {
             Ok(metadata) => metadata,
-            // The database removes files at any time.
+            // fjall may delete files during the scan.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
@@ -190,16 +200,17 @@ pub(in crate::raft) fn bytes_on_disk(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// An empty file that exists while the database is closed, if all of its syncs have succeeded.
+/// The marker file for a clean close. It exists only while the database is closed and all its syncs
+/// have succeeded.
 const CLOSED_FILE: &str = "closed";
 
-/// Rows kept in memory until they go to a table, in bytes.
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// A file of large values, in bytes.
+/// The target size of the blob files that hold large values.
 const BLOB_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Journals on disk, which a start reads through, in bytes; fjall's least.
+/// The size limit for the journals, which startup reads in full. This is the lowest value that
+/// fjall allows.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[cfg(test)]

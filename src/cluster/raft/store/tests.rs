@@ -1,5 +1,5 @@
-//! A database that gives back its room, one whose creation was interrupted, and one whose journal was torn or cut; the
-//! rewrite after a failure, and the format of fjall's journal.
+//! Tests database compaction, recovery from interrupted creation and torn journals, and fjall's
+//! journal format.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -28,7 +28,7 @@ fn write_keys(store: &FjallStore, keys: impl IntoIterator<Item = u8>, value: &[u
     }
 }
 
-/// Changes what is written in the journal, without the zeros behind.
+/// Applies `edit` to the journal's contents, excluding its trailing zeros.
 fn edit_journal(dir: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
     let path = dir.join("store/0.jnl");
     let mut bytes = fs::read(&path).unwrap();
@@ -37,7 +37,7 @@ fn edit_journal(dir: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
     fs::write(&path, &bytes).unwrap();
 }
 
-/// The keys of all rows, and the one that was written last.
+/// Returns the keys of all rows, and the most recently written key.
 fn read_keys(store: &FjallStore) -> (Vec<u8>, u8) {
     let keys = store.rows.iter().map(|row| row.key().unwrap()[0]).collect();
     (keys, store.meta.get("last").unwrap().unwrap()[0])
@@ -56,7 +56,7 @@ fn rewrite_reclaims_space_of_removed_rows() {
     let after = store.bytes_on_disk().unwrap();
     assert!(24 * 1024 * 1024 <= before && after < 2 * 1024 * 1024, "{before} became {after}");
     assert_eq!(read_keys(&store), (vec![0], 23));
-    // What is written now has to count as newer than what was there, also after a start.
+    // Writes after the rewrite must supersede the copied rows, even after reopening.
     write_keys(&store, [0, 5], b"new");
     drop(store);
     let store = open_store(dir.path()).unwrap();
@@ -75,7 +75,7 @@ fn store_can_be_rewritten_repeatedly() {
     assert_eq!(read_keys(&store.rewrite().unwrap()), (vec![0, 1, 2, 3], 3));
 }
 
-/// fjall neither finishes nor opens such a database.
+/// fjall can neither complete nor open a partially created database.
 #[test]
 fn interrupted_creation_is_restarted() {
     let dir = tempfile::tempdir().unwrap();
@@ -104,7 +104,8 @@ fn torn_write_is_truncated() {
     assert_eq!(read_keys(&open_store(dir.path()).unwrap()), (vec![0, 1, 9], 9));
 }
 
-/// What is gone was synced before its rows went to a table: no crash does that.
+/// The journal is synced before its rows are flushed to a table, so a crash alone cannot leave it
+/// behind the tables.
 #[test]
 fn journal_behind_tables_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
@@ -127,7 +128,8 @@ fn cleanly_closed_store_is_not_rewritten() {
     assert!(!dir.path().join("store").join(CLOSED_FILE).exists(), "a crash would go unnoticed");
 }
 
-/// Opens the database, writes to it, and then loses the pages of the journal that it found.
+/// Checks that opening the database rewrites its journal, by zeroing the old journal file
+/// afterwards and reading the data back.
 #[track_caller]
 fn check_old_pages_are_not_needed(dir: &Path) {
     let old = dir.join("old");
@@ -137,13 +139,13 @@ fn check_old_pages_are_not_needed(dir: &Path) {
     assert_eq!(read_keys(&open_store(dir).unwrap()), (vec![0, 1, 2, 9], 9));
 }
 
-/// The process may have been killed between a failed sync and any reaction to it.
+/// The process may be killed after a failed sync, before it can react to the failure.
 #[test]
 fn journal_is_rewritten_after_crash() {
     let dir = tempfile::tempdir().unwrap();
     write_keys(&open_store(dir.path()).unwrap(), 0..3, b"x");
     fs::remove_file(dir.path().join("store").join(CLOSED_FILE)).unwrap();
-    // The remains of an interrupted rewrite.
+    // Simulate the leftover file of an interrupted rewrite.
     fs::write(dir.path().join("store/0.new"), [7; 4096]).unwrap();
     check_old_pages_are_not_needed(dir.path());
 }
@@ -153,7 +155,7 @@ async fn journal_is_rewritten_after_database_failure() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_store(dir.path()).unwrap();
     write_keys(&store, 0..3, b"x");
-    // The next table cannot be created.
+    // Move the `tables` directory away, so that the next memtable flush fails.
     let (tables, aside) = (store.rows.path().join("tables"), dir.path().join("aside"));
     fs::rename(&tables, &aside).unwrap();
     store.rows.rotate_memtable().unwrap();
@@ -180,8 +182,9 @@ fn sealed_journal_is_rewritten_completely() {
     assert_eq!([sealed, newest].map(|path| fs::read_to_string(path).unwrap()), ["sealed", "new"]);
 }
 
-/// A start truncates the journal at the first record that [`journal`] cannot parse. If this test fails after an update of
-/// fjall, adapt the parser, and keep it able to read the bytes below: existing data dirs contain them.
+/// Startup truncates the journal at the first record that [`journal`] cannot parse. If this test
+/// fails after a fjall upgrade, adapt the parser but keep it able to read the bytes below, because
+/// existing data dirs contain them.
 #[test]
 fn fjall_journal_format_matches_parser() {
     let dir = tempfile::tempdir().unwrap();
@@ -203,7 +206,8 @@ fn fjall_journal_format_matches_parser() {
     };
     parse("batch", &|| write_keys(&store, *b"K", b"VALUE"));
     parse("insert", &|| store.meta.insert("KEY", "").unwrap());
-    // Long enough for compression, for a separate file, and for a length of three bytes.
+    // The value is large enough to qualify for compression and a blob file, and to need a
+    // three-byte length.
     parse("large", &|| store.rows.insert("KEY", "L".repeat(70_000)).unwrap());
     parse("remove", &|| store.rows.remove("KEY").unwrap());
     parse("clear", &|| store.meta.clear().unwrap());

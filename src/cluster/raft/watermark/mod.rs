@@ -1,13 +1,14 @@
-//! Watermark: how far the log was durable, in a small file of its own, so that a log that comes back shorter
-//! is noticed.
+//! Records the durable end of the log in a separate file, the watermark, so that startup can detect
+//! lost entries.
 //!
-//! fjall takes what it cannot decode in its journal for the journal's end and cuts the rest off, durable and
-//! acknowledged or not (fjall#311). A peer that forgets what it acknowledged may elect a leader without it. So
-//! the log thread notes here what it wrote *before* it acknowledges, and a start refuses a log that holds less.
+//! fjall treats undecodable journal data as the end of the journal and discards the rest, even if
+//! it was durable and acknowledged (fjall#311). A server that loses acknowledged entries could help
+//! elect a leader that lacks them. The log thread therefore updates the watermark *before* it
+//! acknowledges a write, and startup rejects a log that ends earlier.
 //!
-//! The file has two slots of one page each, written in turn: a torn write hits the older state, never the
-//! newest. A write always reaches the kernel, which survives `kill -9`; the caller decides when to pay for the
-//! sync that survives a power loss.
+//! The file has two one-page slots that are written alternately, so a torn write can only destroy
+//! the older state. Every write reaches the kernel and thus survives `kill -9`. The caller decides
+//! when to pay for the sync that survives a power loss.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,52 +19,51 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::{LogId, Vote};
 
-/// What is known to be durable.
+/// The log positions and the vote that are known to be durable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::raft) struct DurableMarks {
-    /// The number of this peer.
+    /// This server's Raft ID.
     pub(in crate::raft) node_id: u64,
-    /// The last entry, or the last one that was purged.
+    /// The last entry, or the last purged entry if the log is empty.
     #[serde(default)]
     pub(in crate::raft) last: Option<LogId>,
     #[serde(default)]
     pub(in crate::raft) vote: Option<Vote>,
-    /// The last entry that was purged.
+    /// The last purged entry.
     #[serde(default)]
     pub(in crate::raft) purged: Option<LogId>,
-    /// The last entry that is known to be agreed on, if no later group of entries says so.
+    /// The last entry known to be committed, if no later commit group has stored it in the log.
     #[serde(default)]
     pub(in crate::raft) committed: Option<LogId>,
 }
 
-/// Why a watermark cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum WatermarkError {
-    /// The file system refuses.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Neither slot holds what was written there.
+    /// Neither slot of the file is intact.
     #[error("`{}` is damaged: neither of its two slots is whole", .0.display())]
     Corrupt(PathBuf),
 }
 
 pub(in crate::raft) struct WatermarkFile {
     file: File,
-    /// How often it was written: even numbers go to the first slot.
+    /// The number of writes so far. Even-numbered writes use the first slot.
     sequence: u64,
-    /// What the newest slot holds.
+    /// The contents of the newest slot.
     marks: DurableMarks,
 }
 
 #[derive(Serialize, Deserialize)]
 struct WatermarkSlot {
-    /// The higher one is the newer.
+    /// The slot with the higher sequence number is the newer one.
     sequence: u64,
     marks: DurableMarks,
 }
 
 impl WatermarkFile {
-    /// Creates the file, whole or not at all: half a file would be taken for a damaged one.
+    /// Creates the watermark file atomically, since a partial file would be mistaken for a corrupt
+    /// one.
     pub(in crate::raft) fn create(
         path: &Path,
         marks: DurableMarks,
@@ -72,18 +72,18 @@ impl WatermarkFile {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let file = options.open(&temporary)?;
-        // The size never changes again, so that a data sync is enough.
+        // The file size never changes after this, so later syncs only need `sync_data`.
         file.set_len(SLOT_BYTES * 2)?;
         let mut watermark = Self { file, sequence: 0, marks };
         watermark.write(watermark.marks.clone())?;
         watermark.file.sync_all()?;
         fs::rename(&temporary, path)?;
         let Self { file, sequence, marks } = watermark;
-        // Errors name the file by the path that it has now.
+        // Use the final path in error messages, rather than the temporary one.
         Ok(Self { file: File::from_parts(file.into_file(), path), sequence, marks })
     }
 
-    /// Opens the file; nothing where there is none.
+    /// Opens the watermark file, or returns `None` if it does not exist.
     pub(in crate::raft) fn open(path: &Path) -> Result<Option<Self>, WatermarkError> {
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => file,
@@ -101,7 +101,7 @@ impl WatermarkFile {
         &self.marks
     }
 
-    /// Hands new marks to the kernel.
+    /// Writes `marks` to the older slot, without syncing.
     pub(in crate::raft) fn write(&mut self, marks: DurableMarks) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let mut bytes = vec![0; 8];
@@ -123,16 +123,17 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Makes the newest marks survive a power loss.
+    /// Syncs the file so that the latest marks survive a power loss.
     pub(in crate::raft) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 }
 
-/// A slot: length and CRC-32 of the content (u32, little endian), then the content. Nothing if it is torn.
+/// Reads the slot at `offset`, or returns `None` if it is torn. A slot consists of its length, a
+/// CRC-32 of the content (both little-endian `u32`), and the content.
 fn read_slot(file: &File, offset: u64) -> Option<WatermarkSlot> {
     let mut page = vec![0; usize::try_from(SLOT_BYTES).ok()?];
-    // A file that was cut short has fewer bytes; what is missing then does not match the checksum.
+    // A short read from a truncated file is caught by the length and checksum checks below.
     let read = file.read_at(&mut page, offset).ok()?;
     let page = page.get(..read)?;
     let (length, rest) = page.split_first_chunk::<4>()?;
@@ -145,7 +146,7 @@ fn read_slot(file: &File, offset: u64) -> Option<WatermarkSlot> {
     rmp_serde::from_slice(content).ok()
 }
 
-/// One page: disks and file systems write at least that much at once or not at all.
+/// The size of a slot: one page, which disks and file systems write atomically.
 const SLOT_BYTES: u64 = 4096;
 
 #[cfg(test)]

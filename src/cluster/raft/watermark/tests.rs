@@ -1,4 +1,4 @@
-//! Torn slots of the watermark.
+//! Tests reading a watermark file with torn slots.
 
 use std::path::Path;
 
@@ -8,7 +8,8 @@ use fs_err as fs;
 use crate::raft::types::{LeaderId, LogId};
 use crate::raft::watermark::{DurableMarks, WatermarkFile};
 
-/// Writes marks up to entries 1, 2 and 3, does something to the file, and shows what an open finds.
+/// Writes watermarks for entries 1 to 3, applies `corrupt` to the file, and compares the result of
+/// reopening it with `expected`.
 fn check(corrupt: impl FnOnce(&mut Vec<u8>), expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("watermark");

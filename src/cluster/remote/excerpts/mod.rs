@@ -1,7 +1,8 @@
-//! Excerpts that servers told → the catalog of an agent that is no server. Pure.
+//! Merges the excerpts received from servers into a client agent's partial catalog. Performs no
+//! I/O.
 //!
-//! Excerpts overlap: a node may be in those of several services, and in its own. Servers may tell them at different
-//! revisions, and of two that contradict each other the newer one is right.
+//! Excerpts overlap: a node can appear in its own excerpt and in those of several services. They
+//! may be from different revisions, and the newer one wins in a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
 
-/// The excerpts that an agent holds, and the catalog that is made of them.
+/// The cached excerpts, and the partial catalog merged from them.
 #[derive(Default)]
 pub struct ExcerptStore {
     catalog: Catalog,
@@ -26,21 +27,23 @@ pub struct ExcerptStore {
     entries: BTreeMap<ExcerptKey, CachedExcerpt>,
 }
 
-/// An excerpt as the agent holds it.
 struct CachedExcerpt {
-    /// When something of it last changed, by the servers' count.
+    /// The server-side revision of the excerpt's last change.
     revision: Revision,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
-    /// What a token grants.
+    /// The token's permissions, if this is a token excerpt.
     grants: Option<Arc<TokenGrants>>,
-    /// Whether somebody asked for it since `asked_at`.
+    /// Set if the excerpt was read since `accessed_at`.
     accessed: AccessFlag,
     accessed_at: Now,
 }
 
 impl ExcerptStore {
-    /// Puts an excerpt in the place of the one that had the revision `known`; zero for any. Nothing if that was replaced
-    /// meanwhile: what is unchanged in the new one is not known then.
+    /// Stores an excerpt that is a delta against revision `base`, or a full excerpt if `base` is
+    /// zero.
+    ///
+    /// Returns `None` if the cached excerpt is no longer at `base`, because the delta cannot be
+    /// applied then.
     pub fn put(
         &mut self,
         key: &ExcerptKey,
@@ -76,7 +79,6 @@ impl ExcerptStore {
         Some(changes)
     }
 
-    /// Lets an excerpt go.
     pub(super) fn remove(&mut self, key: &ExcerptKey) -> Changes {
         let Some(removed) = self.entries.remove(key) else { return Changes::default() };
         self.names.remove(key);
@@ -85,28 +87,31 @@ impl ExcerptStore {
         changes
     }
 
-    /// The revision of the excerpt that is held; zero where none is.
+    /// Returns the revision of the cached excerpt, or zero if `key` is not cached.
     pub(super) fn revision(&self, key: &ExcerptKey) -> Revision {
         self.entries.get(key).map_or(Revision(0), |cached| cached.revision)
     }
 
-    /// Makes every excerpt older than anything that a server sends, because revisions of two clusters are not comparable.
+    /// Marks every excerpt as older than any server response, because revisions of different
+    /// clusters are not comparable.
     pub(super) fn make_provisional(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }
 
-    /// Whether the servers have not confirmed an excerpt. They use the same revision for one that was always empty.
+    /// Returns whether an excerpt has yet to be confirmed by the servers. Empty excerpts are
+    /// excluded, because servers use the `PROVISIONAL` revision for those that were always empty.
     pub(super) fn is_provisional(&self, key: &ExcerptKey) -> bool {
         let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
         cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
     }
 
-    /// The revision to report to a server; zero asks for the whole excerpt.
+    /// Returns the revision to send in a subscription request. Zero requests the full excerpt.
     pub(super) fn confirmed_revision(&self, key: &ExcerptKey) -> Revision {
         if self.is_provisional(key) { Revision(0) } else { self.revision(key) }
     }
 
-    /// Whether something that is held about the nodes of an excerpt is newer than the catalog that the excerpt is from.
+    /// Returns whether the cached data for any node in `excerpt` is newer than `catalog`, the
+    /// revision of the sending server.
     pub(super) fn has_newer_than(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
             let name = &node.node.name;
@@ -115,16 +120,15 @@ impl ExcerptStore {
             catalog
                 < reported.map(|cached| cached.revision).max().unwrap_or_default().max(node_excerpt)
         };
-        // A server that does not say its revision is believed.
+        // A revision of zero means that the server does not report one, so accept its excerpt.
         catalog != Revision(0) && excerpt.nodes.iter().any(is_newer)
     }
 
-    /// All that are held, with their revisions.
     pub(super) fn revisions(&self) -> impl Iterator<Item = (&ExcerptKey, Revision)> {
         self.entries.iter().map(|(key, cached)| (key, cached.revision))
     }
 
-    /// All that are held, as a server would tell them.
+    /// Iterates over the cached excerpts, in the form in which a server sends them.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ExcerptKey, Excerpt)> {
         self.entries.iter().map(|(key, cached)| {
             let nodes = cached.nodes.values().cloned().collect();
@@ -133,14 +137,15 @@ impl ExcerptStore {
         })
     }
 
-    /// What there is to publish.
     #[must_use]
     pub fn view(&self) -> View {
         View::from_excerpts(self.catalog.clone(), self.names.clone())
     }
 
-    /// Notes which excerpts were asked for until now. Whoever keeps answers looks at a new View before the next one, so
-    /// that excerpts which are still asked for are marked again.
+    /// Sets `accessed_at` to `now` for the excerpts that were read since the last call.
+    ///
+    /// Also advances the catalog's revision, so that answer caches read the view again and mark the
+    /// excerpts that are still in use.
     pub(super) fn record_accesses(&mut self, now: Now) {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
@@ -148,13 +153,15 @@ impl ExcerptStore {
         self.rebuild_nodes(&BTreeSet::new(), Revision(0));
     }
 
-    /// Whether some have to go, because of `most` that there may be, or of their nodes.
+    /// Returns whether there are more than `capacity` excerpts, or more than `EXCERPT_NODES_MAX`
+    /// nodes in them.
     pub(super) fn is_over_capacity(&self, capacity: usize) -> bool {
         let nodes = self.entries.values().map(|cached| cached.nodes.len()).sum::<usize>();
         capacity < self.entries.len() || EXCERPT_NODES_MAX < nodes
     }
 
-    /// The one that nobody has asked for the longest, among those that `may_go`, and when somebody last did.
+    /// Returns the least recently used key that `can_evict` accepts, and the time of its last
+    /// access.
     pub(super) fn least_recently_used(
         &self,
         can_evict: impl Fn(&ExcerptKey) -> bool,
@@ -167,10 +174,10 @@ impl ExcerptStore {
         Some((key.clone(), cached.accessed_at))
     }
 
-    /// Brings nodes in the catalog up to date with all excerpts.
+    /// Rebuilds the `touched` nodes in the catalog from all excerpts.
     fn rebuild_nodes(&mut self, touched: &BTreeSet<NodeName>, reported: Revision) -> Changes {
-        // Above all before it: a cached answer holds for as long as its revision does, and the news of one revision may
-        // arrive in two excerpts.
+        // Always increase the revision: cached answers stay valid until it changes, and the changes
+        // of one server revision may arrive in two excerpts.
         let last = self.catalog.tables().applied;
         let revision = reported.max(Revision(last.0 + 1));
         let mut changes = Changes::default();
@@ -189,7 +196,7 @@ impl ExcerptStore {
         changes
     }
 
-    /// Brings what a token grants in the catalog up to date, if the key is one's.
+    /// Updates a token's permissions in the catalog. Does nothing if `key` is not a token.
     fn rebuild_grants(&mut self, key: &ExcerptKey) -> Changes {
         let ExcerptKey::Token(secret) = key else { return Changes::default() };
         let grants = self.entries.get(key).and_then(|cached| cached.grants.as_ref());
@@ -197,7 +204,8 @@ impl ExcerptStore {
         apply::put_cached_grants(&mut self.catalog, revision, *secret, grants)
     }
 
-    /// What all excerpts say of a node together.
+    /// Merges a node's data from all excerpts that contain it. Returns `None` if the node no longer
+    /// exists.
     fn merge_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
         let reported = || {
             let reported = self.entries.iter();
@@ -214,7 +222,8 @@ impl ExcerptStore {
             BTreeMap::new();
         for (key, revision, node) in reported() {
             for service in &node.services {
-                // What else tells of this service on this node.
+                // The revision of the other excerpt that could contain this instance: the node's or
+                // the service's.
                 let other = match key {
                     ExcerptKey::Service(_) | ExcerptKey::Token(_) => self.revision(&node_key),
                     ExcerptKey::Node(_) => {
@@ -245,7 +254,7 @@ impl ExcerptStore {
     }
 }
 
-/// A check with its texts, which only the excerpt of its node has.
+/// Fills in a check's notes, output and definition, which only the node's excerpt contains.
 fn with_check_details(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) -> Arc<Check> {
     let full = node_excerpt
         .and_then(|node_excerpt| node_excerpt.checks.iter().find(|full| full.id == check.id));
@@ -257,7 +266,8 @@ fn with_check_details(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) ->
     Arc::new(Check { notes, output, definition, ..(**check).clone() })
 }
 
-/// No write has this revision: the first log entry lists the servers.
+/// Marks unconfirmed excerpts. No write has this revision, because the first Raft log entry is the
+/// list of servers.
 const PROVISIONAL: Revision = Revision(1);
 
 #[cfg(test)]

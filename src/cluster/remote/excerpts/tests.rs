@@ -1,4 +1,5 @@
-//! An agent that follows a catalog under random Commands, and is told of it by servers that lag behind each other.
+//! Tests that cached excerpts converge under random commands, even if some updates come from a
+//! lagging server.
 
 use fastrand::Rng;
 use lictor_base::model::name::ServiceName;
@@ -15,7 +16,7 @@ fn node_key(name: &str) -> ExcerptKey {
     ExcerptKey::Node(NodeName::new(name).unwrap())
 }
 
-/// Has a server tell what the agent does not know, unless the server is behind.
+/// Updates one excerpt from `server`, unless that server is behind the cache.
 fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey) {
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);

@@ -1,12 +1,16 @@
-//! Excerpts ⇄ the files in which an agent keeps them, so that it answers after a restart without any server.
+//! Persists the catalog cache, so that a restarted client agent can answer queries without any
+//! server.
 //!
-//! One file has all that was held when it was written: `LICTORH1`, the CRC-32 of the rest (little endian), and the rest as
-//! MessagePack with field names. What changed since is appended to a log beside it, so that a change costs no more than
-//! what a server said of it. The log begins with `LICTORL1` and the checksum of the file that it goes on from; then
-//! come, for each write, a length, a CRC-32 (both u32, little endian) and MessagePack. Once the log is longer than the
-//! file, the file is written anew.
+//! The snapshot file contains the full cache: `LICTORH1`, the CRC-32 of the payload (little
+//! endian), and the payload as MessagePack with field names.
 //!
-//! A crash may leave half a write at the end of the log, or the log of the file before: neither is read.
+//! Later changes are appended to a log file next to it, so that a write is no larger than the
+//! server's update. The log starts with `LICTORL1` and the checksum of its snapshot. Each entry has
+//! a length, a CRC-32 (both u32, little endian) and MessagePack. The snapshot is rewritten once the
+//! log outgrows it.
+//!
+//! A crash can leave a torn entry at the end of the log, or the log of the previous snapshot. Both
+//! are ignored.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -25,69 +29,68 @@ use serde::{Deserialize, Serialize};
 use crate::remote::message::{decode_message, encode_message};
 use crate::remote::prefetch::{PrefetchPage, PrefetchStore};
 
-/// What an agent held.
+/// The contents of the snapshot file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CacheSnapshot {
-    /// When a server last confirmed them.
+    /// When a server last confirmed that the cache was current.
     #[serde(default)]
     pub(super) confirmed: Now,
     #[serde(default)]
     pub(super) excerpts: Vec<(ExcerptKey, Excerpt)>,
-    /// The RPC addresses of servers, for a start that finds no pool.
+    /// The servers' RPC addresses, used if the agent cannot join the gossip pool after a restart.
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
     #[serde(default)]
     pub(super) prefetched: PrefetchStore,
-    /// The cluster that all this comes from.
+    /// The cluster that the cached data comes from.
     #[serde(default)]
     pub(super) cluster: Option<ClusterIdentity>,
 }
 
-/// What is new since the last write.
+/// The changes to the cache since the previous write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CacheLogEntry {
     #[serde(default)]
     pub(super) confirmed: Now,
-    /// The oldest first: each goes on from the one before.
+    /// Excerpt changes, oldest first. Each one builds on the previous ones.
     #[serde(default)]
     pub(super) changes: Vec<ExcerptChange>,
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
-    /// Changes of the prefetched services, the oldest first.
+    /// Changes to the prefetched services, oldest first.
     #[serde(default)]
     pub(super) pages: Vec<PrefetchPage>,
 }
 
-/// What a server said of one excerpt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExcerptChange {
     pub(super) key: ExcerptKey,
-    /// The revision of the excerpt that it goes on from; zero for none.
+    /// The base revision of this delta, or zero for a full excerpt.
     #[serde(default)]
     pub(super) known: Revision,
-    /// Nothing where the excerpt was let go.
+    /// `None` if the excerpt was evicted.
     #[serde(default)]
     pub(super) excerpt: Option<Excerpt>,
 }
 
-/// What is to be written.
 #[derive(Debug)]
 pub(super) enum CacheWrite {
     Snapshot(CacheSnapshot),
     Append(CacheLogEntry),
 }
 
-/// The file and its log.
+/// The snapshot file and its log.
 pub(super) struct CacheFile {
     path: PathBuf,
-    /// The checksum and the length of the file; nothing where it has to be written first.
+    /// The snapshot's checksum and length, or `None` if a new snapshot must be written.
     snapshot: Option<(u32, u64)>,
-    /// The log, if it goes on from the file, and its length.
+    /// The log file and its length, or `None` if the current snapshot has no log yet.
     log: Option<(File, u64)>,
 }
 
 impl CacheFile {
-    /// Opens the files, and returns what they have. What cannot be read costs a warning.
+    /// Opens the snapshot and its log, and returns their contents. On a read error, logs a warning
+    /// and returns an empty cache.
     pub(super) fn open(path: PathBuf) -> (Self, CacheSnapshot, Vec<CacheLogEntry>) {
         let mut file = Self { path, snapshot: None, log: None };
         let opened = file.read_snapshot().and_then(|snapshot| Ok((snapshot, file.read_log()?)));
@@ -99,13 +102,14 @@ impl CacheFile {
         (file, snapshot, updates)
     }
 
-    /// Whether the next write has to be of everything.
+    /// Returns whether the next write must be a full snapshot.
     pub(super) fn needs_snapshot(&self) -> bool {
         let log_bytes = self.log.as_ref().map_or(0, |(_, bytes)| *bytes);
         self.snapshot.is_none_or(|(_, bytes)| bytes.max(EXCERPT_LOG_COMPACT_BYTES_MIN) < log_bytes)
     }
 
-    /// Writes, and returns once that is on disk. After a fault, everything has to be written.
+    /// Writes and syncs a snapshot or a log entry. After an error, the next write must be a
+    /// snapshot.
     pub(super) fn write(&mut self, pending: &CacheWrite) -> io::Result<()> {
         let written = match pending {
             CacheWrite::Snapshot(snapshot) => self.write_snapshot(snapshot),
@@ -117,7 +121,7 @@ impl CacheFile {
         written
     }
 
-    /// Reads the file; nothing where there is none.
+    /// Reads the snapshot. Returns an empty one if the file does not exist.
     fn read_snapshot(&mut self) -> io::Result<CacheSnapshot> {
         let Some(bytes) = read_if_exists(&self.path)? else { return Ok(CacheSnapshot::default()) };
         let damaged =
@@ -136,7 +140,7 @@ impl CacheFile {
         Ok(snapshot)
     }
 
-    /// Reads the log as far as it is whole, and opens it for what is to come.
+    /// Reads the log up to the first invalid entry, truncates it there, and opens it for appending.
     fn read_log(&mut self) -> io::Result<Vec<CacheLogEntry>> {
         let Some((checksum, _)) = self.snapshot else { return Ok(Vec::new()) };
         let path = self.log_path();
@@ -157,7 +161,8 @@ impl CacheFile {
     }
 
     fn write_snapshot(&mut self, snapshot: &CacheSnapshot) -> io::Result<()> {
-        // One buffer: with the prefetched services, a second copy would be a fifth of the agent's memory.
+        // Serialize into a single buffer: with prefetched services, a second copy would take a
+        // fifth of the agent's memory.
         let mut bytes = [SNAPSHOT_MAGIC, &[0; 4]].concat();
         let header = bytes.len();
         rmp_serde::encode::write_named(&mut bytes, snapshot).map_err(io::Error::other)?;
@@ -182,7 +187,7 @@ impl CacheFile {
         Ok(())
     }
 
-    /// Begins a log in the place of that of the file before.
+    /// Creates an empty log for the current snapshot, replacing the previous log.
     fn create_log(&self) -> io::Result<(File, u64)> {
         let (checksum, _) =
             self.snapshot.ok_or_else(|| io::Error::other("there is nothing to go on from"))?;
@@ -210,7 +215,8 @@ fn read_if_exists(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// The next entry of a log and what comes behind it; nothing where it is not whole.
+/// Returns the next log entry and the remaining bytes, or `None` if the entry is truncated or
+/// corrupt.
 fn parse_log_entry(bytes: &[u8]) -> Option<(CacheLogEntry, &[u8])> {
     let (count, rest) = bytes.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
@@ -227,10 +233,8 @@ fn len_u64(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
-/// How a file of this format begins.
 const SNAPSHOT_MAGIC: &[u8] = b"LICTORH1";
 
-/// How its log begins.
 const LOG_MAGIC: &[u8] = b"LICTORL1";
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ fn cache_snapshot(revision: u64) -> CacheSnapshot {
     CacheSnapshot { confirmed: Now(revision), excerpts, ..CacheSnapshot::default() }
 }
 
-/// A folder with a file of revision 1, and the news of 2 and 3 behind it.
+/// Creates a directory with a snapshot at revision 1 and log entries for revisions 2 and 3.
 fn create_cache_files() -> (TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("held");
@@ -61,7 +61,7 @@ fn torn_log_entry_is_discarded() {
     let counts: Vec<usize> =
         (0..=full_log.len()).map(|end| count_entries(&full_log[..end])).collect();
     assert!(counts.is_sorted() && counts[full_log.len() - 1] == 1 && counts[full_log.len()] == 2);
-    // What comes next stands behind what is whole.
+    // A new entry is appended after the last complete one.
     fs_err::write(&log_path, &full_log[..full_log.len() - 1]).unwrap();
     let (mut file, _, _) = CacheFile::open(path.clone());
     file.write(&CacheWrite::Append(log_entry(4))).unwrap();
@@ -106,7 +106,7 @@ fn write_error_forces_snapshot() {
     let (dir, path) = create_cache_files();
     let (mut file, _, _) = CacheFile::open(path.clone());
     file.write(&CacheWrite::Snapshot(cache_snapshot(6))).unwrap();
-    // Nothing can take the place of a folder.
+    // Put a directory at the log's path, so that creating the log fails.
     fs_err::remove_file(path.with_extension("log")).unwrap();
     fs_err::create_dir(path.with_extension("log")).unwrap();
     file.write(&CacheWrite::Append(log_entry(7))).unwrap_err();

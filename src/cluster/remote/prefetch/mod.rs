@@ -1,13 +1,16 @@
-//! Keeps a copy of all services that a client agent's DNS token can see, for the first query during an outage.
+//! Keeps a copy of all services that a client agent's DNS token can read, so that it can answer
+//! first queries during an outage.
 //!
-//! The copy travels in the subscription that carries the followed services, and is stored in the same file. It differs
-//! from them in two ways, because it is rarely read:
-//! - It stays serialized. A service is deserialized, and followed from then on, when a query needs it and no server
-//!   answers.
-//! - Its updates are paced by the size of the pool, so that a change does not cost a call for every agent at once.
+//! The copy is transferred in the same RPC call as the subscribed services, and stored in the same
+//! file. It is rarely read, so it differs from them in two ways:
+//! - It stays serialized. A service is deserialized and subscribed to only when a query needs it
+//!   and no server responds.
+//! - Its updates are throttled by the size of the gossip pool, so that one change does not trigger
+//!   a call from every agent at once.
 //!
-//! An update is a *pass* over the services that changed since the last one, in one or more pages. The catalog may change
-//! between pages, so a pass only counts for the revision of its first page; the next pass sends the rest again.
+//! An update is a *pass* over the services that changed since the previous pass, in one or more
+//! pages. The catalog may change between pages, so a pass is only complete up to the revision of
+//! its first page. The next pass resends later changes.
 
 mod page;
 
@@ -23,36 +26,35 @@ use tokio::time::Instant;
 pub(super) use self::page::{PrefetchPage, PrefetchRequest, build_page, last_change_revision};
 pub(super) use self::store::PrefetchStore;
 
-/// What a client agent prefetches.
+/// Determines which services a client agent prefetches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrefetchScope {
-    /// Which services its DNS may return.
+    /// The ACL rules of the agent's DNS token.
     pub rules: CatalogRules,
-    /// With more visible instances than this, nothing is prefetched. Zero turns prefetching off.
+    /// Nothing is prefetched if more instances than this are visible. Zero disables prefetching.
     pub instances_max: u32,
-    /// Agents in the pool, which share the servers.
+    /// The number of agents in the gossip pool, used to throttle updates.
     pub agent_count: u32,
 }
 
-/// Whether a client agent has all services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PrefetchState {
-    /// No pass has been completed since the start.
+    /// No pass has completed since startup.
     #[default]
     Loading,
     Complete,
-    /// The configuration turns it off.
+    /// Prefetching is disabled in the configuration.
     Off,
     /// The catalog has more instances than the limit.
     TooManyInstances,
-    /// The services take more than [`PREFETCH_BYTES_MAX`].
+    /// The services are larger than [`PREFETCH_BYTES_MAX`].
     TooManyBytes,
-    /// The server has a version without prefetching.
+    /// The server's version does not support prefetching.
     Unsupported,
 }
 
 impl PrefetchState {
-    /// Its name in the HTTP API.
+    /// Returns the name used in the HTTP API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -65,7 +67,7 @@ impl PrefetchState {
         }
     }
 
-    /// A message for the operator, if the agent prefetches nothing although it should.
+    /// Returns a message for the operator if prefetching is enabled but not possible.
     #[must_use]
     pub fn notice(self) -> Option<String> {
         let reason = match self {
@@ -80,7 +82,7 @@ impl PrefetchState {
     }
 }
 
-/// Decides when to ask for the next page, and applies it.
+/// Schedules the requests for prefetch pages, and applies the responses.
 pub(super) struct Prefetcher {
     pub(super) store: PrefetchStore,
     pub(super) state: PrefetchState,
@@ -92,12 +94,12 @@ pub(super) struct Prefetcher {
     pass_bytes: usize,
 }
 
-/// How a page changed the store, so that the file can follow.
+/// How the prefetch store changed, which determines how the cache file is updated.
 pub(super) enum PrefetchChange {
     None,
-    /// The page has to be appended.
+    /// The page must be appended to the cache file's log.
     Page(PrefetchPage),
-    /// The store was reset, and the file has to be rewritten.
+    /// The store was reset, so the cache file must be rewritten.
     Reset,
 }
 
@@ -112,7 +114,8 @@ impl Prefetcher {
         }
     }
 
-    /// Returns `None` if the current request is still valid.
+    /// Sets the scope. Returns `None` if the rules and the limit are unchanged, so that the pending
+    /// request stays valid.
     pub(super) fn set_scope(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
@@ -132,7 +135,8 @@ impl Prefetcher {
         })
     }
 
-    /// The request to add to the next call if one is due, and how long the server may hold that call.
+    /// Returns the prefetch request for the next call, if one is due, and the maximum time that the
+    /// call may block.
     pub(super) fn next_request(&self) -> (Option<PrefetchRequest>, Duration) {
         let Some(scope) = self.scope.as_ref().filter(|scope| scope.instances_max != 0) else {
             return (None, Duration::MAX);
@@ -147,12 +151,13 @@ impl Prefetcher {
             known: self.store.known,
             after: self.store.cursor().cloned(),
         };
-        // A server without prefetching would hold the call.
+        // Block only once the copy is complete: a server without prefetch support would otherwise
+        // delay the response.
         let is_current = self.state == PrefetchState::Complete && request.after.is_none();
         (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
     }
 
-    /// Applies the server's answer to `request`.
+    /// Applies the server's response to `request`.
     pub(super) fn apply_page(
         &mut self,
         request: &PrefetchRequest,
@@ -188,7 +193,7 @@ impl Prefetcher {
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
-    /// Fetches all services again. The old copies stay until they are replaced.
+    /// Starts a full pass over all services. The old copies are kept until they are replaced.
     pub(super) fn restart(&mut self) -> PrefetchChange {
         if self.store.newest_revision() == Revision(0) {
             return PrefetchChange::None;
@@ -198,7 +203,7 @@ impl Prefetcher {
         PrefetchChange::Reset
     }
 
-    /// Drops the copy, which would grow old unnoticed.
+    /// Pauses prefetching for `retry`, and drops the copy so that it cannot silently become stale.
     fn suspend(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.notice() {
@@ -209,24 +214,26 @@ impl Prefetcher {
     }
 }
 
-/// The pause after a pass. It bounds the calls and bytes per second of all agents together.
+/// Returns the delay before the next pass. It limits the combined call rate and bandwidth of all
+/// agents.
 fn delay_after_pass(agent_count: u32, bytes: usize) -> Duration {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     let cost = DELAY_PER_CALL + DELAY_PER_BYTE * bytes;
     cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)
 }
 
-/// 500 calls per second in a pool.
+/// Limits the whole gossip pool to 500 prefetch calls per second.
 const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 
-/// About 32 MiB per second in a pool.
+/// Limits the whole gossip pool to about 32 MiB per second.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
-/// How often an agent asks again while the catalog is too large or the server too old.
+/// Minimum retry interval while the catalog is too large or the server is too old.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
-/// Ten such attempts per second in a pool.
+/// Limits the whole gossip pool to ten retries per second.
 const RETRY_PER_AGENT: Duration = Duration::from_millis(100);
 
-/// Much longer, because each attempt transfers [`PREFETCH_BYTES_MAX`].
+/// Retry interval after exceeding [`PREFETCH_BYTES_MAX`]. It is long because each attempt transfers
+/// that many bytes.
 const TOO_MANY_BYTES_RETRY: Duration = Duration::from_secs(3_600);

@@ -1,4 +1,4 @@
-//! The server's side of prefetching: builds one page of the services that changed.
+//! Implements the server side of prefetching, which builds pages of changed services.
 
 use bytes::Bytes;
 use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX};
@@ -11,50 +11,51 @@ use serde::{Deserialize, Serialize};
 
 use crate::remote::message::encode_message;
 
-/// Asks for the next page of a pass.
+/// A request for the next page of changed services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::remote) struct PrefetchRequest {
     pub(in crate::remote) rules: CatalogRules,
     pub(in crate::remote) instances_max: u32,
-    /// The revision of the last complete pass; zero for all services.
+    /// The revision of the last complete pass. Zero requests all services.
     pub(in crate::remote) known: Revision,
-    /// [`PrefetchPage::next`] of the page before.
+    /// The previous page's [`PrefetchPage::next`].
     pub(in crate::remote) after: Option<PrefetchCursor>,
 }
 
-/// The last service and node that a page contains.
+/// The last service and node in a page.
 pub(super) type PrefetchCursor = (ServiceName, NodeName);
 
-/// A part of the changes since a revision.
+/// One page of the services that changed since a given revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::remote) struct PrefetchPage {
-    /// [`last_change_revision`] of the server's catalog.
+    /// The [`last_change_revision`] of the server's catalog.
     pub(super) revision: Revision,
-    /// Whether there are more instances than the agent accepts. The page is empty then.
+    /// Whether the catalog exceeds the agent's `instances_max`. The page is empty in that case.
     pub(super) is_over_limit: bool,
     pub(super) services: Vec<ServiceDelta>,
-    /// Where the pass continues; `None` on its last page.
+    /// The cursor for the next page, or `None` on the last page.
     pub(super) next: Option<PrefetchCursor>,
-    /// All visible services, on the last page of a pass during which one may have been removed.
+    /// The names of all visible services. Only set on the last page, and only if a service may have
+    /// been removed.
     pub(super) all: Option<Vec<ServiceName>>,
-    /// [`checksum`] of the visible services.
+    /// The [`checksum`] of the visible services.
     pub(super) checksum: u64,
 }
 
-/// The changes of one service, or a part of them.
+/// The changes to one service. A large service is split across several pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ServiceDelta {
     pub(super) name: ServiceName,
     pub(super) revision: Revision,
     /// A serialized `NodeExcerpt` for each node that changed.
     pub(super) changed: Vec<(NodeName, Bytes)>,
-    /// All nodes of the service, in its last part.
+    /// The names of all nodes that run the service. Only set in the service's last delta.
     pub(super) all: Option<Vec<NodeName>>,
 }
 
 impl PrefetchPage {
-    /// Its approximate size in a message.
+    /// Returns the approximate serialized size.
     pub(in crate::remote) fn size_bytes(&self) -> usize {
         let names = self.all.iter().flatten().map(|name| name.as_str().len());
         names.chain(self.services.iter().map(ServiceDelta::size_bytes)).sum()
@@ -68,18 +69,19 @@ impl ServiceDelta {
     }
 }
 
-/// The revision of the last change of any node, service or check. At least 1, since zero stands for no copy.
+/// Returns the revision of the last change to any node, service or check. It is at least 1, because
+/// zero means that the agent has no copy.
 pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
     let tables = view.tables();
     tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
 }
 
-/// Detects a copy that was made from another cluster, whose revisions mean something else.
+/// Hashes the service revisions, to detect a copy from another cluster, whose revisions are
+/// unrelated.
 pub(super) fn checksum(revisions: impl Iterator<Item = Revision>) -> u64 {
     revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }
 
-/// Builds the page that `request` asks for.
 pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
     let mut page = PrefetchPage { revision: last_change_revision(view), ..PrefetchPage::default() };
     let Some(visible) = visible_services(view, request) else {
@@ -101,7 +103,8 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
         let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
         for excerpt in service.node_excerpts(is_wanted) {
             let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
-            // It fits into no message. The other nodes of the service are still useful.
+            // Skip a row that is too large for any message. The service's other nodes are still
+            // useful.
             if ROW_BYTES_MAX < row.len() {
                 continue;
             }
@@ -123,7 +126,8 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
     page
 }
 
-/// `None` if the services have more instances than the agent accepts.
+/// Returns the services that the request's rules can read, or `None` if their instances exceed
+/// `instances_max`.
 fn visible_services<'v>(
     view: &'v View,
     request: &PrefetchRequest,
@@ -138,5 +142,6 @@ fn visible_services<'v>(
     within_limit.collect()
 }
 
-/// The instances of one service on one node, serialized. The rest of a message is for the page before them and for names.
+/// Maximum serialized size of one service's instances on one node. The rest of a message is
+/// reserved for the page's earlier rows and for names.
 const ROW_BYTES_MAX: usize = RPC_BODY_BYTES_MAX / 4 * 3;

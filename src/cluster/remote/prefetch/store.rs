@@ -1,4 +1,5 @@
-//! The client's copy of the prefetched services. It has no I/O, so that replaying the pages from the file restores it.
+//! Stores a client agent's prefetched services. It performs no I/O, so replaying the pages from the
+//! cache file restores it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use crate::remote::message::decode_message;
 use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, checksum};
 
-/// All prefetched services. This is also their format in the file.
+/// All prefetched services. This struct is also their format in the cache file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::remote) struct PrefetchStore {
-    /// The rules that selected the services.
+    /// The ACL rules that selected the services.
     rules: Option<CatalogRules>,
-    /// Every change up to this revision is included; zero until a pass is complete.
+    /// The copy includes every change up to this revision. Zero until a pass has completed.
     pub(in crate::remote) known: Revision,
-    /// The revision of the first page of an unfinished pass, and where that pass continues.
+    /// For an unfinished pass, the revision of its first page and the cursor for its next page.
     pass: Option<(Revision, PrefetchCursor)>,
     services: BTreeMap<ServiceName, PrefetchedService>,
 }
@@ -29,12 +30,14 @@ pub(in crate::remote) struct PrefetchStore {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct PrefetchedService {
     revision: Revision,
-    /// A serialized [`NodeExcerpt`] for each node, sorted. A map would take more memory than a service with one instance.
+    /// A serialized [`NodeExcerpt`] for each node, sorted by name. A map's overhead would exceed
+    /// the size of a service with one instance.
     nodes: Vec<(NodeName, Bytes)>,
 }
 
 impl PrefetchStore {
-    /// Returns whether they differ from the rules before. The next pass then covers all services.
+    /// Sets the ACL rules and returns whether they changed. If so, the next pass fetches all
+    /// services.
     pub(super) fn set_rules(&mut self, rules: CatalogRules) -> bool {
         let is_changed = self.rules.as_ref() != Some(&rules);
         if is_changed {
@@ -60,7 +63,7 @@ impl PrefetchStore {
         self.pass.as_ref().map(|(_, cursor)| cursor)
     }
 
-    /// The newest revision that a server must have to continue this copy.
+    /// Returns the minimum revision that a server needs in order to update this copy.
     pub(in crate::remote) fn newest_revision(&self) -> Revision {
         self.pass.as_ref().map_or(self.known, |(pass_revision, _)| *pass_revision)
     }
@@ -73,7 +76,7 @@ impl PrefetchStore {
         page.revision != self.known || self.pass.is_some()
     }
 
-    /// Applies the next page. Returns `false` if the result is not what the server has.
+    /// Applies the next page. Returns `false` if the result does not match the server's checksum.
     pub(in crate::remote) fn apply_page(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
         let pass_revision =
@@ -92,12 +95,12 @@ impl PrefetchStore {
         !is_only_page || checksum(self.services.values().map(|it| it.revision)) == page.checksum
     }
 
-    /// A revision up to which the copy of a service includes every change.
+    /// Returns a revision up to which the copy of a service includes every change.
     pub(in crate::remote) fn service_revision(&self, name: &ServiceName) -> Option<Revision> {
         Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
     }
 
-    /// A service, as a server would send it.
+    /// Deserializes a service into the excerpt that a server would send.
     pub(in crate::remote) fn service_excerpt(&self, name: &ServiceName) -> Option<Excerpt> {
         let rows = self.services.get(name)?.nodes.iter();
         let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;
@@ -105,7 +108,7 @@ impl PrefetchStore {
         (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
     }
 
-    /// A node, with the instances of one of its services.
+    /// Returns a node with the instances of the first service that runs on it.
     pub(in crate::remote) fn node_excerpt(&self, name: &NodeName) -> Option<NodeExcerpt> {
         self.services.values().find_map(|service| {
             let index = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;

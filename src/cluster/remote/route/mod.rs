@@ -1,4 +1,4 @@
-//! Servers of the pool → the one that this agent's calls go to, until it fails.
+//! Selects the server for this agent's RPC calls, and fails over to the next one on errors.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::remote::cache::RemoteQueryError;
 
-/// The server that this agent's calls go to. Each agent has an order of its own, so that the agents of a pool spread
-/// over its servers. Clones are the same one.
+/// Selects the server for this agent's RPC calls. Clones share the same state.
 ///
-/// It also knows whether any of them can be reached: while none can, questions end soon.
+/// Each agent shuffles the servers, which spreads the load. The route also tracks which servers are
+/// unreachable, so that requests fail fast during a full outage.
 #[derive(Clone)]
 pub struct ServerRoute {
     shared: Arc<ServerRouteInner>,
@@ -27,29 +27,28 @@ struct ServerRouteInner {
     current: watch::Sender<Option<SocketAddr>>,
 }
 
-/// The servers' RPC addresses; calls go to the first.
+/// The servers in failover order. The first one is the current server.
 struct RouteState {
     servers: Vec<SocketAddr>,
-    /// Those that could not be reached, and have not answered since.
+    /// Servers that were unreachable and have not responded since.
     lost: BTreeMap<SocketAddr, ConnectionFailure>,
-    /// When the last try failed.
+    /// When a server was last marked as unreachable.
     last_failure: Instant,
-    /// Since when all are lost, or there is none.
+    /// The start of the current outage, if no known server is reachable.
     all_lost_since: Option<Instant>,
     rng: fastrand::Rng,
 }
 
-/// How a server was lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ConnectionFailure {
-    /// Its machine lets nobody in.
+    /// The connection attempt failed before its timeout.
     Refused,
-    /// Nothing was heard: it may be far away.
+    /// The server did not respond. It may just be on a high-latency link.
     TimedOut,
 }
 
 impl ServerRoute {
-    /// A route to no server. The seed decides the order in which servers are used.
+    /// Creates a route without servers. `seed` determines the order in which servers are used.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let now = Instant::now();
@@ -64,7 +63,7 @@ impl ServerRoute {
         Self { shared: Arc::new(shared) }
     }
 
-    /// The servers that calls may go to. They go on to the same one as long as it is among them.
+    /// Replaces the server list. The current server stays selected if it is in the new list.
     pub fn set_servers(&self, servers: &[SocketAddr]) {
         self.update_state(|state| {
             state.servers.retain(|server| servers.contains(server));
@@ -76,7 +75,7 @@ impl ServerRoute {
         });
     }
 
-    /// The servers that calls may go to, in the order of their addresses.
+    /// Returns the servers, sorted by address.
     #[must_use]
     pub(super) fn servers(&self) -> Vec<SocketAddr> {
         let mut servers = lock(&self.shared.state).servers.clone();
@@ -84,7 +83,7 @@ impl ServerRoute {
         servers
     }
 
-    /// Calls a server. One that does not answer loses its place.
+    /// Calls a server, records whether it was reachable, and fails over on any error.
     pub(super) async fn call(
         &self,
         transport: &dyn RpcTransport,
@@ -98,7 +97,7 @@ impl ServerRoute {
         let result = transport.call(server, call).await;
         match &result {
             Ok(_) | Err(RpcError::Refused(_)) => self.mark_reachable(server),
-            // Its connection lasted all the time: the server is slow, and not gone.
+            // The connection stayed up until the timeout, so the server is slow but reachable.
             Err(RpcError::Unanswered { .. }) if timeout <= started.elapsed() => {
                 self.mark_reachable(server)
             }
@@ -112,7 +111,6 @@ impl ServerRoute {
         result.inspect_err(|_| self.fail_over(server))
     }
 
-    /// Notes that a server is there.
     fn mark_reachable(&self, server: SocketAddr) {
         self.update_state(|state| {
             state.lost.remove(&server);
@@ -128,8 +126,8 @@ impl ServerRoute {
         });
     }
 
-    /// Notes that a server does not do what it should: calls go to the next one. A server that is not the current one
-    /// changes nothing, because calls that failed at one time report it one after the other.
+    /// Switches to the next server if `server` is the current one. Concurrent calls that fail on
+    /// the same server therefore cause only one failover.
     pub fn fail_over(&self, server: SocketAddr) {
         self.update_state(|state| {
             if state.servers.first() == Some(&server) {
@@ -142,18 +140,21 @@ impl ServerRoute {
         lock(&self.shared.state).all_lost_since.is_some()
     }
 
-    /// How long a request may wait for a server that would wait for `usual` at best. That counts from when the last server
-    /// was lost, since it bridges a restart; there is always time to find one that is back.
+    /// Returns `normal_timeout` minus the duration of the current outage.
+    ///
+    /// The timeout exists to bridge a server restart, so it counts from the loss of the last
+    /// server. Up to `OUTAGE_TIMEOUT` always remains, to find a server that has recovered.
     #[must_use]
     pub fn effective_timeout(&self, normal_timeout: Duration) -> Duration {
         let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
         normal_timeout.saturating_sub(outage).max(normal_timeout.min(OUTAGE_TIMEOUT))
     }
 
-    /// Repeats a question until a server answers it.
+    /// Retries `attempt` with exponential backoff until it succeeds.
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where none does within `patience`, or while none can be reached if `is_hasty`.
+    /// Returns an error after `time_limit`, or sooner if `fail_fast` is set and all servers are
+    /// unreachable.
     pub(super) async fn retry<T, F: Future<Output = Result<T, String>>>(
         &self,
         (time_limit, fail_fast): (Duration, bool),
@@ -175,28 +176,28 @@ impl ServerRoute {
                 return Err(RemoteQueryError::Unreachable(reason));
             }
             sleep_until(deadline.min(Instant::now() + delay)).await;
-            // Servers that all refuse are not asked a hundred times.
+            // Back off, so that servers that all refuse the request are not flooded with retries.
             delay = (delay * 2).min(RETRY_DELAY_MAX);
         }
     }
 
-    /// Chooses again among all servers, so that those that started lately get their share.
+    /// Reshuffles the servers, so that recently started ones get their share of the load.
     pub fn rebalance(&self) {
         self.update_state(|state| state.rng.shuffle(&mut state.servers));
     }
 
-    /// Where calls go, as soon as a server is known.
+    /// Returns the current server, waiting until one is known.
     pub async fn wait_for_server(&self) -> SocketAddr {
         let mut current = self.shared.current.subscribe();
         let known = current.wait_for(Option::is_some).await.ok().and_then(|server| *server);
         match known {
             Some(server) => server,
-            // The sender lives as long as this.
+            // Unreachable: `self` owns the sender, so the channel cannot close.
             None => std::future::pending().await,
         }
     }
 
-    /// Where calls go now, if any server is known.
+    /// Returns the current server, or `None` if no server is known.
     #[must_use]
     pub fn current(&self) -> Option<SocketAddr> {
         *self.shared.current.borrow()
@@ -216,13 +217,15 @@ impl ServerRoute {
 }
 
 impl RouteState {
-    /// For how long no server could be reached. Where nobody has tried lately, they may be back.
+    /// Returns how long all servers have been unreachable. Returns `None` without a recent failed
+    /// attempt, because they may have recovered.
     fn outage_duration(&self) -> Option<Duration> {
         let is_recent = self.servers.is_empty() || self.last_failure.elapsed() < FAILURE_TTL;
         self.all_lost_since.filter(|_| is_recent).map(|since| since.elapsed())
     }
 
-    /// Whether a question is not worth a wait: each server lets nobody in, or would have answered by now from far away.
+    /// Returns whether waiting is pointless: all servers refuse connections, or the outage is
+    /// longer than a slow link could explain.
     fn should_fail_fast(&self) -> bool {
         let is_refused = |server| self.lost.get(server) == Some(&ConnectionFailure::Refused);
         let all_refused = !self.servers.is_empty() && self.servers.iter().all(is_refused);
@@ -230,24 +233,24 @@ impl RouteState {
     }
 }
 
-/// How long a connection to a server may take, before another one is tried.
+/// Timeout for connecting to a server before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The time in which a server answers to which a round trip takes 600 ms: its connection was begun before it counted as
-/// lost.
+/// How long an outage must last before requests fail fast. It lets a server with a 600 ms
+/// round-trip time finish connecting and respond, although it is already marked as lost.
 const SLOW_LINK_GRACE: Duration = Duration::from_millis(1_500);
 
-/// How long a failed try says something. An agent that follows servers tries more often than that.
+/// How long a failed attempt counts as evidence of an outage. A subscribed agent retries more often
+/// than this.
 const FAILURE_TTL: Duration = Duration::from_secs(3);
 
-/// Time to find a server that is back, for each question while none can be reached. DNS may need two: one about its token
-/// comes first.
+/// Timeout per request while all servers are unreachable, enough to find one that has recovered. A
+/// DNS query may take two requests, because its token is resolved first.
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The pause before another server is asked.
+/// Initial delay before retrying on another server.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The longest pause before another server is asked.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(160);
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ fn route_sticks_to_server_until_it_fails() {
     route.fail_over(first);
     let second = route.current().unwrap();
     assert_ne!(first, second);
-    // A call that was under way to the first one fails too.
+    // A second call that was in flight to the first server also fails.
     route.fail_over(first);
     assert_eq!(route.current(), Some(second));
     route.set_servers(&[]);
@@ -52,14 +52,12 @@ fn agents_spread_evenly_over_servers() {
     assert!(counts.into_iter().all(|count| 80 < count), "{counts:?}");
 }
 
-/// What all servers do.
 #[derive(Clone, Copy)]
 enum ServerBehavior {
-    /// They answer after so long.
     RespondAfter(Duration),
-    /// They let nobody in.
+    /// Connections are refused immediately.
     Refuse,
-    /// Nothing is heard of them.
+    /// Connection attempts time out.
     Blackhole,
 }
 
@@ -76,7 +74,7 @@ impl FakeServers {
         *lock(&self.0) = behavior;
     }
 
-    /// Asks them something; whether they answered, and after how many milliseconds.
+    /// Sends a request, and returns whether it succeeded and the elapsed milliseconds.
     async fn timed_request(&self, route: &ServerRoute) -> (bool, u128) {
         let started = Instant::now();
         let result = route.retry((REQUEST_TIMEOUT, true), || async {
@@ -136,7 +134,7 @@ async fn request_fails_fast_while_all_servers_time_out() {
     sleep(Duration::from_millis(100)).await;
     let (is_answered, ms) = servers.timed_request(&route).await;
     assert!(!is_answered && ms <= FAIL_FAST_MS, "{ms}");
-    // Nobody has tried for a while, so nobody knows.
+    // Without a recent failure, the route no longer assumes an outage.
     sleep(FAILURE_TTL).await;
     servers.set_behavior(ServerBehavior::RespondAfter(Duration::from_millis(600)));
     assert_eq!(servers.timed_request(&route).await, (true, 600));
@@ -145,7 +143,7 @@ async fn request_fails_fast_while_all_servers_time_out() {
 #[tokio::test(start_paused = true)]
 async fn slow_servers_are_not_marked_lost() {
     let (servers, route) = FakeServers::new(ServerBehavior::RespondAfter(Duration::from_secs(10)));
-    // More often than there are servers that could count as lost.
+    // Send more requests than there are servers, so that every server times out.
     for _ in 0..6 {
         assert_eq!(servers.timed_request(&route).await, (false, REQUEST_TIMEOUT.as_millis()));
     }
@@ -173,7 +171,7 @@ async fn timeout_counts_from_start_of_outage() {
         OUTAGE_TIMEOUT,
         "there is time to look whether one is back"
     );
-    // One that nobody has tried yet is no lost one.
+    // A new server does not count as lost until a call to it fails.
     route.set_servers(&server_addresses(3..=4));
     assert_eq!(route.effective_timeout(hold_timeout), hold_timeout);
 }

@@ -1,4 +1,4 @@
-//! Servers and an agent in one process, on virtual time.
+//! Tests the catalog cache against fake servers in the same process, with a paused clock.
 
 mod stale_servers;
 
@@ -33,16 +33,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// Two servers of one cluster, and the network to them.
+/// A fake cluster of two servers.
 struct FakeCluster {
     catalog: Mutex<Catalog>,
     servers: BTreeMap<SocketAddr, FakeServer>,
     calls: AtomicUsize,
-    /// How long ago the servers heard a leader.
+    /// The time since the servers' last contact with the leader.
     age: Mutex<Duration>,
-    /// What servers say of writes that they do not take.
+    /// The error with which each server rejects writes, if any.
     write_errors: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
-    /// Whether the servers have a version without prefetching.
+    /// Whether the servers simulate a version without prefetch support.
     ignores_prefetch: AtomicBool,
     response_bytes: AtomicUsize,
 }
@@ -53,7 +53,6 @@ struct FakeServer {
     is_up: watch::Sender<bool>,
 }
 
-/// An agent that runs.
 struct TestClientAgent {
     cache: CatalogCache,
     stop: CancellationToken,
@@ -91,11 +90,11 @@ impl FakeCluster {
         })
     }
 
-    /// Applies a Command at all servers.
+    /// Applies a command on all servers.
     fn apply(&self, command: serde_json::Value) -> Revision {
         let command: Command = serde_json::from_value(command).unwrap();
         let mut catalog = self.catalog.lock().unwrap();
-        // The log begins with the names of the servers.
+        // Start at revision 2, because the first entry of a real Raft log is the list of servers.
         let revision = Revision(catalog.tables().applied.0.max(1) + 1);
         let (reply, changes) = apply(&mut catalog, revision, Now(0), &command);
         assert_eq!(reply, Reply::Done(revision));
@@ -105,7 +104,7 @@ impl FakeCluster {
         revision
     }
 
-    /// Puts a token in place, whose secret is `secret`.
+    /// Creates or updates a token with the given secret.
     fn set_token(&self, secret: &str, is_local: bool) {
         self.apply(serde_json::json!({
             "op": "acl_token_set", "accessor": format!("{secret:0>8}-0000-0000-0000-000000000001"),
@@ -113,7 +112,7 @@ impl FakeCluster {
         }));
     }
 
-    /// Registers an instance, whose check says `status`.
+    /// Registers an instance with one check in the given status.
     fn register(&self, node: &str, service: &str, status: &str) -> Revision {
         self.apply(serde_json::json!({
             "op": "register", "node": node, "machine": {"address": "10.0.0.9"},
@@ -137,7 +136,7 @@ impl FakeCluster {
         self.calls.load(Ordering::Relaxed)
     }
 
-    /// Starts an agent that knows both servers.
+    /// Starts a client agent that is configured with both servers.
     fn start_agent(self: &Arc<Self>, file: Option<PathBuf>, now: Now) -> TestClientAgent {
         self.start_agent_with(RpcMethod::Subscribe, vec![node_key("own")], file, now)
     }
@@ -162,7 +161,7 @@ impl FakeCluster {
 struct FakeTransport(Arc<FakeCluster>);
 
 impl FakeTransport {
-    /// What a server makes of a write.
+    /// Returns the configured write error of server `to`, or a successful reply.
     fn respond_to_write(&self, to: SocketAddr) -> Result<Bytes, RpcError> {
         let result = match self.0.write_errors.lock().unwrap().get(&to).cloned() {
             Some(refused) => Err(refused?),
@@ -229,7 +228,7 @@ impl TestClientAgent {
         expected.assert_eq(&self.format_services());
     }
 
-    /// Ends it without a last word.
+    /// Aborts the agent's tasks without a final write of the cache file.
     async fn kill(mut self) {
         self.tasks.shutdown().await;
     }
@@ -242,7 +241,7 @@ impl TestClientAgent {
     }
 }
 
-/// Time enough for news to arrive. The clock is virtual.
+/// Advances the paused clock far enough for updates to arrive.
 async fn wait_for_updates() {
     sleep(Duration::from_secs(1)).await;
 }
@@ -267,7 +266,7 @@ async fn subscribed_service_stays_up_to_date() {
     cluster.deregister("n2", "web");
     wait_for_updates().await;
     agent.assert_services(expect![]);
-    // That it is gone is known too.
+    // The service stays cached even though it has no instances left.
     assert!(agent.cache.is_cached(&service_key("web")));
     let calls = cluster.call_count();
     sleep(Duration::from_secs(250)).await;
@@ -294,7 +293,8 @@ async fn overlapping_node_and_service_excerpts_are_merged() {
         db (in part): own passing
         web: n1 passing own warning
     "#]]);
-    // The agent compares its own checks with these.
+    // The local node's checks keep their output, because the agent compares its own checks with
+    // them.
     let view = agent.cache.reader().load_full();
     assert!(view.node("own").unwrap().checks.values().all(|check| check.output == "as ever"));
     agent.stop().await;
@@ -374,7 +374,7 @@ async fn cache_is_restored_from_file_without_servers() {
         web: n1 passing
     "#]]);
     agent.stop().await;
-    // An agent that was killed knows what it had heard a second before, and how old it is.
+    // After a crash, the agent restores both the updates from a second earlier and the cache's age.
     cluster.set_servers_up(true);
     let agent = cluster.start_agent(file.clone(), Now(1_070_000));
     cluster.register("n2", "web", "warning");
@@ -389,7 +389,7 @@ async fn cache_is_restored_from_file_without_servers() {
     "#]]);
     assert_eq!(agent.cache.age().as_secs(), 30);
     agent.stop().await;
-    // A damaged file is as good as none.
+    // A corrupt cache file is treated as missing.
     let path = file.clone().unwrap();
     let mut bytes = fs_err::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
@@ -427,7 +427,7 @@ async fn refresh_gives_read_your_writes() {
     agent.assert_services(expect![[r#"
         web (in part): own passing
     "#]]);
-    // One that changes nothing is as good as any.
+    // Refreshing also succeeds after a write that changes nothing.
     let revision = cluster.register("own", "web", "passing");
     assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
     agent.stop().await;
@@ -440,7 +440,7 @@ async fn node_refresh_includes_moved_instance() {
     let agent = cluster.start_agent(None, Now(0));
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     wait_for_updates().await;
-    // The news of the others is late.
+    // Stop the subscription, so that only `refresh` can deliver the update.
     agent.stop.cancel();
     cluster.register("n1", "web", "passing");
     let revision = cluster.deregister("own", "web");
@@ -487,7 +487,8 @@ async fn remote_datacenter_sees_only_global_tokens() {
     other.stop().await;
 }
 
-/// The proof that a restarted agent needs no pool: its route knows no server.
+/// A restarted agent reaches the servers without the gossip pool, even though its route starts
+/// empty.
 #[tokio::test(start_paused = true)]
 async fn server_addresses_survive_restart() {
     let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
@@ -509,7 +510,7 @@ async fn server_addresses_survive_restart() {
     assert_eq!(cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
 }
 
-/// Whatever an agent holds, a change costs what it says.
+/// The bytes written for a change depend on the size of the change, not on the size of the cache.
 #[tokio::test(start_paused = true)]
 async fn small_change_appends_small_log_entry() {
     let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
@@ -551,7 +552,7 @@ async fn refused_write_is_retried_on_another_server() {
         Err(RpcError::Refused("this agent is about to stop".to_owned())),
         Ok(ProposeError::Stopping),
     ] {
-        // Whichever is asked first.
+        // Let each server fail in turn, because either may be tried first.
         for server in [1, 2] {
             cluster.write_errors.lock().unwrap().insert(server_address(server), refusal.clone());
             let started = Instant::now();
@@ -560,12 +561,12 @@ async fn refused_write_is_retried_on_another_server() {
             cluster.write_errors.lock().unwrap().clear();
         }
     }
-    // A write that may have been taken is nobody's to repeat.
+    // A write that may have been applied must not be retried.
     let lost = RpcError::Unanswered { to: server_address(1), reason: "it is gone".to_owned() };
     let errors = [1, 2].map(|server| (server_address(server), Err(lost.clone())));
     cluster.write_errors.lock().unwrap().extend(errors);
     assert_eq!(write().await, Err(ProposeError::Unknown));
-    // Both refuse: the reason is told once the time is over.
+    // If both servers refuse, their error is returned after the hold timeout.
     let stops = [1, 2].map(|server| (server_address(server), Ok(ProposeError::Stopping)));
     cluster.write_errors.lock().unwrap().extend(stops);
     let started = Instant::now();

@@ -1,4 +1,4 @@
-//! The copy of all services that answers first queries during an outage.
+//! Tests prefetching, which lets a client agent answer first queries during an outage.
 
 use fastrand::Rng;
 use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, PREFETCH_FALLBACK_AFTER};
@@ -38,7 +38,7 @@ impl FakeCluster {
 }
 
 impl TestClientAgent {
-    /// The nodes of a service in the prefetched copy.
+    /// Returns the names of a service's nodes in the prefetched copy.
     fn prefetched_nodes(&self, name: &str) -> Vec<String> {
         let state = self.cache.shared.state.lock().unwrap();
         let excerpt = state.prefetcher.store.service_excerpt(&ServiceName::new(name).unwrap());
@@ -217,7 +217,7 @@ async fn prefetch_is_throttled_but_subscriptions_are_not() {
 
 #[tokio::test(start_paused = true)]
 async fn prefetch_from_another_cluster_is_replaced() {
-    // The new cluster's revision is below that of the copy, or above it.
+    // Test a new cluster whose revision is below the copy's, and one whose revision is above it.
     for changes in [0, 20] {
         let cluster = FakeCluster::new();
         for status in ["passing", "critical"].repeat(5) {

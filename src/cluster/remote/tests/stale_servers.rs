@@ -1,4 +1,4 @@
-//! Servers that know less than others, or no leader.
+//! Tests the catalog cache against servers that lag behind or have no leader.
 
 use super::*;
 

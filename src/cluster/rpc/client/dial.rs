@@ -1,4 +1,4 @@
-//! Address → a connection that both sides have agreed on, however far away the other side is.
+//! Opens RPC connections and performs the handshake, with retries that tolerate high-latency links.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,15 +21,15 @@ use crate::rpc::handshake::{HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
 
 /// Opens streams to other agents.
 pub trait Dialer: Send + Sync + 'static {
-    /// What calls travel on.
+    /// The stream after the optional TLS handshake.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
-    /// What they begin as.
+    /// The stream before the TLS handshake.
     type RawStream: Send;
 
     fn dial(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::RawStream>> + Send;
 
-    /// Encrypts it, where this agent is told to.
+    /// Performs the TLS handshake if outgoing TLS is configured.
     fn upgrade_tls(
         &self,
         stream: Self::RawStream,
@@ -37,11 +37,11 @@ pub trait Dialer: Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
-/// Opens TCP connections, and encrypts them as these settings say.
+/// Opens TCP connections, with TLS if it is configured.
 #[derive(Clone, Default)]
 pub struct TcpDialer {
     pub tls: AgentTls,
-    /// The preferred source address: `bind_addr`.
+    /// The preferred source address, from the `bind_addr` setting.
     pub bind_addr: Option<IpAddr>,
 }
 
@@ -52,7 +52,8 @@ impl Dialer for TcpDialer {
     async fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let stream = outbound::connect(self.bind_addr, to).await?;
         configure_socket(&stream)?;
-        // A call that was given up must not arrive once the way is whole again: a newer one may have been answered.
+        // Discard unsent data on close. An abandoned call must not arrive after the network
+        // recovers, because a newer call may have completed by then.
         SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         Ok(stream)
     }
@@ -62,21 +63,22 @@ impl Dialer for TcpDialer {
     }
 }
 
-/// Has small writes leave at once, and the system notice a peer that is gone while nobody says anything.
+/// Enables `TCP_NODELAY`, and TCP keepalive to detect dead peers on idle connections.
 pub(in crate::rpc) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&keepalive)?;
-    // Keep-alive does not count while something is unacknowledged, which lasts for a quarter of an hour.
+    // Keepalive is inactive while data is unacknowledged, and the kernel retransmits for about 15
+    // minutes by default.
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
-/// Opens a connection to a server on which the caller speaks HTTP/2. Waits for a host that does not answer until the
-/// future is dropped. `over_limit` throttles the warning about a server's connection limit.
+/// Opens a connection to a server for HTTP/2. If the host does not respond, keeps trying until the
+/// future is dropped. `limit_warning` throttles the warning about the server's connection limit.
 ///
 /// # Errors
-/// Why there is none, for people. Nothing was sent on it.
+/// Returns a human-readable message if the connection fails. No request was sent in that case.
 pub async fn connect_http<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
@@ -93,7 +95,7 @@ pub async fn connect_http<D: Dialer>(
     opened.map_err(|error| error.reason)
 }
 
-/// Opens a connection, and tries again until that works or no call waits to be sent.
+/// Opens a connection, retrying with backoff. Returns `None` once no calls are queued.
 pub(super) async fn connect_with_retry<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
@@ -122,14 +124,13 @@ pub(super) async fn connect_with_retry<D: Dialer>(
     None
 }
 
-/// Why there is no connection.
 struct RpcConnectError {
     reason: String,
-    /// Whether the other side said no. Otherwise it said nothing, and may be far away.
+    /// Whether the peer actively refused. If `false`, the attempt timed out, possibly because of
+    /// high latency.
     is_refused: bool,
 }
 
-/// Opens a connection, or says why that failed.
 async fn connect_and_handshake<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
@@ -162,9 +163,11 @@ async fn connect_and_handshake<D: Dialer>(
     }
 }
 
-/// Opens a stream. A host that is down or cut off does not refuse, and the system repeats a lost packet only after a
-/// second; so another attempt begins every [`RETRY_DELAY_MAX`] while the stream `is_wanted`, and the first that succeeds counts.
-/// One of the attempts is patient, for a host that is far away; the others soon make room for the next.
+/// Opens a stream with overlapping attempts, and returns the first result that is not a timeout.
+///
+/// An unreachable host sends no refusal, and the kernel retransmits a lost SYN only after a second.
+/// A new attempt therefore starts every [`RETRY_DELAY_MAX`] while `is_wanted` returns true. One
+/// attempt at a time has a long timeout, for high-latency links.
 async fn dial_staggered<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
@@ -176,7 +179,7 @@ async fn dial_staggered<D: Dialer>(
     let mut long_attempt_until = None;
     loop {
         tokio::select! {
-            // A stream that is open goes before another attempt.
+            // Prefer a finished attempt over starting a new one.
             biased;
             Some(finished) = attempts.next() => {
                 if let Ok(result) = finished {
@@ -199,23 +202,23 @@ async fn dial_staggered<D: Dialer>(
     }
 }
 
-/// The pause after the first connection that failed.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
 
-/// The longest pause, and so about the time in which a peer that is back is found.
+/// Maximum delay between connection attempts, and thus roughly the time to detect that a peer has
+/// recovered.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// How long an attempt to open a stream may take while another one is patient.
+/// Timeout for the extra connection attempts that overlap the one with `LONG_DIAL_TIMEOUT`.
 const SHORT_DIAL_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// How long a patient attempt may take: longer than any round trip.
+/// Timeout for the one long-running connection attempt. It exceeds any round-trip time.
 const LONG_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is said of a host that neither accepts nor refuses a connection.
+/// The error message for a host that neither accepts nor refuses a connection.
 pub(super) const NO_ANSWER_MESSAGE: &str = "the host does not answer";
 
-/// Time without a packet after which the system asks whether the other side is there, and between two questions.
+/// Idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// How long the other side may leave a packet unacknowledged.
+/// How long sent data may remain unacknowledged before the kernel closes the connection.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);

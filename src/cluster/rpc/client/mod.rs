@@ -1,7 +1,7 @@
-//! Call → answer of another agent, over one connection for each agent and lane.
+//! Implements the RPC client, which keeps one connection per peer and lane.
 //!
-//! A connection opens at the first call and stays open. If it breaks, the calls that it had sent fail, and the others wait
-//! for the next one until their time is over.
+//! A connection is opened by the first call and stays open. If it breaks, the calls that were
+//! already sent fail. Unsent calls wait for the next connection until they time out.
 
 mod queue;
 
@@ -32,34 +32,31 @@ use crate::rpc::{DisconnectCallback, LIVENESS_TICK, LogThrottle};
 
 pub struct RpcClient<D = TcpDialer> {
     shared: Arc<RpcClientInner<D>>,
-    /// One for each connection. They end with the client.
+    /// One task per connection. The tasks are aborted when the client is dropped.
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// What a client says of this agent, and to whom.
 #[derive(Clone)]
 pub struct RpcClientOptions {
-    /// Where this agent's own RPC is reached, if it serves one. The other side reports this address when it loses the
-    /// connection.
+    /// This agent's own RPC address, if any. The peer passes it to its disconnect callback when the
+    /// connection breaks.
     pub local_addr: Option<SocketAddr>,
-    /// Hears of each connection that breaks.
     pub on_disconnect: DisconnectCallback,
 }
 
 struct RpcClientInner<D> {
     dialer: D,
     options: RpcClientOptions,
-    /// Links with a connection, and those with calls that wait for one.
+    /// One queue for each peer and lane that has a connection, or calls waiting for one.
     queues: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallQueue>>>,
     /// Throttles the warning about a server's connection limit.
     limit_warning: LogThrottle,
 }
 
-/// Why a connection ended.
 type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 impl RpcClient {
-    /// A client over TCP, without encryption. Calls need a Tokio runtime.
+    /// Creates a client that uses TCP without TLS. Calls require a Tokio runtime.
     #[must_use]
     pub fn new(options: RpcClientOptions) -> Self {
         Self::with_dialer(TcpDialer::default(), options)
@@ -67,7 +64,6 @@ impl RpcClient {
 }
 
 impl<D: Dialer> RpcClient<D> {
-    /// A client over other streams.
     #[must_use]
     pub fn with_dialer(dialer: D, options: RpcClientOptions) -> Self {
         let (queues, limit_warning) = (Mutex::default(), LogThrottle::default());
@@ -75,7 +71,7 @@ impl<D: Dialer> RpcClient<D> {
         Self { shared, tasks: Mutex::default() }
     }
 
-    /// Queues a call, for a new connection if there is none.
+    /// Queues a call, and spawns a connection task if there is none for this peer and lane.
     fn enqueue(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
         let lane = call.method.lane();
         let mut queues = lock(&self.shared.queues);
@@ -121,7 +117,8 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
             }
             match timeout_at(deadline, &mut pending.response).await {
                 Ok(Ok(response)) => response,
-                // Nobody drops the other half without an answer, unless the program ends.
+                // The call timed out. The sender is dropped without a response only when the
+                // process exits.
                 Ok(Err(_)) | Err(_) => Err(pending.expire()),
             }
         })
@@ -129,7 +126,7 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
 }
 
 impl<D: Dialer> RpcClientInner<D> {
-    /// Keeps a link connected for as long as it has a connection or calls.
+    /// Runs the connection for one peer and lane, and reconnects as long as calls are queued.
     async fn maintain_connection(&self, to: SocketAddr, lane: RpcLane, queue: &Arc<CallQueue>) {
         loop {
             let hello = RpcHello::new(lane, self.options.local_addr);
@@ -141,7 +138,8 @@ impl<D: Dialer> RpcClientInner<D> {
                 queue.fail_sent_calls(&cause.to_string());
                 (self.options.on_disconnect)(to);
             }
-            // Under this lock, so that no call is queued for a link that nobody serves any more.
+            // Check and remove the queue under one lock, so that no call is added to a queue whose
+            // task has exited.
             let mut queues = lock(&self.queues);
             if queue.is_empty() {
                 queues.remove(&(to, lane));
@@ -151,7 +149,7 @@ impl<D: Dialer> RpcClientInner<D> {
     }
 }
 
-/// Sends calls and takes answers until the connection breaks.
+/// Sends calls and dispatches responses until the connection breaks.
 async fn drive_connection<S>(
     mut framed: FramedStream<S>,
     queue: &CallQueue,
@@ -159,7 +157,8 @@ async fn drive_connection<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // Ticks are counted instead of time: an agent that was paused itself must not take the others for dead.
+    // Count ticks instead of elapsed time, so that a process that was suspended does not consider
+    // its peers dead.
     let mut ticks = interval(LIVENESS_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut silent_ticks = 0;
@@ -169,7 +168,7 @@ where
         }
         let has_pending = queue.write_frames(&mut framed);
         tokio::select! {
-            // What is there is read before silence is counted.
+            // Read any available data before counting a tick as silent.
             biased;
             progress = framed.drive_io(true) => {
                 if progress?.has_read {
@@ -187,7 +186,7 @@ where
     }
 }
 
-/// Hands an answer to its caller.
+/// Delivers a response frame to the waiting caller.
 fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionError> {
     let to_string = |reason: Bytes| String::from_utf8_lossy(&reason).into_owned();
     match frame {
@@ -206,9 +205,9 @@ fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionEr
     Ok(())
 }
 
-/// Ticks without a sign of life while a call waits, after which the connection counts as broken. A server that works says
-/// something every second tick.
+/// Number of ticks without received data, while a call is pending, after which the connection is
+/// considered dead. A healthy server sends a frame every second tick.
 const SILENT_TICKS_MAX: u32 = 4;
 
-/// The longest that a call waits: a number that any clock can add.
+/// Upper bound for call timeouts, so that adding one to an `Instant` cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);

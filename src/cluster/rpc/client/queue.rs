@@ -1,4 +1,4 @@
-//! Calls to one agent in one lane → frames to send; frames that arrive → answers for the callers.
+//! Queues the outgoing calls for one peer and lane, and matches responses to their callers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -18,8 +18,8 @@ use crate::rpc::client::dial::NO_ANSWER_MESSAGE;
 use crate::rpc::frame::RpcFrame;
 use crate::rpc::framed::FramedStream;
 
-/// What callers and the task of the connection share. It outlives connections: a call that was not sent goes out on the
-/// next one.
+/// The state shared between callers and the connection task. It outlives a connection, so unsent
+/// calls are sent on the next one.
 pub(super) struct CallQueue {
     to: SocketAddr,
     state: Mutex<CallQueueState>,
@@ -28,16 +28,16 @@ pub(super) struct CallQueue {
 #[derive(Default)]
 struct CallQueueState {
     last_id: u64,
-    /// Calls that no connection has taken yet, in their order.
+    /// Calls that have not been handed to a connection yet, ordered by ID.
     queued: BTreeMap<u64, QueuedCall>,
-    /// Callers of those that the other agent may have.
+    /// Reply channels of the calls that the peer may have received.
     sent: HashMap<u64, ReplySender, RandomState>,
-    /// Calls that were sent and whose callers left since.
+    /// IDs of sent calls that their callers have dropped, for which a `Cancel` frame is due.
     cancelled: Vec<u64>,
     is_connected: bool,
-    /// Why there was no connection the last time.
+    /// The most recent connection error, or `None` while connected.
     last_error: Option<String>,
-    /// The connection's task, if it waits for something to send.
+    /// Wakes the connection task when there is something to send.
     waker: Option<Waker>,
 }
 
@@ -49,7 +49,8 @@ struct QueuedCall {
 
 type ReplySender = oneshot::Sender<Result<Bytes, RpcError>>;
 
-/// A call that waits for its answer. Dropping it takes the call back, or has the other agent drop it.
+/// A call that is waiting for its response. Dropping it removes the call from the queue, or cancels
+/// it on the peer.
 pub(super) struct PendingCall {
     queue: Arc<CallQueue>,
     id: u64,
@@ -75,7 +76,7 @@ impl CallQueue {
         PendingCall { queue: Arc::clone(self), id, response }
     }
 
-    /// Waits until there is something to send.
+    /// Waits until a call or a cancellation is ready to be sent.
     pub(super) async fn wait_for_outgoing(&self) {
         poll_fn(|context| {
             let mut state = self.lock();
@@ -88,7 +89,8 @@ impl CallQueue {
         .await;
     }
 
-    /// Hands over what is to be sent, as far as the connection has room for it; returns whether calls wait for answers.
+    /// Moves cancellations and queued calls into the connection's write buffer while it has
+    /// capacity. Returns whether any sent call awaits a response.
     pub(super) fn write_frames<S>(&self, framed: &mut FramedStream<S>) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -114,7 +116,7 @@ impl CallQueue {
         !state.sent.is_empty()
     }
 
-    /// Gives a caller what the other agent says of its call. Nobody waits for those that were cancelled.
+    /// Delivers a result to its caller. Results of cancelled calls are discarded.
     pub(super) fn complete_call(&self, id: u64, result: Result<Bytes, RpcError>) {
         let reply_tx = self.lock().sent.remove(&id);
         if let Some(reply_tx) = reply_tx {
@@ -122,7 +124,8 @@ impl CallQueue {
         }
     }
 
-    /// The connection broke: calls that were sent stay without an answer, the others wait for the next connection.
+    /// Fails all sent calls after the connection broke. Unsent calls stay queued for the next
+    /// connection.
     pub(super) fn fail_sent_calls(&self, reason: &str) {
         let mut state = self.lock();
         state.cancelled.clear();
@@ -134,8 +137,8 @@ impl CallQueue {
         }
     }
 
-    /// The other agent lets nobody in. Who can ask another server as well learns it at once; a server waits until this one
-    /// is back.
+    /// Fails the queued client agent calls after a refused connection, so that they can try another
+    /// server immediately. Server-to-server calls stay queued until the peer is back.
     pub(super) fn fail_client_calls(&self, reason: &str) {
         let refused = {
             let mut state = self.lock();
@@ -151,13 +154,13 @@ impl CallQueue {
         }
     }
 
-    /// Remembers why there is no connection, or that there is one.
+    /// Records the result of a connection attempt. `None` means success.
     pub(super) fn record_connect_result(&self, error: Option<String>) {
         let mut state = self.lock();
         (state.is_connected, state.last_error) = (error.is_none(), error);
     }
 
-    /// Whether no call waits to be sent.
+    /// Returns whether there are no unsent calls.
     pub(super) fn is_empty(&self) -> bool {
         self.lock().queued.is_empty()
     }
@@ -180,16 +183,18 @@ impl CallQueueState {
 }
 
 impl PendingCall {
-    /// Whether a connection has taken the call, or will once it has room for it.
+    /// Returns whether the call was already sent, or an open connection will send it once it has
+    /// capacity.
     pub(super) fn has_connection(&self) -> bool {
         let state = self.queue.lock();
         state.is_connected || !state.queued.contains_key(&self.id)
     }
 
-    /// Gives up, because the time of the call is over.
+    /// Abandons the call after a timeout, and returns the error to report.
     pub(super) fn expire(&self) -> RpcError {
         let mut state = self.queue.lock();
-        // Taken out at once: the connection's task must not send what is called unsent.
+        // Dequeue the call now, so that the connection task cannot send a call that was reported as
+        // unsent.
         if state.queued.remove(&self.id).is_none() {
             return self.queue.unanswered_error("its time is over".to_owned());
         }
@@ -216,7 +221,7 @@ mod tests {
     use super::*;
     use crate::rpc::fixture::{server_address, test_call};
 
-    /// Its caller may send it to another agent.
+    /// This matters because the caller may retry an unsent call on another server.
     #[tokio::test]
     async fn call_reported_as_unsent_is_never_sent() {
         let queue = Arc::new(CallQueue::new(server_address(1)));

@@ -1,39 +1,37 @@
-//! Frame ⇄ bytes: the messages that agents exchange once a connection is open.
+//! Encodes and decodes the frames that agents exchange after the RPC handshake.
 //!
 //! ```text
 //! bytes    4             1      1        4              8    body length
 //!          body length   kind   method   timeout (ms)   id   body
 //! ```
-//! Numbers are big-endian. The method and the timeout are zero in all but calls. The length is checked against
-//! what the kind allows before anything is allocated for the body.
+//! Integers are big-endian. The method and the timeout are zero except in calls. The length is
+//! checked against the limit for the frame kind before the body is allocated.
 
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
 
-/// A message on an open connection. The client chooses the ids of its calls.
+/// A message on an established RPC connection. The client chooses the call IDs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::rpc) enum RpcFrame {
-    /// Client → server: a call. The client waits no longer than `timeout`.
+    /// Sent by the client to start a call. The client waits for at most `timeout`.
     Call { id: u64, method: u8, timeout: Duration, body: Bytes },
-    /// Client → server: the client no longer waits for an answer to this call.
+    /// Sent by the client when it stops waiting for a call's response.
     Cancel { id: u64 },
-    /// Server → client: the answer to a call.
+    /// Sent by the server with the response to a successful call.
     Answer { id: u64, body: Bytes },
-    /// Server → client: nothing was done for this call. The reason is UTF-8.
+    /// Sent by the server if the call was not executed. The reason is UTF-8.
     Refusal { id: u64, reason: Bytes },
-    /// Server → client: this call may have been carried out, but has no answer. The reason is UTF-8.
+    /// Sent by the server if the call failed but may have been executed. The reason is UTF-8.
     Failure { id: u64, reason: Bytes },
-    /// Server → client: the server works, although it has no answer yet.
+    /// A keepalive that the server sends while no response is ready.
     Alive,
 }
 
-/// What precedes the body of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::rpc) struct FrameHeader {
     pub(in crate::rpc) kind: FrameKind,
-    /// The length of the body.
     pub(in crate::rpc) body_bytes: usize,
     method: u8,
     timeout_ms: u32,
@@ -51,7 +49,8 @@ pub(in crate::rpc) enum FrameKind {
     Alive = 6,
 }
 
-/// Bytes that are no frame. The connection cannot go on: nobody knows where the next frame begins.
+/// A malformed frame. The connection must be closed, because the start of the next frame is
+/// unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::rpc) enum RpcFrameError {
     #[error("a frame of the unknown kind {0}")]
@@ -63,7 +62,6 @@ pub(in crate::rpc) enum RpcFrameError {
 }
 
 impl RpcFrame {
-    /// The head and the body.
     pub(in crate::rpc) fn into_parts(self) -> (FrameHeader, Bytes) {
         let (kind, id, body) = match self {
             Self::Call { id, method, timeout, body } => {
@@ -85,10 +83,10 @@ impl RpcFrame {
 }
 
 impl FrameHeader {
-    /// Reads the head of a frame; nothing while some of it is missing.
+    /// Parses a frame header. Returns `None` if `bytes` is shorter than a header.
     ///
     /// # Errors
-    /// The bytes are no head, or announce more than the kind allows.
+    /// Returns an error if the kind is unknown or the body length exceeds its limit.
     pub(in crate::rpc) fn parse(mut bytes: &[u8]) -> Result<Option<Self>, RpcFrameError> {
         if bytes.len() < HEADER_BYTES {
             return Ok(None);
@@ -106,7 +104,7 @@ impl FrameHeader {
 
     pub(in crate::rpc) fn encode(self, out: &mut BytesMut) {
         let Self { kind, body_bytes, method, timeout_ms, id } = self;
-        // Whoever makes a frame keeps to the limits, which are far below this one.
+        // Senders enforce body size limits far below `u32::MAX`, so this never saturates.
         out.put_u32(u32::try_from(body_bytes).unwrap_or(u32::MAX));
         out.put_u8(kind as u8);
         out.put_u8(method);
@@ -114,7 +112,6 @@ impl FrameHeader {
         out.put_u64(id);
     }
 
-    /// The frame with this head and this body.
     pub(in crate::rpc) fn into_frame(self, body: Bytes) -> RpcFrame {
         let Self { id, method, .. } = self;
         match self.kind {
@@ -139,7 +136,6 @@ impl FrameKind {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 
-    /// The largest body, in bytes.
     fn body_bytes_max(self) -> usize {
         match self {
             Self::Call | Self::Answer => RPC_BODY_BYTES_MAX,
@@ -149,7 +145,6 @@ impl FrameKind {
     }
 }
 
-/// The length of a head, in bytes.
 pub(in crate::rpc) const HEADER_BYTES: usize = 18;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The frame that these bytes are, or why they are none; nothing if they are too few.
+/// Parses one frame. Returns `None` if `bytes` is incomplete.
 fn parse_frame(bytes: &[u8]) -> Result<Option<RpcFrame>, RpcFrameError> {
     let Some(header) = FrameHeader::parse(bytes)? else { return Ok(None) };
     let body = bytes.get(HEADER_BYTES..HEADER_BYTES + header.body_bytes);
@@ -14,7 +14,7 @@ fn encode_frame(frame: RpcFrame) -> Vec<u8> {
     [&bytes[..], &body[..]].concat()
 }
 
-/// Any frame, with a body of less than `bytes_max` bytes where it has one.
+/// Generates a random frame whose body, if any, is shorter than `bytes_max`.
 pub(in crate::rpc) fn random_frame(rng: &mut fastrand::Rng, bytes_max: usize) -> RpcFrame {
     let id = rng.u64(..);
     let body = Bytes::from(vec![rng.u8(..); rng.usize(..bytes_max)]);
@@ -57,7 +57,7 @@ fn call_wire_format_is_stable() {
 fn invalid_header_is_rejected() {
     let too_large = |kind, bytes, bytes_max| RpcFrameError::TooLarge { kind, bytes, bytes_max };
     let cases = [
-        // 4 GiB
+        // A body length of 4 GiB.
         ([0xff, 0xff, 0xff, 0xff, 1], too_large(FrameKind::Call, u32::MAX, RPC_BODY_BYTES_MAX)),
         ([0, 0x80, 0, 1, 3], too_large(FrameKind::Answer, 8_388_609, RPC_BODY_BYTES_MAX)),
         ([0, 0, 0x10, 1, 4], too_large(FrameKind::Refusal, 4_097, RPC_REASON_BYTES_MAX)),

@@ -1,4 +1,5 @@
-//! Stream ⇄ frames. Small frames that wait together leave in one write, and large bodies are not copied.
+//! Reads and writes RPC frames on a byte stream. Small frames are batched into one write, and large
+//! bodies are not copied.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -17,34 +18,35 @@ pub(in crate::rpc) struct FramedStream<S> {
     stream: S,
     read_buf: FrameReadBuffer,
     write_buf: FrameWriteBuffer,
-    /// Whether the stream may hold back something that was written: TLS does until it is flushed.
+    /// Whether written data may still be buffered inside the stream, as it is with TLS until a
+    /// flush.
     is_unflushed: bool,
 }
 
-/// What [`FramedStream::drive_io`] did.
+/// The progress made by one call to [`FramedStream::drive_io`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::rpc) struct IoProgress {
     pub(in crate::rpc) has_read: bool,
     pub(in crate::rpc) has_written: bool,
 }
 
-/// What was read and not taken yet.
+/// Received bytes that have not been returned as frames yet.
 #[derive(Default)]
 struct FrameReadBuffer {
-    /// Frames, and the beginning of one. Holds [`BUFFER_BYTES`] at most.
+    /// Complete frames, possibly followed by a partial one. At most [`BUFFER_BYTES`] long.
     buffer: BytesMut,
-    /// The frame under way, if it does not fit into the buffer: its head, and what has arrived of its body.
+    /// The header and partial body of the current frame, if it is too large for `buffer`.
     large: Option<(FrameHeader, BytesMut)>,
 }
 
-/// What was not written yet.
+/// Encoded frames that have not been written yet.
 #[derive(Default)]
 struct FrameWriteBuffer {
-    /// Goes first: large bodies, and what stands before each of them.
+    /// Large bodies and the bytes that precede each of them. They are written before `tail`.
     chunks: VecDeque<Bytes>,
-    /// Heads and small bodies behind the last piece.
+    /// Headers and small bodies that follow the last chunk.
     tail: BytesMut,
-    /// The length of all.
+    /// The total length of `chunks` and `tail`.
     bytes: usize,
 }
 
@@ -54,41 +56,42 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<S> {
         Self { stream, read_buf, write_buf, is_unflushed: false }
     }
 
-    /// The head of the frame that [`FramedStream::next_frame`] returns next, as soon as it is there.
+    /// Returns the header of the next frame without consuming it, or `None` if it has not arrived
+    /// yet.
     pub(in crate::rpc) fn peek_header(&self) -> Result<Option<FrameHeader>, RpcFrameError> {
         self.read_buf.peek_header()
     }
 
-    /// The next frame, if all of it has arrived. Sets memory aside for the body once the head is there.
+    /// Returns the next frame if it has arrived completely. Allocates the body as soon as the
+    /// header has arrived.
     pub(in crate::rpc) fn next_frame(&mut self) -> Result<Option<RpcFrame>, RpcFrameError> {
         self.read_buf.next_frame()
     }
 
-    /// Whether some of a frame has arrived, and some has not.
     pub(in crate::rpc) fn has_partial_frame(&self) -> bool {
         self.read_buf.large.is_some() || !self.read_buf.buffer.is_empty()
     }
 
-    /// Queues a frame, which [`FramedStream::drive_io`] writes.
+    /// Queues a frame for [`FramedStream::drive_io`] to write.
     pub(in crate::rpc) fn queue_frame(&mut self, frame: RpcFrame) {
         self.write_buf.queue_frame(frame);
     }
 
-    /// Whether everything is written.
     pub(in crate::rpc) fn is_flushed(&self) -> bool {
         !self.write_buf.has_remaining() && !self.is_unflushed
     }
 
-    /// Whether there is room for another frame before some are written.
+    /// Returns whether the write buffer can take another frame.
     pub(in crate::rpc) fn has_capacity(&self) -> bool {
         self.write_buf.bytes < RPC_UNWRITTEN_BYTES_MAX
     }
 
-    /// Waits until something can be written or read, and does it. Reads only if `reads`. Nothing is lost if the future is
-    /// dropped.
+    /// Waits until the stream is ready, then writes queued data and, if `should_read` is set,
+    /// reads. This method is cancel safe.
     ///
     /// # Errors
-    /// The connection broke. [`io::ErrorKind::UnexpectedEof`]: the other side closed it.
+    /// Returns an error if the connection broke, or [`io::ErrorKind::UnexpectedEof`] if the peer
+    /// closed it.
     pub(in crate::rpc) async fn drive_io(&mut self, should_read: bool) -> io::Result<IoProgress> {
         poll_fn(|context| self.poll_io(context, should_read)).await
     }
@@ -134,7 +137,8 @@ impl FrameReadBuffer {
     fn next_frame(&mut self) -> Result<Option<RpcFrame>, RpcFrameError> {
         let Some(header) = self.peek_header()? else { return Ok(None) };
         if BUFFER_BYTES < HEADER_BYTES + header.body_bytes && self.large.is_none() {
-            // The buffer ends before this frame does, so the frame owns the rest of it.
+            // The frame is larger than the buffer, so all remaining buffered bytes belong to its
+            // body.
             let mut body = BytesMut::with_capacity(header.body_bytes);
             self.buffer.advance(HEADER_BYTES);
             body.put(&mut self.buffer);
@@ -147,13 +151,14 @@ impl FrameReadBuffer {
             return Ok(None);
         }
         self.buffer.advance(HEADER_BYTES);
-        // Copied, so that a small body which is kept for long does not keep the whole buffer.
+        // Copy the body, so that a small long-lived body does not keep the whole buffer alive.
         let body = Bytes::copy_from_slice(self.buffer.get(..header.body_bytes).unwrap_or_default());
         self.buffer.advance(header.body_bytes);
         Ok(Some(header.into_frame(body)))
     }
 
-    /// Reads into whatever the next bytes belong to; returns how many there were.
+    /// Reads into the pending large body if there is one, and otherwise into the buffer. Returns
+    /// the number of bytes read.
     fn poll_read(
         &mut self,
         stream: Pin<&mut impl AsyncRead>,
@@ -220,13 +225,14 @@ impl Buf for FrameWriteBuffer {
     }
 }
 
-/// What one read takes at most, unless it is all one body. Each open connection holds a buffer of this size.
+/// Size of each connection's read buffer. Larger frames get their own allocation.
 const BUFFER_BYTES: usize = 8 * 1024;
 
-/// Longest body that is copied behind its head instead of being written from where it is.
+/// Bodies up to this size are copied into the write buffer. Larger ones are written without
+/// copying.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
-/// Largest buffer that a connection keeps when everything is written.
+/// Maximum capacity that the write buffer retains once it is drained.
 const RETAINED_BYTES_MAX: usize = 64 * 1024;
 
 #[cfg(test)]

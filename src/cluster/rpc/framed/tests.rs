@@ -7,7 +7,7 @@ use crate::rpc::frame::tests::random_frame;
 async fn frames_of_all_sizes_round_trip() {
     for seed in 0..20 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        // From streams that take a byte at a time to such that take everything.
+        // Vary the stream's capacity from a single byte to more than the largest frame.
         let (near, far) = duplex(1 << rng.u32(0..18));
         let (mut near, mut far) = (FramedStream::new(near), FramedStream::new(far));
         let bytes_max = 1 << rng.u32(4..17);
@@ -15,7 +15,7 @@ async fn frames_of_all_sizes_round_trip() {
         let send = async {
             for frame in &frames {
                 near.queue_frame(frame.clone());
-                // Some leave together, some alone.
+                // Flush at random, so that some frames are batched and others are written alone.
                 while rng.bool() && !near.is_flushed() {
                     near.drive_io(false).await.unwrap();
                 }

@@ -1,11 +1,13 @@
-//! The first messages of a connection: the client says who it is, the server accepts or says why not.
+//! Implements the RPC handshake: the client sends a hello, and the server accepts it or refuses it
+//! with a reason.
 //!
 //! ```text
 //! client → server   magic (8)   oldest version   newest version   lane   0   own IPv6 address (16)   own port (2)
 //! server → client   magic (8)   version, or 0 for a refusal   length (2)   reason (UTF-8)
 //! ```
-//! The server chooses the newest version that both speak. The hello of all later versions begins with these bytes, so that
-//! agents of any two versions understand each other's refusal; what a later version has to add follows the answer.
+//! The server chooses the newest version that both sides support. Future versions must keep these
+//! bytes as the start of the hello, so that any two versions can decode each other's refusal.
+//! Extensions belong after the server's reply.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -14,25 +16,24 @@ use bytes::{Buf as _, BufMut as _};
 use lictor_state::cluster::RpcLane;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// What a client says of itself.
+/// The first message that a client sends on an RPC connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::rpc) struct RpcHello {
-    /// The oldest and the newest version that it speaks.
+    /// The oldest and newest protocol versions that the client supports.
     pub(in crate::rpc) versions: (u8, u8),
     pub(in crate::rpc) lane: RpcLane,
-    /// Where the client's own RPC is reached, if it serves one.
+    /// The client's own RPC address, if it has one.
     pub(in crate::rpc) client_addr: Option<SocketAddr>,
 }
 
-/// Why a connection was not opened.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::rpc) enum HandshakeError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The client speaks another protocol.
+    /// The peer does not use lictor's RPC protocol.
     #[error("{0}")]
     WrongProtocol(&'static str),
-    /// The server refused, for this reason.
+    /// The server refused the connection for the given reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -42,7 +43,7 @@ impl RpcHello {
         Self { versions: VERSIONS, lane, client_addr }
     }
 
-    /// The client's part: introduces it, and waits until the server accepts.
+    /// Sends this hello and waits for the server to accept it.
     pub(in crate::rpc) async fn client_handshake(
         self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -64,13 +65,14 @@ impl RpcHello {
         Err(HandshakeError::Refused(String::from_utf8_lossy(&reason).into_owned()))
     }
 
-    /// The server's part: what the client says of itself. Refuses a client that speaks no common version, that is no
-    /// lictor agent, or whose lane is refused.
+    /// Reads a client's hello and replies to it. Refuses the client if it uses another protocol,
+    /// has no version in common, or `refusal` rejects its lane.
     pub(in crate::rpc) async fn server_handshake(
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         refusal: impl FnOnce(RpcLane) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
-        // Read on its own: other protocols may begin with less than a whole hello, and wait for an answer.
+        // Read the magic separately, because a client of another protocol may send less than a full
+        // hello and then wait.
         let magic = stream.read_u64().await?;
         if magic != CLIENT_MAGIC {
             return Err(refuse_wrong_protocol(stream, magic.to_be_bytes()).await);
@@ -106,7 +108,7 @@ impl RpcHello {
         bytes
     }
 
-    /// Reads what follows the magic; the number of the lane, if this version does not know it.
+    /// Parses the bytes after the magic. Returns the lane number as the error if it is unknown.
     fn parse(bytes: &[u8; HELLO_BYTES - MAGIC_BYTES]) -> Result<Self, u8> {
         let mut bytes = &bytes[..];
         let versions = (bytes.get_u8(), bytes.get_u8());
@@ -120,7 +122,7 @@ impl RpcHello {
     }
 }
 
-/// Refuses a client whose hello is not read at all.
+/// Refuses a client without reading its hello.
 pub(in crate::rpc) async fn send_refusal(
     stream: &mut (impl AsyncWrite + Unpin),
     reason: &str,
@@ -142,7 +144,7 @@ async fn send_reply(
     stream.flush().await
 }
 
-/// The newest version that both sides speak, or [`REFUSED`] and the reason.
+/// Returns the newest version that both sides support, or [`REFUSED`] and the reason.
 fn negotiate_version((oldest, newest): (u8, u8)) -> (u8, String) {
     let (local_oldest, local_newest) = VERSIONS;
     let version = newest.min(local_newest);
@@ -155,7 +157,8 @@ fn negotiate_version((oldest, newest): (u8, u8)) -> (u8, String) {
     (REFUSED, format!("{versions}: {advice}"))
 }
 
-/// Names the protocol that begins so, and answers in HTTP where that is what the client speaks.
+/// Identifies a foreign protocol by its first bytes and returns the matching error. An HTTP client
+/// also gets an HTTP response.
 async fn refuse_wrong_protocol(
     stream: &mut (impl AsyncWrite + Unpin),
     prefix: [u8; MAGIC_BYTES],
@@ -163,43 +166,46 @@ async fn refuse_wrong_protocol(
     let is_http = HTTP_METHODS.iter().any(|method| prefix.starts_with(method.as_bytes()));
     HandshakeError::WrongProtocol(match prefix {
         _ if is_http => {
-            // The client may be gone, and the log says it too.
+            // Ignore write errors: the client may have disconnected, and the reason is logged
+            // anyway.
             let _ = stream.write_all(HTTP_RESPONSE.as_bytes()).await;
             "this port is for agents; the HTTP API has port 8500"
         }
         [0x16, 3, ..] => "the client speaks TLS, and this agent has none on its RPC port",
-        // The first byte by which Consul tells its protocols on this port apart.
+        // Consul uses a first byte in this range to select the protocol on its RPC port.
         [0..=8, ..] => "a Consul agent cannot join lictor's servers; start lictor in its place",
         _ => "the client speaks an unknown protocol; this port is for agents",
     })
 }
 
-/// The oldest and the newest version of the protocol that this agent speaks.
+/// The oldest and newest protocol versions that this agent supports.
 const VERSIONS: (u8, u8) = (1, 1);
 
-/// The refusal of a client that exceeds a connection limit. Clients recognize it by its text, so it must not change.
+/// The refusal message for a client that exceeds a connection limit. Released agents compare this
+/// string, so it must not change.
 pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
     "this address has too many open connections (limits.rpc_max_conns_per_client)";
 
-/// Stands where the version would.
+/// The version byte of a reply that refuses the connection.
 const REFUSED: u8 = 0;
 
-/// Lanes by their numbers in a hello.
+/// All lanes, indexed by their number in the hello.
 pub(in crate::rpc) const LANES: [RpcLane; 5] =
     [RpcLane::Urgent, RpcLane::Log, RpcLane::State, RpcLane::Requests, RpcLane::Http];
 
-/// How a client begins. No text, no TLS and none of Consul's protocols does so.
+/// The first bytes that a client sends. They cannot be confused with text, TLS or any Consul
+/// protocol.
 const CLIENT_MAGIC: u64 = u64::from_be_bytes(*b"\xFFlictor>");
 
-/// How a server answers. Another value, because a client that dials a free port of its own machine can be
-/// connected to itself.
+/// The first bytes of the server's reply. They differ from `CLIENT_MAGIC`, because a client that
+/// dials an unused local port can get connected to itself.
 const SERVER_MAGIC: u64 = u64::from_be_bytes(*b"\xFFlictor<");
 
 const MAGIC_BYTES: usize = 8;
 
 const HELLO_BYTES: usize = MAGIC_BYTES + 4 + 16 + 2;
 
-/// Without the reason.
+/// The length of the server's reply, excluding the reason.
 const REPLY_BYTES: usize = MAGIC_BYTES + 1 + 2;
 
 const HTTP_METHODS: &[&str] =

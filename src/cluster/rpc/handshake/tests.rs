@@ -2,7 +2,8 @@ use tokio::io::duplex;
 
 use super::*;
 
-/// What becomes of a client that begins so: what the server says of it, and what the client is sent.
+/// Sends `sent` as a handshake, and asserts that the server fails with `expected` and that its
+/// reply contains `reply`.
 async fn assert_refused(sent: &[u8], expected: &str, reply: &str) {
     let (mut client, mut server) = duplex(1024);
     client.write_all(sent).await.unwrap();

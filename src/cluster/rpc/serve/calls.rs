@@ -1,4 +1,4 @@
-//! Calls of one connection → their answers, in the order in which those are ready.
+//! Runs the calls of one RPC connection concurrently, and yields their responses as they complete.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -18,14 +18,15 @@ use tokio::time::Instant;
 
 use crate::rpc::frame::RpcFrame;
 
-/// The calls that are being answered. All run in the task of the connection, and begin in the order in which they came.
+/// The calls in progress on one connection. They all run in the connection's task, and start in the
+/// order of arrival.
 pub(super) struct ActiveCalls<'a> {
     handler: &'a dyn RpcHandler,
-    /// Which calls this connection may carry.
+    /// Decides which methods this connection may call.
     is_allowed: Box<dyn Fn(RpcMethod) -> bool + Send + Sync + 'a>,
     running: FuturesUnordered<Abortable<RunningCall<'a>>>,
     handles: HashMap<u64, CallHandle, RandomState>,
-    /// What the calls take of the connection's share.
+    /// The bytes that these calls have reserved from the connection's memory budget.
     reserved_bytes: usize,
 }
 
@@ -36,9 +37,9 @@ struct RunningCall<'a> {
 
 struct CallHandle {
     abort: AbortHandle,
-    /// When the caller stops waiting.
+    /// When the caller's timeout expires.
     deadline: Instant,
-    /// What the call takes of the lane's share.
+    /// The call's reservation from the lane's memory budget.
     permit: OwnedSemaphorePermit,
 }
 
@@ -59,7 +60,11 @@ impl<'a> ActiveCalls<'a> {
         self.reserved_bytes
     }
 
-    /// Begins a call; returns the answer if there is one without doing anything.
+    /// Starts a call. Returns the response frame if the call is refused or its handler panics
+    /// immediately.
+    ///
+    /// Released agents match "knows no method" in the refusal of an unknown method, so that text
+    /// must not change.
     pub(super) fn start(
         &mut self,
         id: u64,
@@ -91,10 +96,11 @@ impl<'a> ActiveCalls<'a> {
         None
     }
 
-    /// Waits for the next answer; nothing if no call is under way.
+    /// Waits for the next call to complete and returns its response, or `None` if no call is in
+    /// progress.
     pub(super) async fn next_response(&mut self) -> Option<RpcFrame> {
         loop {
-            // Those that were cancelled end too, and have no answer.
+            // Skip cancelled calls, which have no response.
             let Ok((id, result)) = self.running.next().await? else { continue };
             self.remove(id);
             return Some(match result {
@@ -104,14 +110,15 @@ impl<'a> ActiveCalls<'a> {
         }
     }
 
-    /// Drops a call that its caller gave up.
+    /// Aborts a call without sending a response.
     pub(super) fn cancel(&mut self, id: u64) {
         if let Some(handles) = self.remove(id) {
             handles.abort.abort();
         }
     }
 
-    /// Drops those whose time is over. Callers cancel them too; this is for callers that cannot.
+    /// Aborts the calls that have timed out. This covers callers that are unable to send a `Cancel`
+    /// frame.
     pub(super) fn cancel_expired(&mut self) {
         let now = Instant::now();
         let is_expired =
@@ -158,7 +165,8 @@ fn response_frame(id: u64, result: Result<Bytes, RpcError>) -> RpcFrame {
             RpcFrame::Failure { id, reason: truncate_reason(message) }
         }
         Ok(body) => RpcFrame::Answer { id, body },
-        // A call that this agent could not pass on was carried out by nobody.
+        // A call that this agent failed to forward was not executed anywhere, so it counts as
+        // refused.
         Err(error @ (RpcError::Refused(_) | RpcError::Unsent { .. })) => {
             RpcFrame::Refusal { id, reason: truncate_reason(error.to_string()) }
         }

@@ -1,4 +1,4 @@
-//! One connection of another agent: reads its calls, writes the answers.
+//! Drives the server side of one RPC connection: reads calls and writes their responses.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -16,34 +16,35 @@ use crate::rpc::frame::{FrameKind, RpcFrame};
 use crate::rpc::framed::{FramedStream, IoProgress};
 use crate::rpc::serve::calls::{ActiveCalls, refusal_frame};
 
-/// A connection and its calls.
 pub(super) struct RpcServerConnection<'a, S> {
     framed: FramedStream<S>,
     calls: ActiveCalls<'a>,
-    /// The share of the lane, in bytes.
+    /// The memory budget in bytes, shared by all connections in this lane.
     lane_budget: PollSemaphore,
-    /// What the next call takes of it.
+    /// The memory reserved from `lane_budget` for the next call.
     permit: Option<OwnedSemaphorePermit>,
     ticks: Interval,
-    /// Ticks since this agent last sent something.
+    /// Ticks since this side last wrote any data.
     silent_ticks: u32,
-    /// Ticks since the other agent last sent some of a frame that is not whole.
+    /// Ticks since the peer last sent data while a frame is incomplete.
     read_stall_ticks: u32,
-    /// Ticks since it last took some of what waits for it.
+    /// Ticks since the peer last accepted data while writes are pending.
     write_stall_ticks: u32,
-    /// Whether the other agent has sent something since this one last did.
+    /// Whether data was received since this side last wrote any.
     owes_reply: bool,
 }
 
 enum NextFrame {
-    /// No whole frame.
+    /// No complete frame is buffered.
     Incomplete,
-    /// A call that needs so many bytes of the shares before it is read.
+    /// The next frame is a call, which must reserve `bytes` from the memory budgets before it is
+    /// read.
     Call { bytes: usize },
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
-    /// A connection on which `answer` answers the calls that it may carry, with a share of what its lane may hold.
+    /// Creates a connection that dispatches allowed calls to the handler `answer`, and reserves
+    /// their memory from `lane_budget`.
     pub(super) fn new(
         stream: S,
         answer: &'a dyn RpcHandler,
@@ -65,10 +66,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         }
     }
 
-    /// Answers until the stop; calls that are under way then are finished, and new ones refused.
+    /// Serves calls until `stop` is cancelled, then finishes the calls in flight and refuses new
+    /// ones.
     ///
     /// # Errors
-    /// The connection broke, or the other agent does not keep to the protocol.
+    /// Returns an error if the connection breaks or the peer violates the protocol.
     pub(super) async fn run(
         &mut self,
         stop: &CancellationToken,
@@ -90,8 +92,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
                 || !self.framed.is_flushed()
                 || self.framed.has_partial_frame();
             tokio::select! {
-                // All answers that are ready, and all calls that have arrived, go before the next write, so that it takes
-                // as many frames as possible.
+                // Handle all ready responses and received calls before the next write, so that it
+                // batches as many frames as possible.
                 biased;
                 Some(answer) = self.calls.next_response() => self.framed.queue_frame(answer),
                 permit = acquire_bytes(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
@@ -102,7 +104,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         }
     }
 
-    /// Takes the frames that have arrived, up to a call without room.
+    /// Processes the buffered frames, stopping at a call that has no memory reserved yet.
     fn process_frames(
         &mut self,
         stop: &CancellationToken,
@@ -139,8 +141,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         }
     }
 
-    /// Tells a client that waits that this agent works; ends a connection whose other side neither sends the rest of a
-    /// frame nor takes its answers. `is_held`: this side is what does not read.
+    /// Cancels expired calls, sends a keepalive if one is due, and fails if the peer has stalled in
+    /// either direction. While `is_read_paused` is set, an incomplete frame does not count as a
+    /// stall.
     fn on_tick(&mut self, is_read_paused: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.calls.cancel_expired();
         self.silent_ticks += 1;
@@ -158,7 +161,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
     }
 }
 
-/// Waits for a share of what the lane may hold. Asked again, it keeps its place in the queue.
+/// Reserves `bytes` from the lane's memory budget. If cancelled and called again, it keeps its
+/// position in the queue.
 async fn acquire_bytes(
     lane_budget: &mut PollSemaphore,
     bytes: usize,
@@ -167,8 +171,9 @@ async fn acquire_bytes(
     poll_fn(|context| lane_budget.poll_acquire_many(context, bytes)).await
 }
 
-/// Ticks without a word after which a client that waits hears that this agent works.
+/// Number of ticks without a write after which a waiting client is sent an `Alive` frame.
 const SILENT_TICKS_MAX: u32 = 2;
 
-/// Ticks for which the other side may neither send the rest of a frame nor take its answers.
+/// Number of ticks for which a peer may stall, in the middle of a frame or by not reading, before
+/// it is disconnected.
 const STALLED_TICKS_MAX: u32 = 20;

@@ -1,4 +1,5 @@
-//! Listener → connections of other agents, whose calls are answered until a stop.
+//! Implements the RPC server, which accepts connections from other agents and dispatches their
+//! calls.
 
 mod calls;
 
@@ -29,23 +30,24 @@ use crate::rpc::client::configure_socket;
 use crate::rpc::handshake::{self, HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
 use crate::rpc::{DisconnectCallback, LogThrottle};
 
-/// What a server bounds, and to whom it reports.
 #[derive(Clone)]
 pub struct RpcServerOptions {
-    /// Open connections, bounded per address and in all. Made with [`RPC_CONNECTION_METRICS`].
+    /// Limits open connections per address and in total. Create it with [`RPC_CONNECTION_METRICS`].
     pub limiter: Arc<ConnectionLimiter>,
-    /// Hears of each connection that breaks, if the agent at its other end serves an RPC too.
+    /// Called when a connection breaks, if the peer sent its own address in the handshake.
     pub on_disconnect: DisconnectCallback,
-    /// Answers the requests that agents pass on for their clients; nothing at an agent that is no server.
+    /// Handles HTTP requests that client agents forward. `None` on a client agent.
     pub http: Option<Arc<dyn HttpConnectionHandler>>,
 }
 
-/// Speaks HTTP/2 with other agents.
+/// Serves HTTP/2 connections from other agents.
 pub trait HttpConnectionHandler: Send + Sync {
-    /// Whether it answers now. Agents hear of it before they send anything, and ask another server.
+    /// Returns whether new connections are accepted. If not, the handshake is refused, so agents
+    /// try another server before sending a request.
     fn is_accepting(&self) -> bool;
 
-    /// Serves the connection of an agent to its end. At the stop it finishes what is under way.
+    /// Serves a connection until it closes. When `stop` is cancelled, finishes the requests in
+    /// flight first.
     fn serve<'a>(
         &'a self,
         stream: Box<dyn ByteStream>,
@@ -54,30 +56,31 @@ pub trait HttpConnectionHandler: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 }
 
-/// What all connections of a listener share.
+/// State shared by all connections of a listener.
 struct RpcListenerContext {
     handler: Arc<dyn RpcHandler>,
     options: RpcServerOptions,
-    /// Bytes that calls may hold, for each lane that carries some.
+    /// The memory budget in bytes for the calls in each lane, except the HTTP lane.
     lane_budgets: [Arc<Semaphore>; 4],
     refusal_warning: LogThrottle,
     stop: CancellationToken,
 }
 
-/// A connection that came in, and of which nothing was read.
+/// An accepted connection from which nothing has been read yet.
 pub trait IncomingStream: Send + 'static {
-    /// What calls travel on.
+    /// The stream after the optional TLS handshake.
     type Stream: ByteStream + 'static;
 
-    /// Encrypts it, if the client does, and finds out what the client may not do.
+    /// Performs the TLS handshake if the client starts one, and determines the restrictions that
+    /// apply to the client.
     fn accept_tls(self)
     -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
 }
 
-/// A listener whose connections are [prepared](configure_socket).
+/// A TCP listener that applies [`configure_socket`] to each accepted connection.
 struct RpcTcpListener<L>(L, AgentTls);
 
-/// Answers the calls of other agents until the stop, then finishes those that are under way.
+/// Serves RPC calls until `stop` is cancelled, then finishes the calls in flight.
 pub async fn serve(
     listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
     tls: AgentTls,
@@ -88,7 +91,7 @@ pub async fn serve(
     serve_streams(RpcTcpListener(listener, tls), handler, options, stop).await;
 }
 
-/// The same over any streams.
+/// Serves RPC calls like `serve`, but on any kind of stream.
 pub async fn serve_streams<L>(
     listener: L,
     handler: Arc<dyn RpcHandler>,
@@ -126,7 +129,8 @@ pub async fn serve_streams<L>(
     }
 }
 
-/// Refuses a client that has too many connections. A client that uses TLS can read the reason only after the handshake.
+/// Refuses a client that has too many connections. Completes the TLS handshake first, so that a TLS
+/// client can read the reason.
 async fn refuse_over_limit(
     incoming: impl IncomingStream,
     _permit: OwnedSemaphorePermit,
@@ -170,7 +174,7 @@ impl RpcListenerContext {
         Self { handler, options, lane_budgets, refusal_warning: LogThrottle::default(), stop }
     }
 
-    /// Serves one connection, from its first byte to its end.
+    /// Performs the optional TLS handshake, then serves the connection.
     async fn handle_connection(&self, incoming: impl IncomingStream, peer: SocketAddr) {
         let opening = timeout(RPC_HANDSHAKE_TIMEOUT, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
@@ -186,7 +190,7 @@ impl RpcListenerContext {
         }
     }
 
-    /// Serves one connection, from its first message to its end.
+    /// Performs the RPC handshake, then serves calls or HTTP/2 until the connection closes.
     async fn serve_connection(
         &self,
         mut stream: impl ByteStream + 'static,
@@ -238,7 +242,7 @@ impl RpcListenerContext {
         }
     }
 
-    /// Logs a refused client, at a limited rate.
+    /// Logs a refused connection, with rate limiting.
     fn log_refusal(&self, peer: SocketAddr, error: &HandshakeError) {
         if let HandshakeError::Io(error) = error {
             tracing::debug!(%peer, error = %error, "an RPC connection broke before it was open");
@@ -250,12 +254,11 @@ impl RpcListenerContext {
     }
 }
 
-/// What metrics call the connections.
 pub const RPC_CONNECTION_METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.rpc.connections", refused: "lictor.rpc.refused" };
 
-/// How long a client that was refused may take to read why.
+/// How long a refused connection stays open so that the client can read the reason.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The refusal of a client that wants HTTP where nothing answers it.
+/// The refusal message for an HTTP connection that this agent cannot serve.
 const NO_HTTP_MESSAGE: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";

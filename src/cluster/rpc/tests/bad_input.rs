@@ -1,4 +1,5 @@
-//! Clients that do not keep to the protocol: each loses its own connection, and nobody else anything.
+//! Tests that a client that violates the protocol loses its own connection without affecting
+//! others.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::rpc::frame::RpcFrame;
 use crate::rpc::framed::FramedStream;
 use crate::rpc::handshake::RpcHello;
 
-/// The head of a frame: length, kind, method; then a timeout of a second and the id 1.
+/// Builds a frame header with the given length, kind and method, a one-second timeout and call ID 1.
 fn raw_frame_header(length: u32, kind: u8, method: u8) -> Vec<u8> {
     let mut bytes = length.to_be_bytes().to_vec();
     bytes.extend([kind, method, 0, 0, 3, 232, 0, 0, 0, 0, 0, 0, 0, 1]);
@@ -23,7 +24,8 @@ async fn protocol_violation_closes_connection() {
     let network = RpcTestNetwork::default();
     let server = network.start_server(1);
     let half = |length| [raw_frame_header(length, 1, 8), b"half".to_vec()].concat();
-    // What follows a proper hello, and the seconds until the connection is closed.
+    // Each case has a name, the bytes sent after a valid handshake, and the seconds until the
+    // server closes the connection.
     let cases = [
         ("garbage", b"GET / HTTP/1.1\r\n\r\n".to_vec(), 0..=0),
         ("4 GiB", raw_frame_header(u32::MAX, 1, 8), 0..=0),

@@ -1,4 +1,4 @@
-//! The same over TCP on this machine.
+//! Tests RPC calls over real TCP connections on the loopback interface.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -47,7 +47,8 @@ async fn client_reconnects_after_server_restart() {
     }
 }
 
-/// Otherwise the system would deliver it once a dead link works again, over what was written meanwhile.
+/// Without a reset, the kernel would deliver an abandoned call once a dead link recovers, and
+/// overwrite newer writes.
 #[tokio::test]
 async fn dropped_client_resets_connection() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Agents that call each other over streams in memory, on a clock that waits for nothing.
+//! Tests RPC calls over in-memory streams, with a paused clock.
 
 mod bad_input;
 
@@ -56,7 +56,7 @@ async fn every_handler_outcome_reaches_caller() {
             "too much",
             "no answer from 10.0.0.1:8300: its answer has 8388609 bytes, more than 8388608",
         ),
-        // The connection outlives all of them.
+        // The connection survives all of the failures above.
         ("echo", "echo"),
     ];
     for (body, response) in cases {
@@ -73,7 +73,7 @@ async fn dropped_call_is_cancelled_on_server() {
     assert!(timeout(Duration::from_millis(50), server.request("wait 60000")).await.is_err());
     server.wait_until_finished(1).await;
     assert!(started.elapsed() < Duration::from_secs(1), "its time limit ended it");
-    // Nothing else suffers.
+    // The cancellation does not affect other calls.
     assert_eq!(server.request("echo").await, "echo");
     assert_eq!(server.wait_until_finished(1).now_or_never(), Some(()));
 }
@@ -118,7 +118,7 @@ async fn connect_timeout_limits_only_connecting() {
         refused
     );
     assert_eq!(started.elapsed(), Duration::from_millis(200));
-    // Once it is sent, it may take longer.
+    // Once a call is sent, it may take longer than `connect_timeout`.
     let server = network.start_server(2);
     assert_eq!(
         format_response(network.client.call(server.address, call("wait 300")).await),
@@ -140,7 +140,7 @@ async fn undelivered_call_is_reported_as_unsent() {
         format_response(network.client.call(server_address(2), test_call("echo")).await),
         silent
     );
-    // Nobody dials for callers that left.
+    // The client stops dialing once no calls are waiting.
     let dial_count = network.dial_count();
     sleep(Duration::from_secs(60)).await;
     assert!(network.dial_count() <= dial_count + 1);
@@ -150,7 +150,7 @@ async fn undelivered_call_is_reported_as_unsent() {
     assert!(matches!(response, Err(RpcError::Refused(_))), "{response:?}");
 }
 
-/// Ways around the world, and some that are worse.
+/// Covers intercontinental latencies and worse.
 #[tokio::test(start_paused = true)]
 async fn high_latency_server_is_reached() {
     for ms in [350, 700, 3_000] {
@@ -159,7 +159,7 @@ async fn high_latency_server_is_reached() {
         network.dialer.set_dial_delay(Duration::from_millis(ms));
         let call = || RpcCall { connect_timeout: Duration::from_millis(500), ..test_call("echo") };
         let started = Instant::now();
-        // Callers come and go while the connection opens.
+        // Individual calls time out while the connection is still being opened.
         while network.client.call(server.address, call()).await.is_err() {
             sleep(Duration::from_millis(50)).await;
         }
@@ -187,7 +187,7 @@ async fn disconnect_fails_only_sent_calls() {
     let (lost, retried) = tokio::join!(waits, breaks);
     assert_eq!(lost, "no answer from 10.0.0.1:8300: unexpected end of file");
     assert_eq!(retried, "echo");
-    // Each side tells of the other.
+    // Both sides report the disconnect with the other's address.
     assert_eq!(network.take_disconnects(), [server.address, network.client_addr]);
 }
 
@@ -212,7 +212,7 @@ async fn frozen_server_is_detected_but_slow_call_is_not() {
 async fn backpressure_delays_only_its_own_connection() {
     let network = RpcTestNetwork::default();
     let server = network.start_server(1);
-    // Two at a time have room.
+    // Only two bodies of this size fit into the connection's memory budget.
     let body = format!("wait 1000{}", " ".repeat(RPC_CONNECTION_BYTES_MAX / 5 * 2));
     let started = Instant::now();
     let large = join_all((0..4).map(|_| server.request(&body)));
@@ -261,7 +261,7 @@ fn call_makes_few_allocations() {
         let calls = (0..count).map(|_| network.client.call(server.address, test_call("fixed")));
         assert!(runtime.block_on(join_all(calls)).iter().all(Result::is_ok));
     };
-    // Buffers and tables grow once.
+    // Warm up, so that buffers and tables have reached their final size.
     calls(1_000);
     let allocations = allocation_counter::measure(|| calls(1_000)).count_total;
     assert!(allocations < 10 * 1_000, "{allocations}");

@@ -1,8 +1,11 @@
-//! The mirror on disk: catalog rows ⇄ the database `state/`, changed rows and their position in the log in one
-//! atomic batch. A start reads it and applies the rest of the log.
+//! Stores the mirror, an on-disk copy of the catalog, in the database `state/`.
 //!
-//! Where most of it changed, or most of what it takes on disk is out of date, a new database with the rows of now takes
-//! its place: that costs less than removing a million rows one by one, and leaves nothing behind.
+//! Changed rows and their log position are written in one atomic batch. Startup loads the mirror
+//! and applies the rest of the log.
+//!
+//! If a large part of the rows changed, or the files are mostly garbage, the database is replaced
+//! by a new one. That is cheaper than deleting a million rows individually, and leaves no garbage
+//! behind.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,22 +22,22 @@ use crate::raft::meta;
 use crate::raft::state_machine::state::Replica;
 use crate::raft::store::{FjallStore, StoreOptions, to_io_error};
 
-/// The open database: the catalog's rows, in their order of loading, and the position in the log.
+/// The on-disk copy of the catalog: its rows, sorted in load order, and its log position.
 pub(in crate::raft) struct CatalogMirror(FjallStore);
 
-/// The rows that a mirror does not have as the state has them.
+/// The catalog rows that have changed since they were last written to disk.
 #[derive(Default)]
 pub(in crate::raft) struct DirtyRows {
-    /// These, changed or gone.
+    /// The keys of changed or deleted rows.
     rows: BTreeSet<RowKey>,
-    /// Some below these beginnings of keys, which are gone.
+    /// KV prefixes that were deleted recursively.
     deleted_prefixes: BTreeSet<KvPrefix>,
-    /// All of them, and the others are not counted.
+    /// Whether the whole database must be rewritten. The other fields are then empty.
     is_all_dirty: bool,
 }
 
 impl DirtyRows {
-    /// Adds what commands changed, of which `state` came out.
+    /// Marks the rows in `changes` as dirty. `state` is the result of those changes.
     pub(in crate::raft) fn add(&mut self, changes: Changes, state: &Replica, health: &DiskHealth) {
         self.is_all_dirty |= changes.is_full_reset;
         self.rows.extend(changes.rows);
@@ -45,18 +48,19 @@ impl DirtyRows {
     }
 }
 
-/// Whether so many rows are better not written or removed one by one: beyond a quarter of all, a new database costs no
-/// more, if there is room for it beside the old one.
+/// Returns whether to rewrite the database instead of updating `rows` rows individually. A rewrite
+/// costs no more once a quarter of all rows have changed, but it needs disk space for a second
+/// copy.
 fn should_rewrite(rows: usize, state: &Replica, health: &DiskHealth) -> bool {
     REWRITE_ROWS_MIN.max(state.catalog.object_count() / 4) < rows
         && health.has_free_space(state.catalog.estimated_bytes())
 }
 
 impl CatalogMirror {
-    /// Opens or creates the database and reads what it holds.
+    /// Opens or creates the database and loads the catalog from it.
     ///
     /// # Errors
-    /// [`RaftNodeError`], where it cannot be read.
+    /// Returns an error if the database cannot be read.
     pub(in crate::raft) fn open(path: &Path) -> Result<(Self, Replica), RaftNodeError> {
         let open_error = |source: fjall::Error| RaftNodeError::OpenDatabase {
             path: path.into(),
@@ -86,7 +90,8 @@ impl CatalogMirror {
         Ok(state)
     }
 
-    /// Writes stale rows and the position; survives the end of the process. Returns the mirror that has them.
+    /// Writes the dirty rows and the log position, and returns the updated mirror. The write
+    /// survives a process crash, but not a power loss until `sync` is called.
     pub(in crate::raft) fn write(
         self,
         state: &Replica,
@@ -109,7 +114,7 @@ impl CatalogMirror {
                 }
             }
         }
-        // A key may stand in a batch only once.
+        // Deletions are deduplicated, because a key may appear only once in a batch.
         for key in deleted {
             batch.remove(&self.0.rows, key);
         }
@@ -118,8 +123,8 @@ impl CatalogMirror {
         Ok(self)
     }
 
-    /// The rows below these beginnings that the state does not have any more; nothing where they are too many to be
-    /// removed one by one.
+    /// Returns the stored rows under `prefixes` that no longer exist in `state`, or `None` if there
+    /// are too many to delete individually.
     fn find_deleted_rows(
         &self,
         state: &Replica,
@@ -133,7 +138,7 @@ impl CatalogMirror {
                 if state.catalog.has_kv_row(&key) {
                     continue;
                 }
-                // A copy: the key as it comes keeps its whole block in memory.
+                // Copy the key, because fjall's slice keeps its whole block in memory.
                 deleted.insert(key.to_vec());
                 if deleted.len() % REWRITE_ROWS_MIN == 0
                     && should_rewrite(deleted.len() + 1, state, health)
@@ -145,7 +150,7 @@ impl CatalogMirror {
         Ok(Some(deleted))
     }
 
-    /// Puts a new database with the rows of a state in the place of this one, durably.
+    /// Durably replaces the database with a new one that contains the rows of `state`.
     fn rewrite(self, state: &Replica) -> io::Result<Self> {
         let fill = |_old: &FjallStore, new: &FjallStore| {
             let mut rows = new.rows.start_ingestion()?;
@@ -158,7 +163,7 @@ impl CatalogMirror {
         self.0.replace(fill).map(Self).map_err(to_io_error)
     }
 
-    /// Replaces the database where most of what it takes on disk is out of date.
+    /// Rewrites the database if most of its disk usage is garbage.
     pub(in crate::raft) fn compact_if_bloated(
         self,
         state: &Replica,
@@ -172,7 +177,8 @@ impl CatalogMirror {
         if !is_bloated(state.catalog.estimated_bytes()) {
             return Ok(self);
         }
-        // That was an estimate. The rows are made one by one only where it says so.
+        // The estimate indicates bloat, so confirm it with the exact size, which requires encoding
+        // every row.
         let rows = state.catalog.rows().map(|(key, value)| key.to_bytes().len() + value.len());
         let needed = u64::try_from(rows.sum::<usize>()).unwrap_or(u64::MAX);
         if is_bloated(needed) && health.has_free_space(needed) {
@@ -182,27 +188,28 @@ impl CatalogMirror {
         }
     }
 
-    /// The number that the next write gets.
+    /// Returns the fjall sequence number of the next write.
     pub(in crate::raft) fn next_seqno(&self) -> u64 {
         self.0.database.seqno()
     }
 
-    /// Makes all that was written survive a power loss.
+    /// Syncs all writes so that they survive a power loss.
     pub(in crate::raft) fn sync(&self) -> io::Result<()> {
         self.0.database.persist(PersistMode::SyncAll).map_err(to_io_error)
     }
 }
 
-/// Key of the position in the log; data dirs know it by this name.
+/// The metadata key of the log position. Existing data dirs depend on this name.
 const POSITION_KEY: &str = "place";
 
-/// Blocks kept in memory: rows are read once, at start.
+/// The block cache size. It is small because rows are read only once, at startup.
 const CACHE_BYTES: u64 = 256 * 1024;
 
-/// How many rows are always written or removed one by one.
+/// Up to this many dirty rows are always updated individually rather than by rewriting the
+/// database.
 const REWRITE_ROWS_MIN: usize = 100_000;
 
-/// What a mirror may take on disk besides twice its rows.
+/// The disk usage tolerated before compaction, in addition to twice the size of the live rows.
 const BLOAT_BYTES: u64 = 24 * 1024 * 1024;
 
 #[cfg(test)]

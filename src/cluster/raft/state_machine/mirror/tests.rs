@@ -1,4 +1,5 @@
-//! The mirror after random commands, after a delete of very many keys, and after a start.
+//! Tests that the on-disk catalog matches the in-memory one after random commands, mass deletes and
+//! compaction.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,7 @@ use crate::raft::state_machine::mirror::{BLOAT_BYTES, CatalogMirror, DirtyRows, 
 use crate::raft::state_machine::state::Replica;
 use crate::raft::store::bytes_on_disk;
 
-/// A state with its mirror.
+/// An in-memory catalog and its on-disk copy.
 struct MirrorFixture {
     state: Replica,
     dirty: DirtyRows,
@@ -51,7 +52,7 @@ impl MirrorFixture {
         self.dir.path().join("state")
     }
 
-    /// Closes the mirror and compares what a start reads.
+    /// Reopens the database and asserts that it matches the in-memory catalog.
     #[track_caller]
     fn reopen_and_compare(mut self, label: &str) -> Self {
         drop(self.mirror.take());
