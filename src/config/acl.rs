@@ -1,4 +1,5 @@
-//! Canonical Value → the settings of access control, in the words of Consul 1.4 and later (`acl`) and of before (`acl_…`).
+//! Reads the ACL settings from the `acl` block and from the legacy `acl_*` keys (before Consul
+//! 1.4).
 
 use std::time::Duration;
 
@@ -11,54 +12,52 @@ use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// How access is controlled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclConfig {
-    /// Whether anybody is asked for a token.
     pub enabled: bool,
-    /// What holds where no rule applies.
+    /// The policy that applies when no rule matches.
     pub default_policy: DefaultPolicy,
-    /// What a token may do of which no server can say anything.
+    /// The policy for tokens that cannot be resolved because no server is reachable.
     pub down_policy: DownPolicy,
-    /// How long an agent that is no server trusts what it knows of tokens, where `down` is not to extend that.
+    /// How long a client agent's cached tokens stay valid, unless `down_policy` extends the cache.
     pub token_ttl: Duration,
-    /// Whether tokens that an agent is given over HTTP are kept on its disk.
+    /// Whether tokens set through the HTTP API are saved to disk.
     pub persists_tokens: bool,
-    /// Whether listing keys is a right of its own.
+    /// Whether listing KV keys requires the separate `list` permission.
     pub enable_key_list_policy: bool,
-    /// Whether DNS shows all nodes, services and prepared queries, whatever its token may see.
+    /// Whether DNS serves all nodes, services and prepared queries regardless of its token's
+    /// permissions.
     pub dns_reads_all: bool,
-    /// The datacenter whose tokens count in all.
+    /// The datacenter whose tokens are valid in all datacenters.
     pub primary_datacenter: Option<Datacenter>,
-    /// The tokens of this agent.
     pub tokens: AgentTokens,
 }
 
-/// What a token may do while no server can be asked.
+/// How tokens are authorized while no server is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DownPolicy {
     Allow,
     Deny,
-    /// What it was allowed last.
+    /// Keep using the token's cached permissions.
     ExtendCache,
 }
 
-/// The tokens that an agent uses itself; nothing where none is stated.
+/// The tokens that the agent itself uses. `None` means not configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentTokens {
-    /// A token that may do everything, which a new cluster is to have.
+    /// The management token that a new cluster is created with.
     pub initial_management: Option<TokenSecret>,
-    /// For clients that show none.
+    /// Used for requests that carry no token.
     pub default: Option<TokenSecret>,
-    /// For what the agent writes about its own node.
+    /// Used when the agent updates its own node in the catalog.
     pub agent: Option<TokenSecret>,
-    /// Opens this agent, also while no server can be asked.
+    /// Grants access to this agent even while no server is reachable.
     pub agent_recovery: Option<TokenSecret>,
-    /// Accepted, and kept: tokens of the primary datacenter are asked for, not copied.
+    /// Stored but unused: tokens are fetched from the primary datacenter, not replicated.
     pub replication: Option<TokenSecret>,
-    /// For DNS; `default` where it is not stated.
+    /// Used for DNS queries. Falls back to `default`.
     pub dns: Option<TokenSecret>,
-    /// For services of files that state none; `default` where it is not stated.
+    /// Used for services in configuration files that have no token. Falls back to `default`.
     pub file_services: Option<TokenSecret>,
 }
 
@@ -78,10 +77,10 @@ impl Default for AclConfig {
     }
 }
 
-/// Reads the old keys, and then those of `acl`, which count where both are stated.
+/// Reads the ACL settings. Keys in the `acl` block override the legacy keys.
 pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue) -> AclConfig {
     let mut config = AclConfig {
-        // Before 1.4, naming the datacenter of the tokens switched them on.
+        // Before Consul 1.4, setting `acl_datacenter` enabled ACLs.
         enabled: !read::get_str(root, "acl_datacenter").is_empty(),
         ..AclConfig::default()
     };
@@ -111,7 +110,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
         read_acl_stanza(diagnostics, acl, &mut config);
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // Such an agent ran without ACLs when there were none, and its clients have no tokens.
+        // An agent with this setting predates ACL support, so its clients have no tokens.
         let text =
             format!("ACLs stay off, because of `{UNPROTECTED_KEY}`: remove it to switch them on");
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
@@ -129,7 +128,7 @@ fn read_acl_stanza(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mu
     set_if_some(&mut config.dns_reads_all, read::get_bool(acl, "dns_reads_all"));
     let Some(section) = acl.get("tokens") else { return };
     let tokens = &mut config.tokens;
-    // Of two names for one token, the newer one counts.
+    // Read each legacy name first, so that the current name overrides it.
     read_token(section, "master", &mut tokens.initial_management);
     read_token(section, "initial_management", &mut tokens.initial_management);
     read_token(section, "agent_master", &mut tokens.agent_recovery);
@@ -148,7 +147,7 @@ fn read_policies(
     config: &mut AclConfig,
 ) {
     if !config.enabled {
-        // As in Consul, nobody reads them then.
+        // Like Consul, ignore the policies while ACLs are disabled.
         return;
     }
     let [default_key, down_key] = keys;

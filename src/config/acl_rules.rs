@@ -1,6 +1,7 @@
-//! Rules of a policy, in HCL or JSON → AclRules.
+//! Parses the rules of an ACL policy from HCL or JSON.
 //!
-//! As in Consul, keys that name nothing known are ignored: a policy of a newer version may speak of the service mesh.
+//! As in Consul, unknown keys are ignored: a policy written for a newer version may contain service
+//! mesh rules.
 
 use std::sync::Arc;
 
@@ -10,10 +11,10 @@ use crate::hcl;
 use crate::unicode::repair_unicode;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// Reads the rules of a policy.
+/// Parses the rules of a policy.
 ///
 /// # Errors
-/// A text that says what is wrong with them.
+/// Returns a message that describes the syntax error or invalid rule.
 pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     let mut rules: Vec<AclRule> = Vec::new();
     for field in object_fields(&parse_document(text)?) {
@@ -24,7 +25,7 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
                 return Err(format!("Invalid {key} policy: only keys can be listed"));
             }
             let subject = RuleSubject::ClusterWide(global);
-            // As in Consul, the last one counts.
+            // As in Consul, the last rule for a resource wins.
             rules.retain(|rule| rule.subject != subject);
             rules.push(AclRule { subject, access });
             continue;
@@ -62,10 +63,10 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     Ok(rules)
 }
 
-/// Reads the rules of a token of before Consul 1.4, where each name is a prefix.
+/// Parses the rules of a legacy token (before Consul 1.4), in which every name is a prefix.
 ///
 /// # Errors
-/// As [`parse_acl_rules`].
+/// Fails in the same cases as [`parse_acl_rules`].
 pub fn parse_legacy_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     let to_prefix = |rule: AclRule| match rule.subject {
         RuleSubject::Exact(kind, name) => {
@@ -89,7 +90,8 @@ pub(super) fn object_fields(value: &ConfigValue) -> &[ConfigField] {
     }
 }
 
-/// The names in a field and what is said of each: `{"web": {…}}`, or a list of such objects, as JSON may have.
+/// Returns the field's `(label, block)` pairs. Accepts `{"web": {…}}` or a JSON list of such
+/// objects.
 pub(super) fn labeled_blocks(field: &ConfigField) -> impl Iterator<Item = (&str, &ConfigValue)> {
     let objects = match &field.value.kind {
         ValueKind::List(items) | ValueKind::Blocks(items) => items.as_slice(),
@@ -98,7 +100,7 @@ pub(super) fn labeled_blocks(field: &ConfigField) -> impl Iterator<Item = (&str,
     objects.iter().flat_map(object_fields).map(|field| (field.key.as_str(), &field.value))
 }
 
-/// What a block says; JSON may have a list of blocks.
+/// Returns the attributes of a block, or of a JSON list of blocks.
 pub(super) fn block_attributes(block: &ConfigValue) -> impl Iterator<Item = &ConfigField> {
     let blocks = match &block.kind {
         ValueKind::List(items) => items.as_slice(),
@@ -107,7 +109,8 @@ pub(super) fn block_attributes(block: &ConfigValue) -> impl Iterator<Item = &Con
     blocks.iter().flat_map(object_fields)
 }
 
-/// What a block says of something. As in Consul, the last time counts, and letters of either case do.
+/// Returns a block's string attribute. As in Consul, keys are case-insensitive and the last
+/// occurrence wins.
 fn block_attribute<'a>(block: &'a ConfigValue, key: &str) -> Option<&'a str> {
     let configured =
         block_attributes(block).filter(|setting| setting.key.eq_ignore_ascii_case(key)).last();

@@ -1,4 +1,4 @@
-//! Rules of before Consul 1.4 → the same in today's language, with their comments.
+//! Translates legacy ACL rules (before Consul 1.4) to the current syntax, preserving comments.
 
 use std::fmt::Write as _;
 use std::iter::Peekable;
@@ -14,13 +14,13 @@ use crate::error::SourceLocation;
 use crate::lexer::{HclComment, extract_comments};
 use crate::unicode::repair_unicode;
 
-/// Rules of before Consul 1.4 → the same in today's language.
+/// Translates legacy rules (before Consul 1.4) to the current syntax.
 ///
 /// # Errors
-/// As [`acl_rules`].
+/// Fails in the same cases as `parse_acl_rules`.
 pub fn translate_acl_rules(text: &str) -> Result<String, String> {
     parse_acl_rules(text)?;
-    // JSON has no comments.
+    // JSON input may fail to tokenize as HCL, but it has no comments to preserve.
     let comments =
         extract_comments(&Arc::from("rules"), &repair_unicode(text.as_bytes())).unwrap_or_default();
     let mut writer = RuleWriter { text: String::new(), comments: comments.into_iter().peekable() };
@@ -59,7 +59,7 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
     Ok(writer.text)
 }
 
-/// What is written so far, and the comments that are still to come.
+/// The translated output so far, and the source comments that remain to be written.
 struct RuleWriter {
     text: String,
     comments: Peekable<IntoIter<HclComment>>,
@@ -72,7 +72,8 @@ impl RuleWriter {
         }
     }
 
-    /// Writes the comments that stood before a place, as long as they belong here.
+    /// Writes the pending comments located before `end`, stopping at the first that `should_write`
+    /// rejects.
     fn write_comments(
         &mut self,
         end: Option<&SourceLocation>,
@@ -96,7 +97,7 @@ impl RuleWriter {
     }
 }
 
-/// A key as HCL has it.
+/// Formats an HCL key, quoting it unless it is a plain identifier.
 fn format_hcl_key(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');

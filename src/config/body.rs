@@ -1,8 +1,11 @@
-//! HTTP bodies → Definitions, with Consul 1.8.7's texts for what is wrong: clients match on them.
+//! Decodes service and check definitions from HTTP request bodies.
 //!
-//! As Go's decoder does: keys in any case and in snake_case too, the last of two equal keys counts, `null`
-//! is "not stated", durations may be nanoseconds, what is no Unicode becomes replacement characters, and what
-//! follows the first JSON value is not looked at.
+//! Error messages are those of Consul 1.8.7, because clients match on them. Decoding follows Go's
+//! JSON decoder:
+//! - Keys are case-insensitive and may be in snake_case. The last duplicate wins.
+//! - `null` means unset, and a duration may be a number of nanoseconds.
+//! - Invalid Unicode becomes replacement characters.
+//! - Input after the first JSON value is ignored.
 
 use std::sync::Arc;
 
@@ -20,15 +23,15 @@ use crate::service::SERVICE_SCHEMA;
 use crate::unicode::repair_unicode;
 use crate::value::{ConfigValue, ValueKind};
 
-/// Why a body is no definition; Display is the text that Consul's clients see after status 400.
+/// An invalid request body. Holds the message that Consul returns with status 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BodyDecodeError(pub String);
 
-/// A service from the body of `/v1/agent/service/register`.
+/// Decodes the body of `/v1/agent/service/register`.
 ///
 /// # Errors
-/// [`BodyDecodeError`] with Consul's text.
+/// Returns Consul's error message if the body is invalid.
 pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, BodyDecodeError> {
     let value = decode_body(body, &SERVICE_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
@@ -36,10 +39,10 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, BodyDecodeErr
     definition_or_error(diagnostics, definition, "Missing service name")
 }
 
-/// A check from the body of `/v1/agent/check/register`.
+/// Decodes the body of `/v1/agent/check/register`.
 ///
 /// # Errors
-/// [`BodyDecodeError`] with Consul's text.
+/// Returns Consul's error message if the body is invalid.
 pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, BodyDecodeError> {
     let value = decode_body(body, &CHECK_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
@@ -58,7 +61,7 @@ fn definition_or_error<T>(
     }
 }
 
-/// A body as a canonical tree.
+/// Parses a JSON body and validates it against `schema`.
 fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeError> {
     let decode_error = |text: String| BodyDecodeError(format!("Request decode failed: {text}"));
     let body = repair_unicode(body);
@@ -84,7 +87,7 @@ fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeEr
     }
 }
 
-/// What Go's decoder says of a text that is no JSON.
+/// Returns the message that Go's JSON decoder gives for this syntax error.
 fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "unexpected EOF".to_owned();
@@ -113,7 +116,7 @@ fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
     }
 }
 
-/// What Go's decoder says of JSON that does not fit.
+/// Returns the message that Go's JSON decoder gives for this schema violation.
 fn go_violation_message(violation: &SchemaError) -> String {
     let last = violation.path.last().map_or("", String::as_str);
     let last: String = last.chars().take(KEY_PRINTED_CHARS_MAX).collect();
@@ -143,7 +146,7 @@ fn go_violation_message(violation: &SchemaError) -> String {
     }
 }
 
-/// What Go calls a JSON value; a number that is not whole is shown.
+/// Returns Go's name for the value's JSON type. A non-integer number is followed by its value.
 fn go_type_name(value: &ConfigValue) -> String {
     match &value.kind {
         ValueKind::Null => "null".to_owned(),
@@ -156,7 +159,8 @@ fn go_type_name(value: &ConfigValue) -> String {
     }
 }
 
-/// A key as Go's struct spells the field: `Port` for `port`; a snake_case key is a field of its own.
+/// Returns the Go struct field name for a key, such as `Port` for `port`. In Go, snake_case keys
+/// are separate fields.
 fn go_field_name(key: &str) -> String {
     if key.contains('_') {
         return key.to_lowercase();

@@ -1,4 +1,4 @@
-//! Canonical Value → CheckDefinition.
+//! Reads a `CheckDefinition` from a validated document.
 
 use std::time::Duration;
 
@@ -14,25 +14,24 @@ use crate::read::{self, Diagnostics};
 use crate::schema::InputOrigin;
 use crate::value::{ConfigValue, ValueKind};
 
-/// What a check stands beside.
+/// Whether a check is nested in a service definition or defined separately.
 pub(crate) enum CheckContext<'a> {
-    /// It is part of a service.
     Service {
         id: &'a ServiceId,
         name: &'a ServiceName,
-        /// The check's id where none is stated.
+        /// The ID to use if the check does not set one.
         generated_id: String,
     },
-    /// It stands alone, and says itself whether it is about a service.
+    /// A top-level check, which may refer to a service through `service_id`.
     Standalone,
 }
 
-/// Whether nothing is stated at all, which Consul takes for "no check".
+/// Returns whether the value is an empty object, which Consul treats as "no check".
 pub(crate) fn is_empty_check(value: &ConfigValue) -> bool {
     matches!(&value.kind, ValueKind::Object(entries) if entries.is_empty())
 }
 
-/// Reads a check. What is wrong is noted; `None` where no definition can be made of it.
+/// Reads a check, reporting errors to `diagnostics`. Returns `None` if the check is unusable.
 pub(crate) fn read_check(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -86,7 +85,7 @@ fn read_name_and_service(
             Some((name, Some((*id).clone())))
         }
         CheckContext::Standalone => {
-            // In a file, an id is name enough.
+            // In a configuration file, the name defaults to the ID.
             let name = match diagnostics.origin {
                 InputOrigin::Operator if configured.is_empty() => configured_id(value),
                 InputOrigin::Operator | InputOrigin::ApiClient => configured,
@@ -114,7 +113,7 @@ fn read_name_and_service(
     }
 }
 
-/// The id that the check states under either key; empty where it states none.
+/// Returns the value of `check_id` or `id`, or an empty string if neither is set.
 fn configured_id(value: &ConfigValue) -> &str {
     let ids = ["check_id", "id"].map(|key| read::get_str(value, key));
     ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default()
@@ -127,7 +126,7 @@ fn read_initial_status(
 ) -> Option<HealthStatus> {
     let status_name = read::get_str(value, "status");
     let consul_message = match (diagnostics.origin, context) {
-        // Consul starts with any word in a file.
+        // Consul accepts any status in a file, so an invalid one is only a warning.
         (InputOrigin::Operator, _) => {
             let status = HealthStatus::parse(&status_name.to_ascii_lowercase());
             if status.is_none() && !status_name.is_empty() {
@@ -175,13 +174,13 @@ fn read_check_id(
     }
 }
 
-/// A number of results; Consul takes a negative one, and counts up to it at once.
+/// Reads a success or failure threshold. As in Consul, a negative value behaves like 0.
 fn read_threshold(value: &ConfigValue, key: &str) -> u32 {
     let configured = read::get_integer(value, key).unwrap_or(0).clamp(0, i64::from(u32::MAX));
     u32::try_from(configured).unwrap_or(0)
 }
 
-/// The same number as for `critical`, where only that is stated.
+/// Reads `failures_before_warning`, which defaults to `failures_before_critical`.
 fn read_failures_before_warning(value: &ConfigValue) -> u32 {
     let keys = ["failures_before_warning", "failures_before_critical"];
     let configured = keys.into_iter().find(|key| value.get(key).is_some());

@@ -1,4 +1,4 @@
-//! What an agent may be told, typed: every field is legal and its default filled in.
+//! Defines `Config`, the agent's typed and validated configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,105 +29,97 @@ use crate::settings::Settings;
 use crate::telemetry::StatsdSettings;
 use crate::web_ui::UiSettings;
 
-/// Everything that was configured, defaults filled in, typed and checked.
+/// The agent's validated configuration, with defaults applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `-dev`: a server of its own that keeps nothing on disk.
+    /// Development mode (`-dev`): a standalone server that persists nothing.
     pub dev: bool,
     pub settings: Settings,
-    /// Whether this agent is a server.
     pub server: bool,
-    /// Whether this server makes itself leader of a new cluster.
+    /// Whether this server bootstraps a new cluster with itself as the leader.
     pub bootstrap: bool,
-    /// How many servers a new cluster waits for; 0 for none.
+    /// Number of servers to wait for before bootstrapping a new cluster; 0 if unset.
     pub bootstrap_expect: u32,
-    /// Whether this server copies the catalog without a vote.
+    /// Whether this server replicates the catalog as a non-voter.
     pub read_replica: bool,
-    /// Where state is kept; never without one, unless `dev`.
+    /// Directory for persistent state. Required except in dev mode.
     pub data_dir: Option<PathBuf>,
-    /// The datacenter, lower case.
+    /// Always lowercase.
     pub datacenter: Datacenter,
-    /// The node's name; the host's name where none is stated.
+    /// `None` means the hostname.
     pub node_name: Option<NodeName>,
-    /// The node's UUID, 36 characters; made up and kept where none is stated.
+    /// The node's hyphenated UUID. If `None`, the agent generates and persists one.
     pub node_id: Option<String>,
     pub node_meta: Meta,
-    /// The node's addresses by network.
+    /// Additional node addresses, keyed by network name.
     pub tagged_addresses: BTreeMap<String, String>,
-    /// The suffix that is ours, lower case, without the last dot.
+    /// The DNS domain of the catalog, in lowercase and without a trailing dot.
     pub domain: String,
-    /// A second suffix that is ours.
+    /// A second DNS domain for the catalog.
     pub alt_domain: Option<String>,
-    /// How the other agents are found.
+    /// Settings for joining the LAN gossip pool.
     pub join: JoinSettings,
-    /// How a server finds those of other datacenters.
+    /// Settings for joining the servers of other datacenters.
     pub join_wan: JoinSettings,
-    /// How agents encrypt what they tell each other, if they do.
+    /// `None` if gossip is not encrypted.
     pub encryption: Option<GossipEncryption>,
-    /// How connections are encrypted.
     pub tls: TlsConfig,
-    /// How many times as long heartbeats and elections take at least (`performance.raft_multiplier`).
+    /// Scales the minimum Raft heartbeat and election timeouts (`performance.raft_multiplier`).
     pub raft_multiplier: u32,
-    /// `dns_config`.
     pub dns: DnsSettings,
-    /// Who may do what.
     pub acl: AclConfig,
-    /// `autopilot`: what a new cluster begins with.
+    /// The initial autopilot settings of a new cluster.
     pub autopilot: AutopilotConfig,
-    /// What cluster traffic is bound to.
+    /// Bind address for cluster traffic.
     pub bind_addr: IpAddr,
-    /// What servers of other datacenters reach is bound to (`serf_wan`); `bind_addr` where it is not stated.
+    /// Bind address for traffic from other datacenters (`serf_wan`). Defaults to `bind_addr`.
     pub bind_addr_wan: Option<IpAddr>,
-    /// What DNS and HTTP are bound to, never none.
+    /// Bind addresses for DNS and HTTP. Never empty.
     pub client_addrs: Vec<IpAddr>,
-    /// What others are told to connect to; found out by the server where none is stated and `bind_addr`
-    /// is unspecified.
+    /// The address that other agents connect to. Detected at startup if this is `None` and
+    /// `bind_addr` is a wildcard address.
     pub advertise_addr: Option<IpAddr>,
-    /// The same for other datacenters; `advertise_addr` where it is not stated.
+    /// The address advertised to other datacenters. Defaults to `advertise_addr`.
     pub advertise_addr_wan: Option<IpAddr>,
-    /// What DNS and HTTP are bound to instead of `client_addrs`, each.
+    /// Per-protocol overrides of `client_addrs`.
     pub addresses: ListenerAddresses,
-    /// Whose the sockets of the file system are, and who may use them.
     pub unix_sockets: UnixSocketPermissions,
-    /// `http_config`.
     pub http: HttpConfig,
     pub ports: ListenerPorts,
-    /// Who is asked for names that are not ours.
+    /// Settings for forwarding DNS queries to recursors.
     pub forward: ForwardConfig,
-    /// Which clients may ask DNS.
+    /// The client networks that may query DNS.
     pub dns_access: DnsAccessList,
-    /// Who may transfer and update zones.
+    /// Access control for zone transfers and dynamic updates.
     pub dns_primary: PrimaryConfig,
-    /// What is logged, how and where to.
     pub log: LogSettings,
-    /// Kept check output, in bytes, at least 1.
+    /// Maximum bytes of check output to store; at least 1.
     pub check_output_max_size: usize,
     pub limits: RequestLimits,
-    /// Wait of a blocking query that does not set one.
+    /// Wait time of a blocking query that does not specify one.
     pub default_query_time: Duration,
-    /// Longest wait of a blocking query.
+    /// Maximum wait time of a blocking query.
     pub max_query_time: Duration,
-    /// Whether SIGTERM leaves the cluster: clients do, servers do not.
+    /// Whether the agent leaves the cluster on SIGTERM. Defaults to true on client agents only.
     pub leave_on_terminate: bool,
-    /// Whether SIGINT ends without leaving: servers do, clients do not.
+    /// Whether the agent exits on SIGINT without leaving the cluster. Defaults to true on servers
+    /// only.
     pub skip_leave_on_interrupt: bool,
     pub ui: UiSettings,
-    /// Shortest session TTL.
     pub session_ttl_min: Duration,
-    /// For how long Prometheus is to find what is not counted any more. What was counted is never forgotten, so that
-    /// only zero means something: that Prometheus is not answered.
+    /// Zero disables Prometheus output. Other values have no effect, because metrics never expire.
     pub prometheus_retention_time: Option<Duration>,
-    /// What metrics are called, and which are told.
+    /// Name prefix and filters for metrics.
     pub metric_names: TelemetryConfig,
     pub statsd: StatsdSettings,
-    /// Services of the files, with unique ids.
+    /// Services from configuration files. IDs are unique.
     pub services: Vec<ServiceDefinition>,
-    /// Checks of the files that stand alone, with ids unique among all checks.
+    /// Standalone checks from configuration files. IDs are unique among all checks.
     pub checks: Vec<CheckDefinition>,
     pub watches: Vec<WatchDefinition>,
 }
 
-/// `addresses`: empty means `client_addrs`.
+/// Per-protocol bind addresses. An empty list means `client_addrs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListenerAddresses {
     pub dns: Vec<IpAddr>,
@@ -135,22 +127,21 @@ pub struct ListenerAddresses {
     pub https: Vec<IpAddr>,
 }
 
-/// `ports`: `None` switches the listener off, 0 takes any free port.
+/// Listener ports. `None` disables a listener, and 0 selects any free port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerPorts {
-    /// DNS, UDP and TCP: 8600.
+    /// Used for both UDP and TCP.
     pub dns: Option<u16>,
     pub dns_tls: Option<u16>,
     pub dns_quic: Option<u16>,
-    /// HTTP: 8500.
     pub http: Option<u16>,
     pub https: Option<u16>,
     pub grpc: Option<u16>,
-    /// Between servers, and from agents to servers: 8300.
+    /// RPC between servers, and from client agents to servers.
     pub server: Option<u16>,
-    /// Gossip in the datacenter: 8301.
+    /// Gossip within the datacenter.
     pub serf_lan: Option<u16>,
-    /// Gossip between datacenters: 8302.
+    /// Gossip between datacenters.
     pub serf_wan: Option<u16>,
 }
 
@@ -170,21 +161,23 @@ impl Default for ListenerPorts {
     }
 }
 
-/// `limits`.
+/// Connection and request size limits, from the `limits` block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// HTTP connections of one address; 0 for no limit.
+    /// Maximum HTTP connections per client address; 0 means unlimited.
     pub http_max_conns_per_client: u32,
-    /// RPC connections of one address; 0 for no limit.
+    /// Maximum RPC connections per client address; 0 means unlimited.
     pub rpc_max_conns_per_client: u32,
-    /// Largest KV value, in bytes.
+    /// In bytes.
     pub kv_max_value_size: usize,
-    /// Largest body of a transaction, in bytes; one of the size of a KV value is always allowed.
+    /// Maximum size of a transaction body, in bytes. Bodies up to `kv_max_value_size` are always
+    /// accepted.
     pub txn_max_req_len: usize,
 }
 
 impl Config {
-    /// Consul's defaults; those of `-dev` are an agent of its own on the loopback.
+    /// Returns Consul's defaults. With `dev`, they describe a standalone server on the loopback
+    /// address.
     #[must_use]
     pub fn new(dev: bool) -> Self {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -249,7 +242,7 @@ impl Config {
         }
     }
 
-    /// The settings of DNS answers, for an agent of this name.
+    /// Builds the DNS configuration for the agent named `node`.
     #[must_use]
     pub fn to_dns_config(&self, node: &NodeName) -> DnsConfig {
         let (primary, zones_of_servers) = if self.server {
@@ -271,7 +264,7 @@ impl Config {
         }
     }
 
-    /// The datacenter whose tokens count here too, if that is another one and clients are asked for tokens.
+    /// Returns the primary datacenter if ACLs are enabled and it is not the local datacenter.
     #[must_use]
     pub fn primary_datacenter(&self) -> Option<&Datacenter> {
         self.acl
@@ -280,19 +273,19 @@ impl Config {
             .filter(|name| self.acl.enabled && **name != self.datacenter)
     }
 
-    /// The addresses that DNS is bound to.
+    /// Returns the bind addresses for DNS.
     #[must_use]
     pub fn dns_addrs(&self) -> &[IpAddr] {
         if self.addresses.dns.is_empty() { &self.client_addrs } else { &self.addresses.dns }
     }
 
-    /// The addresses that HTTPS is bound to.
+    /// Returns the bind addresses for HTTPS.
     #[must_use]
     pub fn https_addrs(&self) -> &[IpAddr] {
         if self.addresses.https.is_empty() { &self.client_addrs } else { &self.addresses.https }
     }
 
-    /// The addresses that HTTP is bound to.
+    /// Returns the bind addresses for HTTP.
     #[must_use]
     pub fn http_addrs(&self) -> Vec<HttpAddress> {
         if self.addresses.http.is_empty() {

@@ -1,6 +1,8 @@
-//! The data dir of a Consul agent → the services and checks that were registered over HTTP, and what TTL checks last heard.
+//! Imports HTTP-registered services and checks, and TTL check state, from a Consul agent's data
+//! directory.
 //!
-//! Each file becomes the body that would register the same here. Nothing is written.
+//! Each definition is converted to the equivalent registration request body. The directory is never
+//! modified.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -22,10 +24,10 @@ use crate::schema::Schema;
 use crate::service::SERVICE_SCHEMA;
 use crate::sources::{file_location, io_error, read_file_bounded};
 
-/// Reads the folder. A damaged file is left out, with a line in `warnings`.
+/// Reads a Consul data directory. Corrupt files are skipped and reported in `warnings`.
 ///
 /// # Errors
-/// [`ConfigError`], where a file or folder cannot be read: with other permissions it could be.
+/// Returns an error if a file or directory cannot be read, since fixing its permissions may help.
 pub fn read_consul_dir(
     dir: &Path,
     warnings: &mut Vec<String>,
@@ -62,7 +64,7 @@ fn read_json_files<T>(
     Ok(found)
 }
 
-/// Reads `{Token, Service}`.
+/// Parses a persisted service of the form `{Token, Service}`.
 fn parse_service_file(file: &Value) -> Result<ServiceDefinition, String> {
     let mut body = retain_known_keys(json_at(file, "/Service"), &SERVICE_SCHEMA);
     body.insert("Name".to_owned(), json_at(file, "/Service/Service").clone());
@@ -70,7 +72,8 @@ fn parse_service_file(file: &Value) -> Result<ServiceDefinition, String> {
     service_from_json(Value::Object(body).to_string().as_bytes()).map_err(|error| error.0)
 }
 
-/// Reads `{Token, Check, ChkType}`: what the check is about, and what it does. Maintenance does nothing.
+/// Parses a persisted check of the form `{Token, Check, ChkType}`. `ChkType` describes the probe,
+/// and is null for maintenance checks.
 fn parse_check_file(file: &Value) -> Result<CheckDefinition, String> {
     let is_maintenance = json_at(file, "/ChkType").is_null();
     let mut body = retain_known_keys(json_at(file, "/ChkType"), &CHECK_SCHEMA);
@@ -78,13 +81,14 @@ fn parse_check_file(file: &Value) -> Result<CheckDefinition, String> {
         body.insert(key.to_owned(), json_at(file, &format!("/Check/{key}")).clone());
     }
     body.insert("Token".to_owned(), json_at(file, "/Token").clone());
-    // No body can state maintenance, so it is read as another kind.
+    // A request body cannot define a maintenance check, so parse it as a TTL check and replace the
+    // probe.
     body.extend(is_maintenance.then(|| ("TTL".to_owned(), "1s".into())));
     let check = check_from_json(Value::Object(body).to_string().as_bytes()).map_err(|it| it.0)?;
     Ok(if is_maintenance { CheckDefinition { probe: Probe::Maintenance, ..check } } else { check })
 }
 
-/// Reads `{CheckID, Status, Output, Expires}`.
+/// Parses persisted TTL state of the form `{CheckID, Status, Output, Expires}`.
 fn parse_ttl_state_file(file: &Value) -> Result<TtlReport, String> {
     let text = |path| json_at(file, path).as_str().unwrap_or_default();
     Ok(TtlReport {
@@ -95,7 +99,8 @@ fn parse_ttl_state_file(file: &Value) -> Result<TtlReport, String> {
     })
 }
 
-/// The entries of an object that a body may have. Go also writes the numbers that nobody stated, as 0.
+/// Returns the object's entries that `schema` defines. Zeros are dropped, because Go writes unset
+/// numbers as 0.
 fn retain_known_keys(object: &Value, schema: &Schema) -> Map<String, Value> {
     let mut entries = object.as_object().cloned().unwrap_or_default();
     entries.retain(|key, value| schema.find_key(key).is_some() && *value != 0);

@@ -1,4 +1,4 @@
-//! Config → JSON under Consul's names.
+//! Serializes `Config` to JSON with Consul's field names.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -16,8 +16,8 @@ use crate::config::Config;
 use crate::http::HttpAddress;
 
 impl Config {
-    /// The effective configuration: `DebugConfig` of `/v1/agent/self`. Definitions are only counted, for
-    /// they may hold tokens.
+    /// Returns the effective configuration as the `DebugConfig` of `/v1/agent/self`. Service and
+    /// check definitions are only counted, because they may contain tokens.
     #[must_use]
     pub fn debug_json(&self) -> Value {
         let parts = [
@@ -42,7 +42,7 @@ impl Config {
         Value::Object(all)
     }
 
-    /// Who and where this agent is.
+    /// Returns the node's identity, addresses and cluster settings.
     fn cluster_json(&self) -> Value {
         let heartbeat_timeout = Duration::from_millis(500) * self.raft_multiplier;
         json!({
@@ -82,7 +82,7 @@ impl Config {
         })
     }
 
-    /// How it finds others.
+    /// Returns the join and gossip settings.
     fn join_json(&self) -> Value {
         json!({
             "EncryptVerifyIncoming": self.encryption.as_ref().is_none_or(|encryption| encryption.verifies_incoming),
@@ -104,7 +104,6 @@ impl Config {
         })
     }
 
-    /// How its connections are encrypted.
     fn tls_json(&self) -> Value {
         let TlsConfig { rpc, https, verify_outgoing, verify_server_hostname, .. } = &self.tls;
         let ports = self.ports.https.into_iter();
@@ -126,7 +125,6 @@ impl Config {
         })
     }
 
-    /// What `dns_config` says.
     fn dns_json(&self) -> Value {
         json!({
             "DNSAddrs": self.dns_listen_urls(),
@@ -227,7 +225,7 @@ impl Config {
         })
     }
 
-    /// Where HTTP listens: clients take the first that they can connect to.
+    /// Returns the HTTP listener URLs. Clients use the first one that they can connect to.
     fn http_listen_urls(&self) -> Vec<String> {
         let to_url = |address| match address {
             HttpAddress::Ip(ip) => {
@@ -238,7 +236,7 @@ impl Config {
         self.http_addrs().into_iter().filter_map(to_url).collect()
     }
 
-    /// Where DNS listens: Nomad has its containers ask there.
+    /// Returns the DNS listener URLs, which Nomad passes to its containers.
     fn dns_listen_urls(&self) -> Vec<String> {
         let ports = self.ports.dns.into_iter();
         let sockets = ports
@@ -248,7 +246,7 @@ impl Config {
             .collect()
     }
 
-    /// `service_ttl` by name, with `*` behind the beginnings.
+    /// Returns the TTLs by service name. Prefix patterns end in `*`.
     fn service_ttl_json(&self) -> BTreeMap<&str, String> {
         self.dns.service_ttl.iter().map(|(name, ttl)| (name, format!("{}s", ttl.0))).collect()
     }
@@ -258,7 +256,7 @@ fn port_or_disabled(port: Option<u16>) -> i64 {
     port.map_or(-1, i64::from)
 }
 
-/// A number as it is written in a configuration; empty where none is.
+/// Formats a number in octal or decimal, as in a configuration file. `None` yields an empty string.
 fn format_number(number: Option<u32>, base: u32) -> String {
     match (number, base) {
         (None, _) => String::new(),

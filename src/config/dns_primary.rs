@@ -1,4 +1,5 @@
-//! Canonical Value → `dns_keys`, `dns_secondaries` and `dns_zones`.
+//! Reads the settings for zone transfers and updates: `dns_keys`, `dns_secondaries` and
+//! `dns_zones`.
 
 use std::net::SocketAddr;
 
@@ -44,7 +45,8 @@ pub(crate) fn read_primary_config(
         if read.secret.0.len() < SECRET_BYTES_MIN {
             diagnostics.warn(location, format!("the secret of `{key}` is short enough to be guessed: `lictor keygen` prints one"));
         }
-        // Only the files of `zones_dir` know which zones they have.
+        // The zones in `zones_dir` are unknown until its files are loaded, so assume any zone may
+        // exist.
         let is_served = |zone: &String| {
             config.settings.zones_dir.is_some()
                 || is_catalog_domain(zone, config)
@@ -105,7 +107,7 @@ fn parse_tsig_key(
             TSIG_ALGORITHMS.map(|(name, _)| name).join(", ")
         ))
     })?;
-    // `dnssec-keygen` and `base64` break long secrets.
+    // `dnssec-keygen` and `base64` insert whitespace into long secrets.
     let secret = STANDARD.decode(read::get_str(value, "secret").replace(char::is_whitespace, ""));
     let secret =
         secret.ok().filter(|secret| !secret.is_empty()).map(TsigSecret).ok_or_else(|| {
@@ -149,7 +151,7 @@ fn labeled_blocks<'v>(object: &'v ConfigValue, key: &str) -> &'v [ConfigField] {
     object.get(key).map(ConfigValue::fields).unwrap_or_default()
 }
 
-/// Reads the texts of a list, except for empty ones.
+/// Parses each string of a list with `read`, skipping empty strings.
 fn parse_list<T, L: FromIterator<T>>(
     object: &ConfigValue,
     key: &str,

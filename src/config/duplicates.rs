@@ -1,8 +1,9 @@
-//! Objects that state a key twice → objects that state each key once, and where it stood before.
+//! Merges duplicate keys within an object and records them for warnings.
 //!
-//! Seen on Consul 1.8.7: in JSON the last value counts, whatever it is. In HCL the last number, text or boolean counts,
-//! lists add up, and so do blocks where the key holds several objects. Blocks of a key that holds one object are refused
-//! there, and merged here by the same rules.
+//! The rules were observed on Consul 1.8.7. In JSON, the last value always wins. In HCL, the last
+//! scalar wins, while lists, and blocks of a key that takes several objects, are concatenated.
+//! Consul rejects repeated blocks of a key that takes a single object; lictor merges them by the
+//! same rules.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,26 +14,23 @@ use crate::error::SourceLocation;
 use crate::sources::ConfigFormat;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// A key that an object states twice; Display is what the operator reads.
+/// A key that occurs twice in one object. `Display` formats the warning for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DuplicateKey {
-    /// As it was written.
+    /// The key in its original spelling.
     key: String,
-    /// Where it stands first.
     first_location: SourceLocation,
-    /// Where it stands again.
     second_location: SourceLocation,
-    /// What becomes of the two values.
     outcome: MergeOutcome,
 }
 
-/// What becomes of two values of one key.
+/// How two values of the same key were combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MergeOutcome {
-    /// The later one counts.
+    /// The later value replaced the earlier one.
     Replaced,
     Appended,
-    /// Both count, as they do wherever blocks are repeated.
+    /// Both blocks apply. Repeating a block is normal HCL, so it causes no warning.
     RepeatedBlock,
 }
 
@@ -51,7 +49,7 @@ impl fmt::Display for DuplicateKey {
     }
 }
 
-/// Leaves each key of a document once in its object, and notes those that stood there twice.
+/// Merges duplicate keys throughout the document and records them in `duplicates`.
 pub(crate) fn merge_duplicate_keys(
     document: &mut ConfigValue,
     format: ConfigFormat,
@@ -73,7 +71,7 @@ pub(crate) fn merge_duplicate_keys(
     }
 }
 
-/// The entries of one object, each key once.
+/// Merges the duplicate keys of a single object, without recursing.
 pub(crate) fn dedup_fields(
     entries: Vec<ConfigField>,
     format: ConfigFormat,
@@ -110,7 +108,7 @@ pub(crate) fn dedup_fields(
     unique
 }
 
-/// Adds a later value of the same key in HCL.
+/// Merges a later HCL value of the same key into `existing`.
 fn merge_hcl_value(existing: &mut ConfigValue, later: ConfigValue) -> MergeOutcome {
     match (&mut existing.kind, later.kind) {
         (ValueKind::List(items), ValueKind::List(more)) => {

@@ -1,4 +1,4 @@
-//! Canonical Value → how agents encrypt what they tell each other (`encrypt…`).
+//! Reads the gossip encryption settings (`encrypt` and related keys).
 
 use lictor_base::model::gossip_key::GossipKey;
 
@@ -7,20 +7,21 @@ use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// How gossip is encrypted. Without one of the flags, agents that have no key yet can still take part.
+/// Gossip encryption settings. Turning off the incoming or outgoing flag lets agents without a key
+/// take part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipEncryption {
-    /// What all agents share.
+    /// The key shared by all agents.
     pub key: GossipKey,
-    /// Whether messages must be encrypted.
+    /// Whether unencrypted incoming messages are rejected.
     pub verifies_incoming: bool,
-    /// Whether this agent encrypts its own.
     pub encrypts_outgoing: bool,
-    /// Whether keys that change while it runs are there after a restart (`disable_keyring_file`).
+    /// Whether keyring changes survive a restart (the inverse of `disable_keyring_file`).
     pub persists_keyring: bool,
 }
 
-/// Reads the key and its two flags. An empty key means none.
+/// Reads the encryption key and its options. Returns `None` if the key is empty or invalid, or
+/// protection is disabled.
 pub(crate) fn read_encryption(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -30,7 +31,7 @@ pub(crate) fn read_encryption(
         return None;
     }
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // Such an agent talked openly before there was encryption, and so do those that it knows.
+        // An agent with this setting predates gossip encryption, and its peers still use plaintext.
         let text =
             format!("gossip stays open, because of `{UNPROTECTED_KEY}`: remove it to encrypt");
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);

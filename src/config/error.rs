@@ -1,15 +1,15 @@
-//! Faults → what is wrong with a configuration as a whole.
+//! Defines the error returned when a configuration fails to load.
 
 use std::fmt;
 
 pub use lictor_base::model::config_error::{ConfigError, SourceLocation};
 use lictor_base::model::limits::ERRORS_PRINTED_MAX;
 
-/// What is wrong with a configuration: every fault that was found, never none. Display prints a line
-/// each, at most [`ERRORS_PRINTED_MAX`].
+/// All errors found in a configuration. `Display` prints one per line, up to
+/// [`ERRORS_PRINTED_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigLoadError {
-    /// In the order of the sources.
+    /// In source order. Never empty.
     pub errors: Vec<ConfigError>,
 }
 

@@ -1,5 +1,5 @@
-//! What a configuration leaves open to others: an API without access control, a server that anybody joins, and secrets in files that everybody on the
-//! machine may read.
+//! Warns about insecure configurations: an HTTP API without ACLs, a server that any host can join,
+//! and secrets in world-readable files.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,12 +15,12 @@ use crate::read::get_str;
 use crate::value::{ConfigValue, ValueKind};
 
 impl Config {
-    /// What an agent with this configuration leaves open to others, in a line each.
+    /// Returns one warning for each unprotected network interface (HTTP API, gossip).
     pub(crate) fn exposure_warnings(&self) -> Vec<String> {
         [self.open_api_warning(), self.open_gossip_warning()].into_iter().flatten().collect()
     }
 
-    /// A warning, where others than this machine reach the HTTP API, and nobody is asked for a token.
+    /// Returns a warning if other hosts can write to the HTTP API without a token.
     fn open_api_warning(&self) -> Option<String> {
         let http = self.http_addrs().into_iter().filter_map(|address| match address {
             HttpAddress::Ip(ip) => Some(ip),
@@ -43,8 +43,10 @@ impl Config {
         ))
     }
 
-    /// A warning, where other machines may join a server that nothing says wants any: it is alone, and listens everywhere
-    /// because nobody said where. What states no `data_dir` is a part of a configuration.
+    /// Returns a warning if a standalone server listens on all addresses by default, so that any
+    /// host can join it.
+    ///
+    /// A configuration without `data_dir` is only a fragment and gets no warning.
     fn open_gossip_warning(&self) -> Option<String> {
         let is_full_config = self.server && self.data_dir.is_some();
         let is_standalone =
@@ -62,7 +64,7 @@ impl Config {
         })
     }
 
-    /// A warning for each private key of a certificate that everybody on this machine may read.
+    /// Returns a warning for each world-readable TLS private key.
     pub(crate) fn readable_key_warnings(&self) -> impl Iterator<Item = String> {
         let keys: BTreeSet<&PathBuf> = self.tls.files().flat_map(|it| &it.key_file).collect();
         let readable = keys.into_iter().filter(|path| is_world_readable(path));
@@ -70,7 +72,7 @@ impl Config {
     }
 }
 
-/// A warning, if a document has secrets and the mode of its file lets everybody read them.
+/// Returns a warning if the document contains secrets and its file is world-readable.
 pub(crate) fn readable_secrets_warning(path: &Path, document: &ConfigValue) -> Option<String> {
     let secrets = find_secret_keys(document);
     let is_exposed = !secrets.is_empty() && is_world_readable(path);
@@ -85,7 +87,7 @@ fn format_permission_warning(path: &Path, contents: &str) -> String {
     )
 }
 
-/// The keys of a document that state secrets.
+/// Returns the document's keys that contain secrets, in backticks.
 fn find_secret_keys(document: &ConfigValue) -> Vec<String> {
     let is_set = |key: &&&str| !get_str(document, key).is_empty();
     let mut found: Vec<String> =
@@ -109,7 +111,8 @@ fn find_secret_keys(document: &ConfigValue) -> Vec<String> {
     found
 }
 
-/// Whether a definition has a token, a header that proves who asks, or a password in an address.
+/// Returns whether a definition contains a token, an authentication header or a URL with
+/// credentials.
 fn has_secret(value: &ConfigValue) -> bool {
     match &value.kind {
         ValueKind::Object(fields) => fields.iter().any(|field| {
@@ -131,7 +134,7 @@ fn is_world_readable(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
 }
 
-/// Keys at the top of a file that state a secret each.
+/// Top-level keys whose values are secrets.
 const SECRET_KEYS: [&str; 6] = [
     "encrypt",
     "acl_token",
@@ -141,5 +144,5 @@ const SECRET_KEYS: [&str; 6] = [
     "acl_replication_token",
 ];
 
-/// Fields of definitions that hold a secret.
+/// Fields of definitions whose values are secrets.
 const SECRET_FIELDS: [&str; 4] = ["token", "secret", "authorization", "x-consul-token"];

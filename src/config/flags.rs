@@ -1,4 +1,4 @@
-//! A flag of the command line → a document that states its key.
+//! Converts command-line flags to configuration documents.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::schema::SchemaType;
 use crate::sources::FlagSetting;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// A flag as a document of one key.
+/// Builds a document that sets only the flag's key.
 pub(crate) fn flag_to_document(flag: &FlagSetting) -> ConfigValue {
     let source: Arc<str> = Arc::from(flag.flag.as_str());
     let location = SourceLocation::whole_source(&source);
@@ -25,7 +25,7 @@ pub(crate) fn flag_to_document(flag: &FlagSetting) -> ConfigValue {
     value
 }
 
-/// What the key of a flag holds.
+/// Returns the schema type of the key at this path, or `None` if the key is unknown.
 fn lookup_key_type(keys: &[&str]) -> Option<SchemaType> {
     let mut schema = &*CONFIG_SCHEMA;
     let (last, parents) = keys.split_last()?;

@@ -1,9 +1,9 @@
-//! HCL 1 text → Value, as Consul 1.8.7 reads it.
+//! Parses HCL 1 the way Consul 1.8.7 does.
 //!
-//! An own parser, since hcl-rs is HCL 2 and refuses much of this: several attributes on one line, commas
-//! between them, quoted keys on the left of `=`, octal numbers, `[1,,2]`, free text in `${…}`. What Consul
-//! does and we do too: a file that begins with `{` is JSON; labels are keys of nested objects.
-//! Not done: nothing is interpolated.
+//! hcl-rs implements HCL 2 and rejects much of this syntax: several attributes on one line, commas
+//! between attributes, quoted keys before `=`, octal numbers, `[1,,2]` and arbitrary text in
+//! `${…}`. As in Consul, a file that starts with `{` is JSON, and block labels become the keys of
+//! nested objects. Interpolation is not supported.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::json;
 use crate::lexer::{HclToken, quote_if_short, tokenize};
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// Reads a document. An object holds a key as often as it is stated.
+/// Parses an HCL document. Duplicate keys are preserved.
 pub(crate) fn parse_hcl(source: &Arc<str>, text: &str) -> Result<ConfigValue, ConfigError> {
     if text.trim_start().starts_with('{') {
         return json::parse_json(source, text);
@@ -26,13 +26,11 @@ pub(crate) fn parse_hcl(source: &Arc<str>, text: &str) -> Result<ConfigValue, Co
     Ok(ConfigValue { kind: ValueKind::Object(entries), location })
 }
 
-/// A walk over tokens.
+/// A recursive-descent parser for HCL.
 struct HclParser {
-    /// What is to come.
     tokens: std::vec::IntoIter<(HclToken, SourceLocation)>,
-    /// A token that was looked at.
     peeked: Option<(HclToken, SourceLocation)>,
-    /// Open braces and brackets.
+    /// Current nesting depth of blocks, labels and lists.
     depth: usize,
 }
 
@@ -41,13 +39,13 @@ impl HclParser {
         self.peeked.take().or_else(|| self.tokens.next())
     }
 
-    /// The next token. The list ends with `End`, behind which nobody asks.
+    /// Returns the next token. Callers stop at `HclToken::End`, so the input should never run out.
     fn require_token(&mut self) -> Result<(HclToken, SourceLocation), ConfigError> {
         self.next_token()
             .ok_or_else(|| ConfigError::without_location("the document ends too early"))
     }
 
-    /// Attributes and blocks up to a closing token, which is taken too.
+    /// Parses attributes and blocks up to and including the `close` token.
     fn parse_fields(&mut self, close: &HclToken) -> Result<Vec<ConfigField>, ConfigError> {
         let mut entries = Vec::new();
         loop {
@@ -71,7 +69,7 @@ impl HclParser {
         }
     }
 
-    /// What follows a key: `= value`, `{ … }`, or a label and then a block.
+    /// Parses the tokens after a key: `= value`, `{ … }`, or a label followed by a block.
     fn parse_after_key(&mut self) -> Result<ConfigValue, ConfigError> {
         let (token, location) = self.require_token()?;
         match token {
@@ -94,7 +92,7 @@ impl HclParser {
         }
     }
 
-    /// What follows a label: a block, or one more label.
+    /// Parses the block or further label that follows a label.
     fn parse_after_label(&mut self) -> Result<ConfigValue, ConfigError> {
         let next = self.require_token()?;
         if next.0 == HclToken::Assign {
@@ -166,7 +164,7 @@ impl HclParser {
         Ok(ConfigValue { kind: ValueKind::List(items), location })
     }
 
-    /// Goes one level down, if that is allowed.
+    /// Increments the nesting depth, and fails if it exceeds the limit.
     fn enter_nested(&mut self, location: &SourceLocation) -> Result<(), ConfigError> {
         self.depth += 1;
         if DOCUMENT_DEPTH_MAX < self.depth {

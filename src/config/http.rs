@@ -1,4 +1,4 @@
-//! Canonical Value → how HTTP is served: addresses and sockets of the file system, `http_config`, `unix_sockets`.
+//! Reads the HTTP server settings: `addresses.http`, `http_config` and `unix_sockets`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,39 +19,37 @@ use crate::network;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// What HTTP is bound to.
+/// A bind address of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HttpAddress {
-    /// An address, at `ports.http`.
+    /// An IP address; the port is `ports.http`.
     Ip(IpAddr),
-    /// A socket of the file system.
+    /// The path of a Unix socket.
     Socket(PathBuf),
 }
 
-/// `unix_sockets`: where nothing is stated, the process's own user, group and umask decide.
+/// Ownership and mode of Unix sockets. Unset fields default to the process's user, group and umask.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnixSocketPermissions {
-    /// The user who owns them.
     pub user: Option<u32>,
-    /// The group that they belong to.
     pub group: Option<u32>,
     pub mode: Option<u32>,
 }
 
-/// `http_config`, and what stands beside it.
+/// The settings from `http_config` and related top-level keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpConfig {
-    /// What the paths of refused endpoints begin with.
+    /// Path prefixes of the endpoints to reject.
     pub blocked_endpoints: Vec<String>,
-    /// Headers of every answer.
+    /// Headers added to every response.
     pub response_headers: BTreeMap<String, String>,
-    /// Who may write; everybody where it is empty.
+    /// Networks allowed to send write requests. Empty means all networks.
     pub allow_write_from: Vec<IpNet>,
-    /// Largest head of a request, in bytes.
+    /// Maximum size of the request line and headers.
     pub header_bytes_max: usize,
-    /// Whether paths may hold control characters.
+    /// Whether request paths may contain control characters.
     pub allows_unprintable: bool,
-    /// Whether `?cached` counts.
+    /// Whether the `?cached` query parameter is honored.
     pub use_cache: bool,
 }
 
@@ -77,7 +75,7 @@ impl fmt::Display for HttpAddress {
     }
 }
 
-/// Reads `addresses.http`: addresses and sockets with spaces between.
+/// Reads `addresses.http`, a space-separated list of IP addresses and Unix sockets.
 pub(crate) fn read_http_addresses(
     diagnostics: &mut Diagnostics,
     addresses: &ConfigValue,
@@ -107,7 +105,7 @@ pub(crate) fn read_http_config(
 ) {
     let filter_is_off = read::get_bool(root, "disable_http_unprintable_char_filter");
     set_if_some(&mut config.http.allows_unprintable, filter_is_off);
-    // Where they stood before Consul 1.0.
+    // This is the name of `http_config.response_headers` before Consul 1.0.
     config.http.response_headers = read_headers(diagnostics, root, "http_api_response_headers");
     if let Some(http) = root.get("http_config") {
         config.http.blocked_endpoints = read_blocked_endpoints(diagnostics, http);
@@ -156,7 +154,7 @@ fn read_headers(
 ) -> BTreeMap<String, String> {
     let headers = read::get_string_map(object, key);
     for (name, value) in &headers {
-        // RFC 9110 §5.1, §5.5: a name is a token, a value has no control characters.
+        // RFC 9110 §5.1, §5.5: a header name is a token, and a value has no control characters.
         let is_token =
             |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if name.is_empty() || !name.bytes().all(is_token) {
@@ -198,7 +196,7 @@ fn read_write_networks(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec
     networks
 }
 
-/// A user or group, by number or name.
+/// Reads a user or group, given as a numeric ID or as a name that `lookup` resolves.
 fn read_owner_id(
     diagnostics: &mut Diagnostics,
     sockets: &ConfigValue,
@@ -234,9 +232,8 @@ fn read_socket_mode(diagnostics: &mut Diagnostics, sockets: &ConfigValue) -> Opt
     mode
 }
 
-/// What stands before the path of a socket.
 const UNIX_SCHEME: &str = "unix://";
 
-/// Headers that nobody else may state.
+/// Headers that control response framing and therefore cannot be configured.
 const RESERVED_HEADERS: [&str; 4] =
     ["connection", "content-encoding", "content-length", "transfer-encoding"];

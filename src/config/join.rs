@@ -1,4 +1,4 @@
-//! Canonical Value → how an agent finds the others: whom it joins, how often it tries.
+//! Reads the settings for joining the LAN and WAN gossip pools.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,37 +13,36 @@ use crate::read::{self, Diagnostics};
 use crate::template;
 use crate::value::ConfigValue;
 
-/// How an agent finds the others.
+/// Settings for joining one gossip pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinSettings {
-    /// Agents to join once, at the start: without any of them it fails (`start_join`).
+    /// Agents to join once at startup. Startup fails if none of them responds.
     pub start_join: Vec<SeedAddress>,
-    /// Agents to join, again and again until one answers (`retry_join`).
+    /// Agents to join, retrying until one responds.
     pub retry_join: Vec<SeedAddress>,
-    /// The networks that members may be in; all, where none is stated.
+    /// The networks that members may join from. Empty means all networks.
     pub allowed_cidrs: Vec<IpNet>,
-    /// Time between two tries.
+    /// Delay between join attempts.
     pub retry_interval: Duration,
-    /// After how many tries the agent gives up and stops; 0 for never.
+    /// Number of join attempts before the agent gives up and exits; 0 means unlimited.
     pub retry_max: u64,
-    /// Whether a start after a leave joins the agents of before.
+    /// Whether the agent rejoins its previous peers when restarted after a leave.
     pub rejoin_after_leave: bool,
-    /// How long a failed agent is remembered, and may come back.
+    /// How long a failed member is remembered and may reconnect.
     pub reconnect_timeout: Duration,
 }
 
 impl JoinSettings {
-    /// Whether no agent to join is stated.
     #[must_use]
     pub fn has_no_seeds(&self) -> bool {
         self.start_join.is_empty() && self.retry_join.is_empty()
     }
 }
 
-/// Where an agent to join is: an address or a name, and its port if it is not the usual one.
+/// The address of an agent to join. A `port` of `None` means the default port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedAddress {
-    /// An IP address without brackets, or a name.
+    /// A host name, or an IP address without brackets.
     pub host: String,
     pub port: Option<u16>,
 }
@@ -73,10 +72,10 @@ impl fmt::Display for SeedAddress {
 }
 
 impl SeedAddress {
-    /// Reads `host`, `host:port`, `::1`, `[::1]` or `[::1]:port`.
+    /// Parses `host`, `host:port`, `::1`, `[::1]` or `[::1]:port`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a message if the address is malformed or uses cloud auto-join.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text.starts_with("provider=") || text.contains(" provider=") {
@@ -124,7 +123,7 @@ impl SeedAddress {
     }
 }
 
-/// Reads `start_join`, `retry_join` and what belongs to them.
+/// Reads the LAN join settings. With `is_lenient`, invalid addresses are only warnings.
 pub(crate) fn read_lan_settings(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -133,12 +132,13 @@ pub(crate) fn read_lan_settings(
     read_pool_settings(diagnostics, root, &LAN_KEYS, is_lenient)
 }
 
-/// Reads the same for the servers of other datacenters. This one works without them, so that no mistake is an error.
+/// Reads the WAN join settings. Invalid addresses are only warnings, because the local datacenter
+/// works without the others.
 pub(crate) fn read_wan_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> JoinSettings {
     read_pool_settings(diagnostics, root, &WAN_KEYS, true)
 }
 
-/// The networks from which members may come; all, where none is stated.
+/// Reads the networks that members may join from. An empty list allows all networks.
 fn read_allowed_cidrs(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> Vec<IpNet> {
     let mut networks = Vec::new();
     for item in read::get_list(root, key) {
@@ -154,7 +154,7 @@ fn read_allowed_cidrs(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &s
     networks
 }
 
-/// Which keys say how to find a pool.
+/// The names of the configuration keys for one gossip pool.
 struct JoinKeyNames {
     start: &'static str,
     retry: &'static str,
@@ -200,8 +200,10 @@ fn read_pool_settings(
     join
 }
 
-/// The agents that a key names. What is wrong with one is an error, unless this server forms a cluster alone: it works
-/// without joining anybody.
+/// Reads the seed addresses under `key`.
+///
+/// An invalid address is an error, or only a warning if `is_lenient` (the agent can work without
+/// joining).
 fn read_seeds(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -223,7 +225,7 @@ fn read_seeds(
             continue;
         }
         let Some(text) = render_or_report(diagnostics, &item.location, key, text) else { continue };
-        // One text may name several, as templates do.
+        // A string may contain several addresses, for example from a template.
         let is_discovery = text.contains("provider=");
         let words = if is_discovery { vec![&*text] } else { text.split_whitespace().collect() };
         for word in words {
@@ -242,7 +244,6 @@ fn read_seeds(
     seeds
 }
 
-/// The keys of a datacenter's pool.
 const LAN_KEYS: JoinKeyNames = JoinKeyNames {
     start: "start_join",
     retry: "retry_join",
@@ -252,7 +253,6 @@ const LAN_KEYS: JoinKeyNames = JoinKeyNames {
     reconnect: "reconnect_timeout",
 };
 
-/// The keys of the pool of all datacenters' servers.
 const WAN_KEYS: JoinKeyNames = JoinKeyNames {
     start: "start_join_wan",
     retry: "retry_join_wan",
@@ -262,10 +262,10 @@ const WAN_KEYS: JoinKeyNames = JoinKeyNames {
     reconnect: "reconnect_timeout_wan",
 };
 
-/// How long Consul remembers failed agents.
+/// Consul's default for how long a failed member is remembered.
 const RECONNECT_DEFAULT: Duration = Duration::from_secs(72 * 3_600);
 
-/// The shortest time that may be set.
+/// The minimum `reconnect_timeout`.
 const RECONNECT_MIN: Duration = Duration::from_secs(8 * 3_600);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! JSON text → Value, strictly.
+//! Parses strict JSON into a `ConfigValue` with source locations.
 //!
-//! serde_json decides what is JSON, for it bounds the depth and says line and column; jsonc-parser, which
-//! keeps ranges but accepts more than JSON, then only says where everything stands.
+//! serde_json validates the input first, because it limits the depth and reports the line and
+//! column of errors. jsonc-parser accepts more than JSON, so it is only used to locate each value.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::error::{ConfigError, SourceLocation};
 use crate::unicode::hint_for_char;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// Reads a document. An object holds a key as often as it is stated.
+/// Parses a JSON document. Duplicate keys are preserved.
 pub(crate) fn parse_json(source: &Arc<str>, text: &str) -> Result<ConfigValue, ConfigError> {
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(syntax_error(source, text, &error));
@@ -40,7 +40,7 @@ pub(crate) fn parse_json(source: &Arc<str>, text: &str) -> Result<ConfigValue, C
 
 fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> ConfigError {
     let lines = LineIndex::new(text);
-    // serde_json counts columns in bytes, from 1; 0 is the break before the line.
+    // serde_json's columns are 1-based byte offsets. Column 0 is the preceding newline.
     let start = lines.line_starts.get(error.line().saturating_sub(1)).copied().unwrap_or(0);
     let at = start + error.column().saturating_sub(1);
     let location = lines.locate(source, at);
@@ -48,7 +48,7 @@ fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> Con
         '#' | '/' => Some("JSON has no comments: take them out"),
         ch => hint_for_char(ch),
     });
-    // serde_json ends its text with the position, which stands in front already.
+    // Strip the position from serde_json's message, since `ConfigError` already prints it.
     let full = error.to_string();
     let text = full.rsplit_once(" at line ").map_or(full.as_str(), |(text, _)| text);
     let error = ConfigError::at(&location, format!("invalid JSON: {text}"));
@@ -66,9 +66,9 @@ fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> Con
     }
 }
 
-/// The walk over a syntax tree.
+/// Converts jsonc-parser's syntax tree to a `ConfigValue`.
 struct JsonConverter<'a> {
-    /// Whose text it is.
+    /// The source name used in locations.
     source: &'a Arc<str>,
     lines: LineIndex<'a>,
 }
@@ -99,25 +99,24 @@ impl JsonConverter<'_> {
     }
 }
 
-/// Byte offsets → lines and columns.
+/// Maps byte offsets to lines and columns.
 pub(crate) struct LineIndex<'a> {
     text: &'a str,
-    /// Where each line begins, in bytes.
+    /// The byte offset at which each line starts.
     line_starts: Vec<usize>,
-    /// The last offset that was asked for, and the characters before it on its line: offsets come in
-    /// order, and a file of one line must not be counted from its start each time.
+    /// The last offset looked up and its 0-based column. Offsets arrive in order, so resuming from
+    /// here avoids quadratic time on a long line.
     last_lookup: Cell<(usize, usize)>,
 }
 
 impl<'a> LineIndex<'a> {
-    /// Finds the lines of a text.
     pub(crate) fn new(text: &'a str) -> Self {
         let breaks = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(breaks.map(|(at, _)| at + 1)).collect();
         Self { text, line_starts: starts, last_lookup: Cell::new((0, 0)) }
     }
 
-    /// The place of an offset.
+    /// Returns the line and column of a byte offset.
     pub(crate) fn locate(&self, source: &Arc<str>, offset: usize) -> SourceLocation {
         let line = self.line_starts.partition_point(|start| *start <= offset);
         let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or(0);
@@ -134,7 +133,7 @@ impl<'a> LineIndex<'a> {
     }
 }
 
-/// JSON and nothing more.
+/// Disables all of jsonc-parser's extensions to JSON.
 const STRICT: ParseOptions = ParseOptions {
     allow_comments: false,
     allow_loose_object_property_names: false,

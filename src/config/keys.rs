@@ -1,8 +1,9 @@
-//! The keys of a configuration: all that the documentation of Consul lists, from 0.7 to 1.22, and lictor's own.
+//! Builds the configuration schema: every key documented for Consul 0.7 to 1.22, plus lictor's own.
 //!
-//! A key of another version must not keep an agent from starting, so that no key ever leaves these tables. Keys that
-//! have an effect stand in `settings/rows.rs`, the others here and in `stanza_keys`; `service` and `probe` have those of
-//! definitions. `tests/config/versions` lists which version documents which, and what becomes of it here.
+//! Keys are never removed, so that a file written for another version does not prevent startup.
+//! Supported keys are in `settings/rows.rs`, the rest are here and in `stanza_keys`, and `service`
+//! and `probe` have the keys of definitions. `tests/config/versions` lists each Consul version's
+//! keys and how lictor treats them.
 
 use std::sync::LazyLock;
 
@@ -13,23 +14,23 @@ use crate::stanza_keys::{
     PORTS, RAFT_LOGSTORE, RPC, TELEMETRY, TLS, UI_CONFIG,
 };
 
-/// A key that does what it says.
+/// Declares a key that lictor implements.
 pub(crate) const fn supported(name: &'static str, value_type: SchemaType) -> SchemaKey {
     SchemaKey { name, value_type, support: KeySupport::Supported }
 }
 
-/// A key without effect, which the agent says at its start.
+/// Declares a key that is accepted but has no effect. The agent warns about it at startup.
 pub(crate) const fn no_effect(name: &'static str, value_type: SchemaType) -> SchemaKey {
     SchemaKey { name, value_type, support: KeySupport::NoEffect }
 }
 
-/// A key without effect that needs no word: it belongs to the service mesh or to the vendor's editions, or what it asks
-/// for is so in any case.
+/// Declares a key that is silently ignored: it belongs to the service mesh or Consul's commercial
+/// editions, or lictor always behaves as it requests.
 pub(crate) const fn ignored(name: &'static str) -> SchemaKey {
     SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Ignored }
 }
 
-/// Whether a key of the configuration, such as `ports.dns`, does what it says.
+/// Returns whether lictor implements the key with this dotted path, such as `ports.dns`.
 #[must_use]
 pub fn is_supported_key(path: &str) -> bool {
     let mut schema = &*CONFIG_SCHEMA;
@@ -45,14 +46,15 @@ pub fn is_supported_key(path: &str) -> bool {
     true
 }
 
-/// The setting that lets an agent run without what its files ask for: ACLs, TLS and encrypted gossip.
+/// The key that disables ACLs, TLS and gossip encryption even if they are configured.
 pub(crate) const UNPROTECTED_KEY: &str = "run_without_protection";
 
-/// The whole of a configuration file.
+/// The schema of a configuration file.
 pub(crate) static CONFIG_SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| build_schema(OTHER_KEYS.keys, ""));
 
-/// The table of an object: the rows whose keys begin with `prefix`, then its other keys.
+/// Builds an object's schema from the `ROWS` whose keys start with `prefix`, followed by
+/// `other_keys`.
 fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
     let mut keys: Vec<SchemaKey> = Vec::new();
     let mut other_keys = other_keys.to_vec();
@@ -75,7 +77,7 @@ fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
     Schema { matching: KeyMatching::IgnoreCase, keys: keys.leak() }
 }
 
-/// The keys that have no row, and the objects that hold such keys.
+/// The keys that are not in `ROWS`, and the objects that contain such keys.
 static OTHER_KEYS: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
@@ -144,7 +146,7 @@ static OTHER_KEYS: Schema = Schema {
         ignored("primary_gateways"),
         ignored("primary_gateways_interval"),
         ignored("xds"),
-        // The vendor's editions and services.
+        // Consul's commercial editions and hosted services.
         ignored("atlas_acl_token"),
         ignored("atlas_endpoint"),
         ignored("atlas_infrastructure"),
@@ -162,12 +164,13 @@ static OTHER_KEYS: Schema = Schema {
         ignored("segment"),
         ignored("segments"),
         ignored("snapshot_agent"),
-        // What is so in any case: ids of nodes are random, nobody is asked for updates, keys may hold anything.
+        // lictor always behaves this way: node IDs are random, there is no update check, and KV
+        // keys are not validated.
         ignored("disable_anonymous_signature"),
         ignored("disable_host_node_id"),
         ignored("disable_kv_key_validation"),
         ignored("disable_update_check"),
-        // What Consul reads and has no use for either.
+        // Keys that Consul also accepts but does not use.
         ignored("ae_interval"),
         ignored("build_date"),
         ignored("check_deregister_interval_min"),

@@ -1,8 +1,10 @@
-//! HCL 1 text → tokens with places.
+//! Splits HCL 1 source into tokens with source locations.
 //!
-//! What the language's own scanner does, seen on Consul 1.8.7: identifiers may hold `-` and `.`; a string
-//! ends at the line's end unless it is inside `${…}`, whose text is left as it is, quotes included; numbers
-//! are Go's (`0x1f`, `010` is octal, `5.e3`, `.5`), and a sign belongs to one only if it touches it.
+//! This matches HCL's own scanner, as observed on Consul 1.8.7:
+//! - Identifiers may contain `-` and `.`.
+//! - A string cannot span lines, except inside `${…}`, which is copied verbatim, including quotes.
+//! - Numbers use Go's syntax (`0x1f`, octal `010`, `5.e3`, `.5`). A sign must be adjacent to its
+//!   number.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,32 +13,25 @@ use crate::error::{ConfigError, SourceLocation};
 use crate::json::LineIndex;
 use crate::unicode::hint_for_char;
 
-/// A word of the language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HclToken {
-    /// A bare key, `true` or `false`.
+    /// An unquoted key, `true` or `false`.
     Identifier(String),
-    /// A quoted string or heredoc, escapes resolved.
+    /// A quoted string or heredoc, with escapes decoded.
     Text(String),
-    /// A number, in decimal digits or as a decimal fraction.
+    /// An integer or float, normalized to decimal notation.
     Number(String),
-    /// `=`.
     Assign,
-    /// `{`.
     OpenBrace,
-    /// `}`.
     CloseBrace,
-    /// `[`.
     OpenBracket,
-    /// `]`.
     CloseBracket,
-    /// `,`.
     Comma,
     End,
 }
 
 impl HclToken {
-    /// How errors call it.
+    /// Describes the token for an error message.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Identifier(word) => quote_if_short(word, "a word"),
@@ -53,12 +48,13 @@ impl HclToken {
     }
 }
 
-/// Quotes a word for an error message. A longer word may be a secret that lacks its quotes, so it is only described.
+/// Quotes a short word for an error message. A longer word may be an unquoted secret, so
+/// `description` is returned instead.
 pub(crate) fn quote_if_short(word: &str, description: &str) -> String {
     if word.len() <= "false".len() { format!("`{word}`") } else { description.to_owned() }
 }
 
-/// Splits a text into tokens; the last one is [`HclToken::End`].
+/// Splits `text` into tokens. The last token is always [`HclToken::End`].
 pub(crate) fn tokenize(
     source: &Arc<str>,
     text: &str,
@@ -77,19 +73,18 @@ pub(crate) fn tokenize(
     }
 }
 
-/// What somebody wrote for readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HclComment {
-    /// With its mark: `# …`, `// …` or `/* … */`.
+    /// The comment including its delimiters: `# …`, `// …` or `/* … */`.
     pub(crate) text: String,
     pub(crate) location: SourceLocation,
-    /// Whether something else begins its line.
+    /// Whether the comment follows a token on the same line.
     pub(crate) is_trailing: bool,
-    /// Whether it stands within braces.
+    /// Whether the comment is inside braces.
     pub(crate) is_in_block: bool,
 }
 
-/// The comments of a text.
+/// Returns all comments in an HCL document, in source order.
 pub(crate) fn extract_comments(
     source: &Arc<str>,
     text: &str,
@@ -116,9 +111,8 @@ pub(crate) fn extract_comments(
     }
 }
 
-/// A place in a text.
 struct HclLexer<'a> {
-    /// Whose text it is.
+    /// The source name used in locations.
     source: &'a Arc<str>,
     text: &'a str,
     lines: LineIndex<'a>,
@@ -148,7 +142,7 @@ impl<'a> HclLexer<'a> {
         ConfigError::at(&self.locate(offset), text)
     }
 
-    /// Takes characters for as long as they fit.
+    /// Consumes and returns the longest prefix whose characters satisfy `predicate`.
     fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
         let end = rest.find(|c| !predicate(c)).unwrap_or(rest.len());
@@ -156,13 +150,13 @@ impl<'a> HclLexer<'a> {
         rest.get(..end).unwrap_or_default()
     }
 
-    /// Passes over white space and comments.
+    /// Skips whitespace and comments.
     fn skip_trivia(&mut self) -> Result<(), ConfigError> {
         while self.scan_comment()?.is_some() {}
         Ok(())
     }
 
-    /// Passes over white space, and a comment if one follows.
+    /// Skips whitespace, then consumes a comment if there is one and returns its byte range.
     fn scan_comment(&mut self) -> Result<Option<Range<usize>>, ConfigError> {
         self.take_while(|c| matches!(c, ' ' | '\t' | '\r' | '\n'));
         let (start, rest) = (self.offset, self.rest());
@@ -254,7 +248,7 @@ impl<'a> HclLexer<'a> {
                     .with_hint("close it with `\"`"));
             };
             if 0 < braces {
-                // Inside `${…}`, which is left for whoever interpolates, quotes are text.
+                // Copy the contents of `${…}` verbatim. Quotes inside it do not end the string.
                 match c {
                     '{' => braces += 1,
                     '}' => braces -= 1,
@@ -281,7 +275,7 @@ impl<'a> HclLexer<'a> {
         }
     }
 
-    /// The character of an escape whose backslash was taken.
+    /// Decodes an escape sequence whose backslash has already been consumed.
     fn scan_escape(&mut self, offset: usize) -> Result<char, ConfigError> {
         let illegal = |lexer: &Self| {
             lexer
@@ -333,11 +327,11 @@ impl<'a> HclLexer<'a> {
         let mut lines: Vec<&str> = Vec::new();
         while !self.rest().is_empty() {
             let line = self.take_while(|c| c != '\n');
-            // Line ends of Windows are no part of the text.
+            // Strip the carriage return of a Windows line ending.
             let bare = line.strip_suffix('\r').unwrap_or(line);
             let indent = bare.len() - bare.trim_start_matches([' ', '\t']).len();
             let indent = bare.get(..indent).unwrap_or_default();
-            // Blanks may stand before the closing word with and without the dash.
+            // The terminator may be indented in both `<<` and `<<-` heredocs.
             if bare.trim_end().get(indent.len()..) == Some(anchor) {
                 return Ok(HclToken::Text(unindent(&lines, if is_indented { indent } else { "" })));
             }
@@ -350,7 +344,7 @@ impl<'a> HclLexer<'a> {
     }
 }
 
-/// A heredoc's text without the closing line's margin, unless a line has less of it.
+/// Joins a heredoc's lines, removing `indent` only if every line starts with it.
 fn unindent(lines: &[&str], indent: &str) -> String {
     let is_indented = lines.iter().all(|line| line.starts_with(indent));
     let mut out = String::new();
@@ -361,7 +355,7 @@ fn unindent(lines: &[&str], indent: &str) -> String {
     out
 }
 
-/// A number in Go's spelling as a decimal number.
+/// Converts a Go number literal to decimal notation. Returns `None` if it is malformed.
 fn normalize_number(raw: &str) -> Option<String> {
     let (sign, digits) = raw.strip_prefix('-').map_or(("", raw), |digits| ("-", digits));
     let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X"));

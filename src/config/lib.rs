@@ -1,23 +1,25 @@
-//! Files → Definitions, Config and StaticZones, with file:line:column in every error.
+//! Loads the agent's configuration, service and check definitions, and zone files.
 //!
 //! ```text
-//!   bytes ─ sources ─► json / lexer, hcl ─► Value ─ schema × keys ─► canonical Value ─ merge ─► one Value
-//!                                                                                                 │
-//!                        Config, ServiceDefinition, CheckDefinition ◄─ build, service, check ─────┘
+//! bytes ─ sources, json, hcl ─► ConfigValue ─ schema ─► canonical ConfigValue ─ merge ─┐
+//!                                                                                      │
+//!           Config, ServiceDefinition, CheckDefinition ◄─ build, service, check ───────┘
 //! ```
-//! Invariants
-//! - Every piece of a document knows where it was written, also after the merge.
-//! - All faults of all sources are reported together; a document that no parser understands is one fault.
-//! - Nothing is read beyond [`CONFIG_FILE_BYTES_MAX`] bytes, nested beyond [`DOCUMENT_DEPTH_MAX`] levels, or
-//!   waited for: only regular files are opened.
-//! - The HTTP bodies of definitions go the same way with [`schema::InputOrigin::Client`], and are told what is
-//!   wrong in Consul's words.
-//! - Templates of addresses mean what they mean on the machine that reads the files, be it to start an agent or
-//!   to validate them.
-//! - Zone files are read by `zone`; `zones` finds them and those that they include.
 //!
-//! Deliberately absent: HCL's interpolation; folders in folders; environment variables, which the command
-//! line turns into [`FlagSetting`]s.
+//! Invariants:
+//! - Every value retains its source location (file, line and column), even after merging.
+//! - The errors of all sources are reported together. A document with a syntax error yields a
+//!   single error.
+//! - Files are limited to [`CONFIG_FILE_BYTES_MAX`] bytes and [`DOCUMENT_DEPTH_MAX`] levels of
+//!   nesting. Only regular files are opened, so reading never blocks on a pipe or device.
+//! - Definitions in HTTP bodies use the same code with `InputOrigin::ApiClient`, and fail with
+//!   Consul's error messages.
+//! - Address templates are evaluated on the host that reads the files, whether it starts an agent
+//!   or only validates them.
+//! - `zones` locates zone files and their includes; the `zone` module parses them.
+//!
+//! Not supported by design: HCL interpolation, nested directories, and environment variables (the
+//! CLI converts those to [`FlagSetting`]s).
 //!
 //! [`CONFIG_FILE_BYTES_MAX`]: lictor_base::model::limits::CONFIG_FILE_BYTES_MAX
 //! [`DOCUMENT_DEPTH_MAX`]: lictor_base::model::limits::DOCUMENT_DEPTH_MAX
@@ -132,28 +134,30 @@ use lictor_state::catalog::archive::AclRuleParser;
 use self::read::Diagnostics;
 use self::schema::InputOrigin;
 
-/// Reads the rules in a snapshot.
+/// Parsers for the ACL rules in a snapshot.
 pub const RULE_PARSER: AclRuleParser =
     AclRuleParser { policy: parse_acl_rules, legacy: parse_legacy_acl_rules };
 
-/// A configuration and what should be said about it.
+/// A configuration with the warnings produced while loading it.
 #[derive(Clone, Debug)]
 pub struct LoadedConfig {
     pub config: Config,
     pub outline: ConfigOutline,
-    /// A line each: keys without effect, files that were skipped, values that were raised.
+    /// One line per warning, such as a key without effect, a skipped file or a value raised to its
+    /// minimum.
     pub warnings: Vec<String>,
-    /// A line for each file with secrets that everybody on this machine may read.
+    /// One line per world-readable file that contains secrets.
     pub permission_warnings: Vec<String>,
-    /// Checks that run programs, where no setting lets them: an agent does not start with them.
+    /// Errors for script checks that are defined although scripts are disabled. They prevent the
+    /// agent from starting.
     pub disabled_checks: Vec<ConfigError>,
 }
 
 impl LoadedConfig {
-    /// The same for an agent that starts with it.
+    /// Rejects the configuration if it defines script checks while scripts are disabled.
     ///
     /// # Errors
-    /// [`ConfigLoadError`] with every check that may not run.
+    /// Returns a [`ConfigLoadError`] that lists every such check.
     pub fn reject_disabled_checks(self) -> Result<Self, ConfigLoadError> {
         if self.disabled_checks.is_empty() {
             Ok(self)
@@ -163,19 +167,20 @@ impl LoadedConfig {
     }
 }
 
-/// A configuration that may be a part of one.
+/// A valid configuration, which may be only a fragment of a complete one.
 #[derive(Clone, Debug)]
 pub struct ValidatedConfig {
     pub loaded: LoadedConfig,
-    /// Why an agent does not start with it, although nothing in it is wrong. Texts of one or two lines.
+    /// Reasons why an agent could not start with only this configuration. Each has one or two
+    /// lines.
     pub startup_blockers: Vec<String>,
 }
 
-/// Reads all sources of an agent.
+/// Loads an agent's configuration from all of its sources.
 ///
 /// # Errors
-/// [`ConfigLoadError`] with every fault that was found: files that cannot be read or understood, keys that are not known,
-/// values of the wrong type, impossible values, values that exclude each other, and what an agent needs and nobody states.
+/// Returns a [`ConfigLoadError`] with every error found: unreadable or malformed files, unknown
+/// keys, invalid or conflicting values, and missing required settings.
 pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigLoadError> {
     load_with_diagnostics(Diagnostics::new(InputOrigin::Operator), sources)
 }
@@ -189,11 +194,12 @@ fn load_with_diagnostics(
     analysis.into_result()
 }
 
-/// Reads sources as an agent would that starts with them. Without a `data_dir` they are taken for a part, to which flags
-/// and other files add what is missing.
+/// Validates the sources as an agent would at startup.
+///
+/// Sources without a `data_dir` are treated as a fragment that flags and other files will complete.
 ///
 /// # Errors
-/// As [`load`].
+/// Fails in the same cases as [`load`].
 pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadError> {
     let mut analysis = analyze(Diagnostics::new(InputOrigin::Operator), sources);
     let is_full_config = analysis.config.data_dir.is_some();
@@ -206,31 +212,30 @@ pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadEr
     Ok(ValidatedConfig { loaded: analysis.into_result()?, startup_blockers: diagnostics })
 }
 
-/// Reads the services that sources state, whatever else they hold.
+/// Loads only the service definitions from the sources.
 ///
 /// # Errors
-/// As [`load`], but for what only an agent needs.
+/// Fails like [`load`], except that settings required to start an agent may be missing.
 pub fn load_services(sources: &ConfigSources) -> Result<Vec<ServiceDefinition>, ConfigLoadError> {
     analyze(Diagnostics::new(InputOrigin::Operator), sources)
         .into_result()
         .map(|loaded| loaded.config.services)
 }
 
-/// All that was found in sources.
+/// The parsed configuration together with all of its errors and warnings.
 struct ConfigAnalysis {
     config: Config,
     outline: ConfigOutline,
-    /// Whether they state `server`.
+    /// Whether any source sets `server`.
     is_server_set: bool,
-    /// What is wrong in any case.
+    /// Errors that apply even if the sources are only a fragment of a configuration.
     errors: Vec<ConfigError>,
-    /// What an agent needs and nobody states.
+    /// Errors for settings that an agent requires but no source sets.
     missing: Vec<ConfigError>,
-    /// Checks that run programs, where no setting lets them.
+    /// Errors for script checks that are defined although scripts are disabled.
     disabled_checks: Vec<ConfigError>,
-    /// What should be said.
     warnings: Vec<String>,
-    /// Files with secrets that everybody on this machine may read.
+    /// Warnings about world-readable files that contain secrets.
     permission_warnings: Vec<String>,
 }
 
@@ -242,7 +247,7 @@ fn analyze(mut diagnostics: Diagnostics, sources: &ConfigSources) -> ConfigAnaly
         merged.permission_warnings.into_iter().chain(config.readable_key_warnings()).collect();
     let mut errors = merged.errors;
     let is_complete = errors.is_empty();
-    // What nobody stated may stand in a source that could not be read.
+    // Suppress errors about missing keys if a source failed to load, since it may set them.
     let is_certain = |error: &ConfigError| is_complete || error.location.is_some();
     errors.extend(diagnostics.errors.into_iter().map(|problem| problem.error).filter(is_certain));
     let mut warnings = [merged.warnings, diagnostics.warnings, exposure_warnings].concat();

@@ -1,4 +1,4 @@
-//! Canonical Value → what is logged, and where to.
+//! Reads the logging settings: level, format, destinations and rotation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,30 +8,28 @@ use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// What is logged, how and where to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
-    /// What is too unimportant to be logged.
+    /// The minimum level to log.
     pub level: LogLevel,
-    /// Whether a line is a JSON object.
+    /// Whether each line is written as a JSON object.
     pub json: bool,
-    /// A file that gets the log too.
+    /// A file to log to in addition to standard output.
     pub file: Option<LogPath>,
-    /// When a new file begins.
     pub rotation: LogRotation,
-    /// Whether syslog gets the log too.
+    /// Whether to log to syslog as well.
     pub enable_syslog: bool,
     pub facility: SyslogFacility,
 }
 
 impl LogSettings {
-    /// Everything from this level on, to standard output.
+    /// Returns settings that log messages at `level` and above to standard output.
     pub(crate) fn with_level(level: LogLevel) -> Self {
         Self { level, ..Self::default() }
     }
 }
 
-/// A facility of syslog (RFC 5424 §6.2.1).
+/// A syslog facility (RFC 5424 §6.2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyslogFacility {
     pub name: &'static str,
@@ -54,23 +52,24 @@ impl Default for SyslogFacility {
     }
 }
 
-/// Where log files are. All but the one with a name of its own have the moment at which they began in theirs.
+/// The location and naming of log files. Every file except `active_file` has its start timestamp in
+/// its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPath {
-    /// As it was stated.
+    /// The original value of `log_file`.
     pub configured: String,
-    /// The folder; empty for the one that the agent was started in.
+    /// Empty means the agent's working directory.
     pub dir: PathBuf,
-    /// The file that is written to, unless only a folder was stated.
+    /// The file currently written to, or `None` if only a directory was configured.
     pub active_file: Option<PathBuf>,
-    /// What stands before the moment.
+    /// The part of a file name before the timestamp.
     pub name_prefix: String,
-    /// What stands after it.
+    /// The part of a file name after the timestamp.
     pub name_suffix: String,
 }
 
 impl LogPath {
-    /// The files that a setting means: `logs/agent.log`, or the folder `logs/`.
+    /// Parses a `log_file` value: a file such as `logs/agent.log`, or a directory such as `logs/`.
     #[must_use]
     pub fn new(configured: &str) -> Self {
         let (dir, name) = configured.split_at(configured.rfind('/').map_or(0, |slash| slash + 1));
@@ -89,33 +88,29 @@ impl LogPath {
     }
 }
 
-/// When a new log file begins; never by default.
+/// Log rotation limits. The default never rotates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogRotation {
-    /// When one has so many bytes.
+    /// Rotate when the file reaches this size.
     pub bytes_max: Option<u64>,
-    /// When one is so old.
+    /// Rotate when the file reaches this age.
     pub age_max: Option<Duration>,
-    /// How many old ones stay; all, where it is not stated.
+    /// Number of rotated files to keep. `None` keeps all of them.
     pub files_max: Option<usize>,
 }
 
-/// The least important thing that is logged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogLevel {
     Trace,
-    /// What a developer wants to see.
     Debug,
-    /// What an operator wants to see.
     #[default]
     Info,
-    /// What may turn out badly.
     Warn,
     Error,
 }
 
 impl LogLevel {
-    /// The level's word, as tracing spells it.
+    /// Returns the level's name as `tracing` spells it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -127,7 +122,7 @@ impl LogLevel {
         }
     }
 
-    /// The level that a word names, in Consul's spellings.
+    /// Parses a level name case-insensitively, including Consul's aliases `warning` and `err`.
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         match value.to_ascii_lowercase().as_str() {
@@ -141,7 +136,6 @@ impl LogLevel {
     }
 }
 
-/// Reads what is logged, and where.
 pub(crate) fn read_log_settings(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -175,8 +169,10 @@ pub(crate) fn read_log_settings(
     }
 }
 
-/// A named file alone is left to programs such as logrotate; any of the settings, or a folder, means Consul's ways:
-/// a file a day, all of which stay.
+/// Reads the log rotation settings.
+///
+/// A log file without any rotation key is left to tools such as logrotate. Any rotation key, or a
+/// log directory, enables Consul's defaults: rotate daily and keep all files.
 fn read_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
     let keys = ["log_rotate_bytes", "log_rotate_duration", "log_rotate_max_files"];
     let is_set = keys.iter().any(|key| root.get(key).is_some());
@@ -189,7 +185,7 @@ fn read_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
     LogRotation {
         bytes_max: bytes_max.filter(|bytes| *bytes != 0),
         age_max: Some(age_max.unwrap_or(DAY)),
-        // Less than none is none.
+        // A negative count keeps no rotated files.
         files_max: files_max.map(|files| usize::try_from(files).unwrap_or(0)),
     }
 }

@@ -1,6 +1,7 @@
-//! What a service states for a service mesh, in a file or in a body → Mesh.
+//! Parses the service mesh settings of a service definition, from a file or an HTTP body.
 //!
-//! Its keys are written as Consul shows them, whatever their spelling was; those below `Config` are the proxy's own.
+//! Keys are normalized to Consul's spelling, except those under `Config`, which belong to the
+//! proxy.
 
 use lictor_base::model::limits::MESH_BYTES_MAX;
 use lictor_base::model::mesh::MeshConfig;
@@ -8,21 +9,21 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::value::{ConfigValue, ValueKind};
 
-/// Why settings are not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MeshError {
-    /// They have this many bytes.
+    /// The settings exceed the size limit. Holds their size in bytes.
     #[error("the settings of its proxy have {0} bytes, {MESH_BYTES_MAX} are allowed")]
     TooLong(usize),
-    /// One of them is of another type than a filter would find there.
+    /// The named key does not have the type that filter expressions expect.
     #[error("`{0}` is of the wrong type")]
     WrongType(&'static str),
 }
 
-/// Takes what is stated as `ValueKind`, `Proxy` and `Connect`; nothing where that is what every service has.
+/// Parses a service's `Kind`, `Proxy` and `Connect` fields. Returns `None` if all have their
+/// default values.
 ///
 /// # Errors
-/// [`MeshError`], where it is too long, or of the wrong types.
+/// Returns an error if the settings are too large or a key has the wrong type.
 pub fn parse_mesh(
     kind: &str,
     proxy: Option<Json>,
@@ -44,7 +45,7 @@ pub fn parse_mesh(
     Ok((mesh != MeshConfig::default()).then(|| Box::new(mesh)))
 }
 
-/// A part of a document as JSON; what its blocks state adds up.
+/// Converts a configuration value to JSON. Repeated blocks become an array.
 pub(crate) fn to_json(value: &ConfigValue) -> Json {
     match &value.kind {
         ValueKind::Null => Json::Null,
@@ -77,13 +78,14 @@ fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshErro
     let normalize = |text: &str| text.replace('_', "").to_ascii_lowercase();
     let canonical_key =
         MESH_KEYS.iter().find(|(canonical_key, _)| normalize(canonical_key) == normalize(key));
-    // A newer Consul's: no filter can ask for it.
+    // Pass unknown keys through: they may come from a newer Consul, and no filter can refer to
+    // them.
     let Some(&(canonical_key, value_type)) = canonical_key else {
         return Ok((key.to_owned(), value));
     };
     let value = match value_type {
         MeshKeyType::Any => value,
-        // One block of HCL.
+        // A single HCL block represents a list of one object.
         MeshKeyType::Objects if value.is_object() => json!([canonicalize(value)?]),
         MeshKeyType::Text
         | MeshKeyType::Number
@@ -108,12 +110,12 @@ fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshErro
     }
 }
 
-/// Whether nothing is stated: clients send back the empty objects that they read.
+/// Returns whether the proxy has only empty objects, which clients echo back from earlier reads.
 fn is_empty_proxy(proxy: &Map<String, Json>) -> bool {
     proxy.values().all(|value| value.as_object().is_some_and(Map::is_empty))
 }
 
-/// Adds the objects that Consul always shows.
+/// Adds the empty objects that Consul always includes in its responses.
 fn with_default_objects(mut proxy: Map<String, Json>) -> Json {
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Some(upstream) = upstream.as_object_mut() {
@@ -126,7 +128,6 @@ fn with_default_objects(mut proxy: Map<String, Json>) -> Json {
     Json::Object(proxy)
 }
 
-/// What a key holds.
 #[derive(Clone, Copy)]
 enum MeshKeyType {
     Text,
@@ -137,7 +138,7 @@ enum MeshKeyType {
     Any,
 }
 
-/// The keys of these settings, as Consul shows them.
+/// The known mesh keys, in Consul's spelling, and their types.
 const MESH_KEYS: &[(&str, MeshKeyType)] = &[
     ("Native", MeshKeyType::Bool),
     ("DestinationServiceName", MeshKeyType::Text),

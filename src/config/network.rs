@@ -1,4 +1,4 @@
-//! Canonical Value → addresses and ports, with templates filled in.
+//! Reads the bind addresses, advertised addresses and ports, rendering any address templates.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +16,6 @@ use crate::read::{self, Diagnostics};
 use crate::template::{self, NetworkInterfaces};
 use crate::value::{ConfigValue, ValueKind};
 
-/// Reads addresses and ports.
 pub(crate) fn read_network_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -58,7 +57,7 @@ pub(crate) fn read_network_config(
     }
 }
 
-/// One address that the agent can do without: what is wrong with it is a warning.
+/// Reads an optional address. An invalid value produces a warning instead of an error.
 fn read_address_lenient(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -83,8 +82,10 @@ fn read_address_lenient(
     }
 }
 
-/// Reads the addresses for other datacenters and for one family. One that no interface has here is left out, as
-/// Consul does: the same file is often for machines with and without a public address.
+/// Reads the WAN and per-family advertise addresses.
+///
+/// As in Consul, a template that yields no address is skipped, because hosts with and without a
+/// public address often share a file.
 fn read_advertise_addresses(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -142,8 +143,8 @@ fn read_tagged_addresses(
     addresses
 }
 
-/// Notes mistakes in templates of keys that have no effect yet: Consul would refuse the file. It takes those that
-/// give no address here.
+/// Reports invalid templates in keys that have no effect yet, since Consul would reject the file.
+/// Templates that yield no address are accepted.
 fn validate_unused_templates(diagnostics: &mut Diagnostics, root: &ConfigValue) {
     for key in UNUSED_ADDRESS_KEYS {
         let mut names = key.split('.');
@@ -181,7 +182,7 @@ fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Co
         let Some(number) = read::get_integer(ports, key) else { continue };
         match parse_port(number) {
             Ok(port) => *field = Some(port),
-            // Consul: a negative port switches the listener off.
+            // As in Consul, a negative port disables the listener.
             Err(_) if number < 0 => *field = None,
             Err(error) => {
                 let text = format!("ports.{key}: {error}");
@@ -191,7 +192,7 @@ fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Co
             }
         }
     }
-    // Two listeners of one protocol and address cannot share a port.
+    // Two listeners on the same transport and address cannot share a port.
     let tcp = [
         ("dns", config.ports.dns),
         ("dns_tls", config.ports.dns_tls),
@@ -216,7 +217,7 @@ fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Co
     }
 }
 
-/// One address, or a template that stands for one.
+/// Reads a key that must contain a single address, or a template that yields one.
 fn read_single_address(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
@@ -238,7 +239,8 @@ fn read_single_address(
     addrs.pop()
 }
 
-/// Addresses with spaces between, each possibly a template; `shown` is the key's full name.
+/// Reads a space-separated list of addresses or templates. `label` is the key's full name, for
+/// errors.
 fn read_addresses(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
@@ -248,7 +250,7 @@ fn read_addresses(
     read_space_separated(diagnostics, object, key, label, parse_ip)
 }
 
-/// What words with spaces between stand for, each once.
+/// Renders the value's templates, then parses each space-separated word and removes duplicates.
 pub(crate) fn read_space_separated<T: PartialEq>(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
@@ -285,7 +287,8 @@ pub(crate) fn read_space_separated<T: PartialEq>(
     addrs
 }
 
-/// A text with its templates filled in; `None` where that fails or leaves nothing, which is noted.
+/// Renders the templates in `text`. Reports an error and returns `None` if rendering fails or the
+/// result is empty.
 pub(crate) fn render_or_report<'a>(
     diagnostics: &mut Diagnostics,
     location: &SourceLocation,
@@ -312,7 +315,7 @@ pub(crate) fn render_or_report<'a>(
     None
 }
 
-/// Enough of a text to know it again.
+/// Truncates a template for display in a message.
 fn abbreviate(text: &str) -> String {
     let mut chars = text.trim().chars();
     let mut abbreviated: String = chars.by_ref().take(TEMPLATE_DISPLAY_CHARS_MAX).collect();
@@ -322,7 +325,7 @@ fn abbreviate(text: &str) -> String {
     abbreviated
 }
 
-/// The address that a word stands for.
+/// Parses an IP address, optionally in brackets, or `localhost`.
 pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     if word.starts_with("unix://") {
         return Err("only `addresses.http` may be a unix socket; state an IP address".to_owned());
@@ -343,19 +346,20 @@ pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     })
 }
 
-/// The private addresses of interfaces that are up; IPv4 before IPv6.
+/// Returns the private addresses of all interfaces that are up, IPv4 first.
 #[must_use]
 pub fn private_ips() -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> =
         NetworkInterfaces::from_system().active_ips().filter(|ip| is_private(*ip)).collect();
-    // Stable: the kernel's order stays within each family.
+    // The sort is stable, so the kernel's order is preserved within each family.
     found.sort_by_key(IpAddr::is_ipv6);
     found
 }
 
 fn is_private(addr: IpAddr) -> bool {
     match addr {
-        // RFC 1918, and RFC 6598's shared space, which go-sockaddr counts too.
+        // RFC 1918, plus the shared address space of RFC 6598, which go-sockaddr also treats as
+        // private.
         IpAddr::V4(v4) => {
             let [first, second, ..] = v4.octets();
             v4.is_private() || (first == 100 && (64..128).contains(&second))
@@ -364,7 +368,7 @@ fn is_private(addr: IpAddr) -> bool {
     }
 }
 
-/// Keys of what others are told, with the tags that the addresses have in the catalog.
+/// The advertise address keys, each with the tag that its address has in the catalog.
 const ADVERTISE_KEYS: [(&str, &str); 5] = [
     ("advertise_addr_wan", "wan"),
     ("advertise_addr_ipv4", "lan_ipv4"),
@@ -373,11 +377,11 @@ const ADVERTISE_KEYS: [(&str, &str); 5] = [
     ("advertise_addr_wan_ipv6", "wan_ipv6"),
 ];
 
-/// Keys with addresses that have no effect yet.
+/// Address keys that have no effect yet.
 const UNUSED_ADDRESS_KEYS: [&str; 2] = ["addresses.grpc", "serf_lan"];
 
-/// Characters of a template that an error shows.
+/// Maximum length of a template quoted in an error message.
 const TEMPLATE_DISPLAY_CHARS_MAX: usize = 200;
 
-/// Addresses that an error shows.
+/// Maximum number of addresses listed in an error message.
 const ADDRESSES_DISPLAYED_MAX: usize = 8;

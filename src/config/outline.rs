@@ -1,4 +1,5 @@
-//! What files state → an outline without secrets, and two outlines → what differs, in the operator's own keys.
+//! Summarizes configuration files without their secrets, and diffs two summaries by configuration
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,17 +15,18 @@ use crate::settings::{AppliesOn, ROWS};
 use crate::value::{ConfigValue, ValueKind};
 use crate::{read, watch};
 
-/// The settings, services, checks, watches and zones of an agent's files.
+/// A secret-free summary of the settings, services, checks, watches and zones in an agent's files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfigOutline {
-    /// By `service web-1` or `setting ports.dns`: each value, with its dotted path within.
+    /// Maps an item name, such as `service web-1` or `setting ports.dns`, to its
+    /// `(dotted path, value)` pairs.
     items: BTreeMap<String, Vec<(String, String)>>,
-    /// Settings that the agent's command line states, so that no file changes them.
+    /// Settings set by command-line flags, which files cannot override.
     fixed: BTreeSet<String>,
 }
 
-/// An item that would come, change or go.
+/// An added, changed or removed item in a configuration diff.
 #[derive(Clone, Debug)]
 pub struct ConfigChange {
     sign: char,
@@ -34,19 +36,20 @@ pub struct ConfigChange {
 }
 
 impl ConfigOutline {
-    /// Outlines the merged files of an agent with this command line.
+    /// Builds the outline from the merged files and the merged command-line flags.
     pub(crate) fn new(files: &ConfigValue, flags: &ConfigValue) -> Self {
         let mut outline = Self::default();
         visit_items(files, &CONFIG_SCHEMA, "", &mut |item, value| {
             let is_secret = item.strip_prefix(SETTING_PREFIX).is_some_and(is_secret_key);
-            // Watches have no ids: those about the same thing are one item.
+            // Watches have no IDs, so watches with the same target share one item.
             let values = outline.items.entry(item).or_default();
             let path =
                 if values.is_empty() { String::new() } else { format!("[{}]", values.len()) };
             flatten_value(value, &path, is_secret, values);
         });
         visit_items(flags, &CONFIG_SCHEMA, "", &mut |item, value| {
-            // Lists and maps add up.
+            // Lists and maps from flags are merged with those from files, so files can still change
+            // them.
             if !matches!(value.kind, ValueKind::List(_) | ValueKind::Object(_)) {
                 outline.fixed.insert(item);
             }
@@ -54,7 +57,7 @@ impl ConfigOutline {
         outline
     }
 
-    /// Adds zones, in time that grows with their records.
+    /// Adds a record count and digest for each zone. Takes time linear in the number of records.
     pub fn add_zones<'z>(&mut self, zones: impl Iterator<Item = &'z StaticZone>) {
         for zone in zones {
             let (mut count, mut sum) = (0_usize, 0_u32);
@@ -76,21 +79,23 @@ impl ConfigOutline {
         }
     }
 
-    /// Leaves out what the other side says nothing about: its files, or its zones.
+    /// Removes the file items or zone items if the outline to compare against does not cover them.
     pub fn retain_comparable(&mut self, has_files: bool, has_zones: bool) {
-        // Files that name no folder of zones take all zones away, unless a flag of the agent names it.
+        // Files without `zones_dir` remove all zones, so compare zones unless an agent flag sets
+        // that key.
         let has_zones = has_zones || !self.fixed.contains("setting zones_dir");
         self.items
             .retain(|item, _| if item.starts_with(ZONE_PREFIX) { has_zones } else { has_files });
     }
 
-    /// Takes over what a reload applies. What needs a restart stays, and so goes on to differ.
+    /// Applies the reloadable items of `next`. Items that need a restart keep their old values, so
+    /// later diffs still show them.
     pub fn apply_reload(&mut self, next: Self) {
         self.items.retain(|item, _| needs_restart(item));
         self.items.extend(next.items.into_iter().filter(|(item, _)| !needs_restart(item)));
     }
 
-    /// What would change if an agent that runs with this outline got `next`.
+    /// Returns the changes from this outline to `next`, ignoring settings fixed by flags.
     #[must_use]
     pub fn diff(&self, next: &Self) -> Vec<ConfigChange> {
         let all: BTreeSet<&String> = self.items.keys().chain(next.items.keys()).collect();
@@ -137,7 +142,7 @@ fn diff_values(sides: [Option<&Vec<(String, String)>>; 2]) -> Vec<String> {
     paths.into_iter().filter_map(detail).collect()
 }
 
-/// Shows each definition, and each key that has an effect.
+/// Calls `visit` for each definition and each supported setting.
 fn visit_items(
     object: &ConfigValue,
     schema: &Schema,
@@ -206,7 +211,7 @@ fn flatten_value(
             return;
         }
     };
-    // A URL may have a password or a parameter that is one.
+    // Hide values with `@` or `=`, since a URL may contain a password in its user info or query.
     let is_hidden = is_secret || text.contains(['@', '=']) || DISPLAY_BYTES_MAX < text.len();
     values.push((
         path.to_owned(),
@@ -223,7 +228,7 @@ pub(crate) fn is_secret_key(key: &str) -> bool {
             .any(|word| key.contains(word))
 }
 
-/// Enough to see a change, and too little to find a secret by.
+/// Returns a 32-bit digest, long enough to detect a change but too short to identify a secret.
 fn short_digest(text: &str) -> u32 {
     Sha256::digest(text).first_chunk().copied().map_or(0, u32::from_be_bytes)
 }
@@ -238,7 +243,7 @@ const SETTING_PREFIX: &str = "setting ";
 
 const ZONE_PREFIX: &str = "zone ";
 
-/// What the digest of a value that is not shown begins with.
+/// Marks a digest that replaces a hidden value.
 const DIGEST_PREFIX: char = '#';
 
 const DISPLAY_BYTES_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! Canonical Value ⇄ Probe: the keys that state each kind of check, how they are read, and how they are written.
+//! Reads a `Probe` from the keys of a check definition, and serializes it back to JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::read::{self, Diagnostics};
 use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigValue, ValueKind};
 
-/// Reads what a check does. What is wrong is noted; `None` where it does nothing.
+/// Reads a check's probe, reporting errors to `diagnostics`. Returns `None` if there is no valid
+/// probe.
 pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Probe> {
     let ttl = read::get_duration(value, "ttl").filter(|ttl| !ttl.is_zero());
     let interval = read::get_duration(value, "interval").filter(|interval| !interval.is_zero());
@@ -101,10 +102,10 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
     }
 }
 
-/// The keys that name what a check does by the clock; the first one counts, in Consul's order.
+/// Returns the interval probe keys that the check sets, in Consul's order of precedence.
 fn configured_probe_keys(value: &ConfigValue, script: &[String]) -> Vec<&'static str> {
     let is_set = |key: &str| match key {
-        // In a container, `args` says what is done there.
+        // In a Docker check, `args` is the command to run in the container, not a script probe.
         "args" => !script.is_empty() && read::get_str(value, "docker_container_id").is_empty(),
         key => !read::get_str(value, key).is_empty(),
     };
@@ -141,7 +142,7 @@ fn read_alias_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Optio
     }
 }
 
-/// A probe that runs by the clock, of the kind that `key` names.
+/// Reads the periodic probe of the kind selected by `key`.
 fn read_interval_probe(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -223,7 +224,7 @@ fn read_timing(
     }
 }
 
-/// How the connection is encrypted, if `key` or what is usual for its kind says so.
+/// Returns the probe's TLS settings if `key` enables TLS. An unset key means `default_enabled`.
 fn read_tls(value: &ConfigValue, key: &str, default_enabled: bool) -> Option<ProbeTls> {
     read::get_bool(value, key).unwrap_or(default_enabled).then(|| ProbeTls {
         skip_verify: read::get_bool(value, "tls_skip_verify").unwrap_or(false),
@@ -236,7 +237,8 @@ fn read_server_name(value: &ConfigValue) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// A unit of systemd, whose names have few letters; a pattern of several units is none.
+/// Builds a systemd unit probe. Rejects characters that are invalid in unit names, which also rules
+/// out glob patterns.
 fn systemd_unit_probe(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -254,7 +256,8 @@ fn systemd_unit_probe(
     Some(Probe::OsService { name, timing })
 }
 
-/// Says of a target that it can never be reached; Consul takes it, so it is no fault.
+/// Warns about a target that can never be reached. This is not an error, because Consul accepts
+/// such targets.
 fn warn_if_invalid_target(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -265,7 +268,7 @@ fn warn_if_invalid_target(
     let target = if key == "grpc" { target.split('/').next().unwrap_or_default() } else { target };
     let has_port = target.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let lower = target.to_ascii_lowercase();
-    // Without a scheme, `redact` does not recognize the user information.
+    // Hide the user info here, because `redact` only recognizes it after a URL scheme.
     let displayed =
         target.rsplit_once('@').map_or(target.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
     match key {
@@ -291,7 +294,8 @@ fn warn_if_invalid_target(
     }
 }
 
-/// Program and arguments: `args`, or the `script` of Consul before 1.0, which was a shell's.
+/// Returns the command to run: `args`, or the legacy `script` (before Consul 1.0) wrapped in a
+/// shell.
 fn read_script_args(value: &ConfigValue) -> Vec<String> {
     let args = ["args", "script_args"].map(|key| read::get_strings(value, key));
     if let Some(args) = args.into_iter().find(|args| !args.is_empty()) {
@@ -310,7 +314,7 @@ fn read_headers(value: &ConfigValue) -> BTreeMap<String, Vec<String>> {
     entries.iter().map(|entry| (entry.key.clone(), read::get_strings(header, &entry.key))).collect()
 }
 
-/// Notes a fault of what a check does; its text is Consul's in both languages.
+/// Reports an invalid probe, using the same message for configuration files and API clients.
 fn report_invalid_check(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -322,7 +326,7 @@ fn report_invalid_check(
     diagnostics.report(error, format!("Invalid check: {text}"));
 }
 
-/// The keys that state a probe in the body of a request, in Consul's spelling.
+/// Serializes a probe as the fields of a registration request, in Consul's spelling.
 #[must_use]
 pub fn probe_to_json(probe: &Probe) -> Json {
     match probe {
@@ -350,7 +354,7 @@ pub fn probe_to_json(probe: &Probe) -> Json {
             }
             with_timing_fields(body, *timing)
         }
-        // Only an agent makes these, and only for itself.
+        // Only the agent creates maintenance checks, and only for itself.
         Probe::Maintenance => json!({}),
         Probe::Tcp { address, tls: None, timing } => {
             with_timing_fields(json!({ "TCP": address }), *timing)
@@ -387,7 +391,7 @@ pub fn probe_to_json(probe: &Probe) -> Json {
 fn with_tls_fields(mut body: Json, tls: Option<&ProbeTls>) -> Json {
     if let (Json::Object(map), Some(tls)) = (&mut body, tls) {
         map.insert("TLSSkipVerify".to_owned(), json!(tls.skip_verify));
-        // Stated only where it is: older agents do not know it.
+        // Omit the field when unset, because older agents do not recognize it.
         if let Some(name) = &tls.server_name {
             map.insert("TLSServerName".to_owned(), json!(name));
         }
@@ -403,7 +407,7 @@ fn with_timing_fields(mut body: Json, timing: ProbeTiming) -> Json {
     body
 }
 
-/// The keys of a check, in files and in HTTP bodies.
+/// The schema of a check definition, for both files and HTTP bodies.
 pub(crate) static CHECK_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
@@ -452,12 +456,12 @@ pub(crate) static CHECK_SCHEMA: Schema = Schema {
     ],
 };
 
-/// The keys that name what a check does by the clock, in the order in which Consul looks at them.
+/// The keys that select a periodic probe, in Consul's order of precedence.
 const INTERVAL_PROBE_KEYS: [&str; 8] =
     ["http", "tcp", "udp", "grpc", "docker_container_id", "args", "h2ping", "os_service"];
 
-/// How long a request or connection may take where no timeout is stated.
+/// Default timeout for network probes.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a program may take where no timeout is stated.
+/// Default timeout for script and Docker probes.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,5 +1,7 @@
-//! Canonical Value → plain Rust values, with what is wrong about them noted in both languages: ours for
-//! files, Consul's for its HTTP clients.
+//! Provides typed accessors for validated documents, and collects errors and warnings.
+//!
+//! Each error has two messages: lictor's own for configuration files, and Consul's for HTTP
+//! clients.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -12,62 +14,59 @@ use crate::schema::InputOrigin;
 use crate::template::NetworkInterfaces;
 use crate::value::{ConfigValue, ValueKind};
 
-/// A value that has the right type and is still impossible.
+/// An error for a value that has the right type but is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ValidationError {
-    /// As it is said of a file.
+    /// The error reported for configuration files.
     pub(crate) error: ConfigError,
-    /// As Consul's API says it.
+    /// The message returned to HTTP clients, as worded by Consul.
     pub(crate) consul_message: String,
 }
 
-/// Reads values and notes what is wrong with them.
+/// Collects the errors and warnings produced while reading a document.
 #[derive(Debug)]
 pub(crate) struct Diagnostics {
-    /// Who wrote the document.
     pub(crate) origin: InputOrigin,
     pub(crate) errors: Vec<ValidationError>,
-    /// What is not stated although an agent needs it.
+    /// Errors for settings that an agent requires but no source sets.
     pub(crate) missing: Vec<ConfigError>,
-    /// What is right but should be said.
     pub(crate) warnings: Vec<String>,
-    /// What templates choose from; read when the first one needs it.
+    /// The host's network interfaces, loaded when the first template needs them.
     interfaces: OnceCell<NetworkInterfaces>,
-    /// Checks that run programs, where none may run.
+    /// Errors for script checks that are defined although scripts are disabled.
     pub(crate) disabled_checks: Vec<ConfigError>,
 }
 
 impl Diagnostics {
-    /// Nothing to say yet.
     pub(crate) fn new(origin: InputOrigin) -> Self {
         let interfaces = OnceCell::new();
         let (errors, missing, disabled_checks) = (Vec::new(), Vec::new(), Vec::new());
         Self { origin, errors, missing, warnings: Vec::new(), disabled_checks, interfaces }
     }
 
-    /// The same on a machine with these interfaces.
+    /// Creates diagnostics that use `interfaces` instead of the host's.
     #[cfg(test)]
     pub(crate) fn with_interfaces(origin: InputOrigin, interfaces: NetworkInterfaces) -> Self {
         Self { interfaces: OnceCell::from(interfaces), ..Self::new(origin) }
     }
 
-    /// The interfaces of the machine.
+    /// Returns the host's network interfaces, loading them on first use.
     pub(crate) fn interfaces(&self) -> &NetworkInterfaces {
         self.interfaces.get_or_init(NetworkInterfaces::from_system)
     }
 
-    /// Notes a fault, with what Consul's API would say.
+    /// Records an error, along with the message that Consul's API returns for it.
     pub(crate) fn report(&mut self, error: ConfigError, consul_message: impl Into<String>) {
         self.errors.push(ValidationError { error, consul_message: consul_message.into() });
     }
 
-    /// Notes a warning about a place.
+    /// Records a warning prefixed with its source location.
     pub(crate) fn warn(&mut self, location: &SourceLocation, text: impl std::fmt::Display) {
         self.warnings.push(format!("{location}: {text}"));
     }
 }
 
-/// The text of a key; empty where it is not stated, as in Go.
+/// Returns the key's string value, or an empty string if it is unset, as in Go.
 pub(crate) fn get_str<'a>(object: &'a ConfigValue, key: &str) -> &'a str {
     match object.get(key).map(|value| &value.kind) {
         Some(ValueKind::Text(text)) => text,
@@ -75,7 +74,6 @@ pub(crate) fn get_str<'a>(object: &'a ConfigValue, key: &str) -> &'a str {
     }
 }
 
-/// Whether a key is stated and true.
 pub(crate) fn get_bool(object: &ConfigValue, key: &str) -> Option<bool> {
     match object.get(key).map(|value| &value.kind) {
         Some(ValueKind::Bool(flag)) => Some(*flag),
@@ -83,7 +81,6 @@ pub(crate) fn get_bool(object: &ConfigValue, key: &str) -> Option<bool> {
     }
 }
 
-/// The whole number of a key.
 pub(crate) fn get_integer(object: &ConfigValue, key: &str) -> Option<i64> {
     match object.get(key).map(|value| &value.kind) {
         Some(ValueKind::Number(raw)) => raw.parse().ok(),
@@ -91,7 +88,7 @@ pub(crate) fn get_integer(object: &ConfigValue, key: &str) -> Option<i64> {
     }
 }
 
-/// The duration of a key; the schema has seen that it is one.
+/// Returns the key's duration, which the schema has already validated.
 pub(crate) fn get_duration(object: &ConfigValue, key: &str) -> Option<Duration> {
     match object.get(key).map(|value| &value.kind) {
         Some(ValueKind::Text(text)) => parse_duration(text).ok(),
@@ -99,7 +96,7 @@ pub(crate) fn get_duration(object: &ConfigValue, key: &str) -> Option<Duration> 
     }
 }
 
-/// The items of a list.
+/// Returns the items of a list, or an empty slice if the key is unset.
 pub(crate) fn get_list<'a>(object: &'a ConfigValue, key: &str) -> &'a [ConfigValue] {
     match object.get(key).map(|value| &value.kind) {
         Some(ValueKind::List(items)) => items,
@@ -107,17 +104,14 @@ pub(crate) fn get_list<'a>(object: &'a ConfigValue, key: &str) -> &'a [ConfigVal
     }
 }
 
-/// The strings of a list.
 pub(crate) fn get_strings(object: &ConfigValue, key: &str) -> Vec<String> {
     get_list(object, key).iter().filter_map(to_owned_string).collect()
 }
 
-/// A value's own string.
 pub(crate) fn to_owned_string(value: &ConfigValue) -> Option<String> {
     as_str(value).map(str::to_owned)
 }
 
-/// The same, where it stands.
 pub(crate) fn as_str(value: &ConfigValue) -> Option<&str> {
     match &value.kind {
         ValueKind::Text(text) => Some(text),
@@ -125,7 +119,7 @@ pub(crate) fn as_str(value: &ConfigValue) -> Option<&str> {
     }
 }
 
-/// The strings of a map, with their places.
+/// Returns the string entries of a map, or an empty map if the key is unset.
 pub(crate) fn get_string_map(object: &ConfigValue, key: &str) -> BTreeMap<String, String> {
     let Some(ValueKind::Object(entries)) = object.get(key).map(|value| &value.kind) else {
         return BTreeMap::new();
@@ -133,12 +127,12 @@ pub(crate) fn get_string_map(object: &ConfigValue, key: &str) -> BTreeMap<String
     entries.iter().filter_map(|e| Some((e.key.clone(), to_owned_string(&e.value)?))).collect()
 }
 
-/// Where a key is set, or else where the object begins.
+/// Returns the location of the key's value, or of the object if the key is unset.
 pub(crate) fn key_location<'a>(object: &'a ConfigValue, key: &str) -> &'a SourceLocation {
     object.get(key).map_or(&object.location, |value| &value.location)
 }
 
-/// A number between bounds.
+/// Returns the key's integer value. Reports an error and returns `None` if it is outside `bounds`.
 pub(crate) fn get_integer_in_range(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,

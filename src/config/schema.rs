@@ -1,7 +1,8 @@
-//! Value × table of keys → canonical Value: every key known, every type right, all faults collected.
+//! Validates a document against a schema and converts it to canonical form, collecting all errors.
 //!
-//! A canonical tree holds only keys of the table, in the table's spelling; lists of objects are lists even
-//! where one block was written; nothing is null; what the table ignores is gone.
+//! In canonical form, every key is known and uses the schema's spelling, and every value has the
+//! right type. A list of objects is a list even if it was written as a single block. Nulls and
+//! ignored keys are removed.
 
 use lictor_base::model::limits::{
     ERRORS_COLLECTED_MAX, HCL_BLOCKS_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
@@ -13,20 +14,19 @@ use crate::error::SourceLocation;
 use crate::sources::ConfigFormat;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
-/// What a key may hold.
+/// The expected type of a key's value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SchemaType {
-    /// `true` or `false`.
     Bool,
     Integer,
     Number,
     Text,
-    /// A duration in Go's spelling.
+    /// A duration in Go's syntax, such as `1m30s`.
     Duration,
     Texts,
     Map,
     MapOfIntegers,
-    /// Lists of strings by name.
+    /// A map whose values are lists of strings.
     MapOfTexts,
     Object(&'static Schema),
     Objects(&'static Schema),
@@ -34,105 +34,98 @@ pub(crate) enum SchemaType {
     Any,
 }
 
-/// What a key does.
+/// Whether lictor implements a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeySupport {
     Supported,
-    /// Nothing, which the agent says at its start.
+    /// The key has no effect, and the agent warns about it at startup.
     NoEffect,
-    /// Nothing, and no operator of a lictor needs to know: the service mesh, the vendor's editions.
+    /// The key is silently ignored, for example because it belongs to the service mesh or Consul's
+    /// commercial editions.
     Ignored,
 }
 
-/// A key that is known.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SchemaKey {
     pub(crate) name: &'static str,
-    /// What it may hold.
     pub(crate) value_type: SchemaType,
     pub(crate) support: KeySupport,
 }
 
-/// The keys of an object.
+/// The keys allowed in an object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schema {
-    /// How their spelling is compared.
     pub(crate) matching: KeyMatching,
     pub(crate) keys: &'static [SchemaKey],
 }
 
-/// How a key's spelling is compared.
+/// How input keys are compared with schema keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyMatching {
-    /// Without regard to case: `Node_Name` is `node_name`.
+    /// Ignores case: `Node_Name` matches `node_name`.
     IgnoreCase,
-    /// Without regard to case and underscores: `EnableTagOverride` is `enable_tag_override`.
+    /// Ignores case and underscores: `EnableTagOverride` matches `enable_tag_override`.
     Loose,
 }
 
-/// Who wrote the document.
+/// The origin of a document, which determines the parsing rules and error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InputOrigin {
-    /// An operator, in a file or flag.
+    /// A configuration file or command-line flag.
     Operator,
-    /// A client of the HTTP API: durations may be nanoseconds, fractions are no whole numbers.
+    /// An HTTP request body. Durations may be numbers of nanoseconds, and integers cannot be
+    /// written as floats.
     ApiClient,
 }
 
-/// What does not fit the table.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SchemaError {
     pub(crate) location: SourceLocation,
-    /// The keys that lead there, as they were written: `ports`, `dns`.
+    /// The path to the offending key in its original spelling, such as `["ports", "dns"]`.
     pub(crate) path: Vec<String>,
     pub(crate) kind: SchemaErrorKind,
 }
 
-/// How something does not fit.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum SchemaErrorKind {
-    /// No such key.
     UnknownKey {
-        /// A known one that looks like it.
+        /// The most similar known key, to suggest as a correction.
         nearest: Option<&'static str>,
-        /// Whether it holds an object, as a labelled block does.
+        /// Whether the value is an object, as it is for a labeled block.
         is_object: bool,
     },
-    /// The key holds something else.
     WrongType {
-        /// What it should be, for people.
+        /// A human-readable description of the expected type.
         expected: &'static str,
-        /// The same in Go's words.
+        /// The expected type's name in Go.
         expected_go: &'static str,
         found: ConfigValue,
     },
-    /// The key is there twice, in two spellings or files' halves.
+    /// The key occurs twice, for example in two spellings. Holds the location of the first
+    /// occurrence.
     DuplicateKey(SourceLocation),
-    /// More entries than a map may have.
+    /// A map exceeds the entry limit. Holds its number of entries.
     TooManyEntries(usize),
-    /// No duration.
     InvalidDuration {
         text: String,
-        /// Why it is none.
         error: DurationError,
     },
 }
 
-/// What a check found, over one document.
+/// Validates one document and accumulates the errors and warnings.
 #[derive(Debug)]
 pub(crate) struct SchemaValidator {
     pub(crate) origin: InputOrigin,
-    /// What does not fit.
     pub(crate) errors: Vec<SchemaError>,
-    /// Keys without effect, dotted.
+    /// Dotted paths of the keys that are set but have no effect.
     pub(crate) no_effect_keys: Vec<String>,
-    /// Keys that several blocks of one object state.
+    /// Keys that occur in more than one block of the same object.
     pub(crate) duplicates: Vec<DuplicateKey>,
-    /// The keys on the way to here.
+    /// The path from the root to the value being validated.
     path: Vec<String>,
 }
 
-/// Checks a document against a table.
+/// Validates a document. Returns its canonical form and the validator, which holds any errors.
 pub(crate) fn validate_document(
     origin: InputOrigin,
     document: ConfigValue,
@@ -173,7 +166,7 @@ impl SchemaValidator {
         None
     }
 
-    /// Checks one value; `None` where it is unusable, which was noted.
+    /// Validates one value. Reports an error and returns `None` if it is unusable.
     fn validate_value(
         &mut self,
         value: ConfigValue,
@@ -183,7 +176,7 @@ impl SchemaValidator {
             (SchemaType::Any, _)
             | (SchemaType::Bool, ValueKind::Bool(_))
             | (SchemaType::Text, ValueKind::Text(_)) => Some(value),
-            // Only in lists and maps: Go reads the empty value.
+            // Null only gets here inside lists and maps, where Go decodes it as the zero value.
             (SchemaType::Text, ValueKind::Null) => {
                 Some(ConfigValue { kind: ValueKind::Text(String::new()), location: value.location })
             }
@@ -246,7 +239,8 @@ impl SchemaValidator {
             (Ok(_), _) => {
                 Some(ConfigValue { kind: ValueKind::Text(text), location: location.clone() })
             }
-            // Go reads these; what uses the duration then says that it must be above zero.
+            // Go accepts these durations. Map them to zero, which the caller rejects if it needs a
+            // positive value.
             (Err(DurationError::Negative), _)
             | (Err(DurationError::Empty), InputOrigin::ApiClient) => Some(ConfigValue {
                 kind: ValueKind::Text("0s".to_owned()),
@@ -323,8 +317,8 @@ impl SchemaValidator {
         Some(ConfigValue { kind: ValueKind::List(items), location })
     }
 
-    /// One object of a list; gone if some of what it says was lost, for what is missing then is no
-    /// second fault.
+    /// Validates one object in a list. Drops the object if any of its values was rejected, to avoid
+    /// follow-up errors about missing keys.
     fn validate_list_item(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
         let before = self.errors.len();
         let value = self.validate_object(value, schema)?;
@@ -338,7 +332,7 @@ impl SchemaValidator {
         (!has_loss).then_some(value)
     }
 
-    /// HCL's repeated blocks, or a list of one object, as the one object that a key wants.
+    /// Converts repeated HCL blocks, or a list of one object, to a single object.
     fn merge_blocks(&mut self, value: ConfigValue) -> ConfigValue {
         let location = value.location;
         let kind = match value.kind {
@@ -352,7 +346,8 @@ impl SchemaValidator {
                     &mut self.duplicates,
                 ))
             }
-            // Consul unwraps these, for its HCL decoder makes a list of every block.
+            // Consul unwraps one-element lists, because its HCL decoder turns every block into a
+            // list.
             ValueKind::List(mut items) if items.len() == 1 => match items.pop() {
                 Some(item) if matches!(item.kind, ValueKind::Object(_)) => return item,
                 other => ValueKind::List(other.into_iter().collect()),
@@ -405,7 +400,7 @@ impl SchemaValidator {
         }
         if key.support == KeySupport::NoEffect && !entry.value.is_disabling() {
             let path = self.path.join(".");
-            // What stands in an object without effect has none either, and needs no word of its own.
+            // Do not warn about a key if its enclosing object has already been reported.
             let outer =
                 self.no_effect_keys.last().and_then(|outer| path.strip_prefix(outer.as_str()));
             if !outer.is_some_and(|rest| rest.starts_with('.')) {
@@ -416,7 +411,8 @@ impl SchemaValidator {
         let entry = ConfigField { key: key.name.to_owned(), location: entry.location, value };
         match validated.iter_mut().find(|existing| existing.key == entry.key) {
             Some(existing) if self.origin == InputOrigin::ApiClient => *existing = entry,
-            // `Port` and `port` in one definition: neither can be meant to vanish.
+            // Reject two spellings of a key, such as `Port` and `port`, instead of silently
+            // dropping one.
             Some(existing) => {
                 let before = existing.location.clone();
                 self.report(&entry.location, SchemaErrorKind::DuplicateKey(before));
@@ -427,7 +423,7 @@ impl SchemaValidator {
 }
 
 impl Schema {
-    /// The key that a spelling means.
+    /// Looks up a key according to the schema's matching rule.
     pub(crate) fn find_key(&self, input: &str) -> Option<&'static SchemaKey> {
         match self.matching {
             KeyMatching::IgnoreCase => {
@@ -437,9 +433,10 @@ impl Schema {
         }
     }
 
-    /// The known key that looks most like an unknown one.
+    /// Returns the known key most similar to `input`, if one is close enough.
     fn suggest_key(&self, input: &str) -> Option<&'static str> {
-        // Only the beginning can look like a key, and comparing costs the product of both lengths.
+        // Truncate the input, because computing the edit distance takes time proportional to the
+        // product of both lengths.
         let input: String = input.chars().take(KEY_COMPARED_CHARS_MAX).collect();
         let folded = input.to_lowercase();
         let distance = |key: &SchemaKey| strsim::damerau_levenshtein(key.name, &folded);
@@ -454,7 +451,7 @@ fn matches_loosely(name: &str, input: &str) -> bool {
     name.chars().filter_map(fold).eq(input.chars().filter_map(fold))
 }
 
-/// A whole number; an operator may write `1e2`.
+/// Parses an integer. Files and flags may also use float notation, such as `1e2`.
 fn parse_integer(raw: &str, origin: InputOrigin) -> Option<i64> {
     let integer = raw.parse::<i64>().ok();
     let exact =
@@ -466,5 +463,5 @@ fn parse_integer(raw: &str, origin: InputOrigin) -> Option<i64> {
     }
 }
 
-/// Up to here every whole number is a float exactly.
+/// 2^53, the limit up to which `f64` represents every integer exactly.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;

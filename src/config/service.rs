@@ -1,4 +1,4 @@
-//! Canonical Value → ServiceDefinition.
+//! Reads a `ServiceDefinition` from a validated document.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::read::{self, Diagnostics};
 use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigValue, ValueKind};
 
-/// Reads a service. What is wrong is noted; `None` where no definition can be made of it.
+/// Reads a service, reporting errors to `diagnostics`. Returns `None` if its name or ID is invalid.
 pub(crate) fn read_service(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
@@ -91,7 +91,7 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     }
 }
 
-/// What keeps DNS from finding a service by its name as it is.
+/// Returns the warning for a service name that is not a valid DNS label.
 fn dns_name_warning(name: &ServiceName) -> String {
     match name.as_str().rsplit_once('.') {
         Some((tag, service)) => format!(
@@ -103,7 +103,7 @@ fn dns_name_warning(name: &ServiceName) -> String {
 
 fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Vec<Tag> {
     let configured = read::get_list(value, "tags");
-    // A single `tag` was written before Consul 1.0.
+    // Consul before 1.0 accepted a single `tag`.
     let single = value.get("tag").filter(|_| configured.is_empty()).map(std::slice::from_ref);
     let items = single.unwrap_or(configured);
     let texts: Vec<&str> =
@@ -140,7 +140,7 @@ fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Ad
     let text = render_address(diagnostics, value);
     match (Address::parse_optional(&text), diagnostics.origin) {
         (Ok(address), _) => address,
-        // As Consul does; DNS leaves it out.
+        // Like Consul, accept an invalid host name from the API. DNS omits it from answers.
         (Err(AddressError::InvalidHost(_)), InputOrigin::ApiClient)
             if text.len() <= ADDRESS_BYTES_MAX =>
         {
@@ -165,7 +165,8 @@ fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Ad
     }
 }
 
-/// The address of a service or a tag. Files can have templates there, though Consul takes them for host names.
+/// Returns the `address` of a service or tagged address. Templates in files are rendered, whereas
+/// Consul treats them as host names.
 fn render_address<'a>(diagnostics: &mut Diagnostics, value: &'a ConfigValue) -> Cow<'a, str> {
     let text = read::get_str(value, "address");
     match diagnostics.origin {
@@ -208,7 +209,8 @@ fn read_tagged_addresses(
     addresses
 }
 
-/// The object that states the port: the service, or the default one of its `ports`, else the first.
+/// Returns the object to read `port` from: the service if it sets one, otherwise the default or
+/// first entry of `ports`.
 fn default_port_object(value: &ConfigValue) -> &ConfigValue {
     let ports = read::get_list(value, "ports");
     let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
@@ -218,7 +220,7 @@ fn default_port_object(value: &ConfigValue) -> &ConfigValue {
 fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
     let configured = read::get_integer(value, "port").unwrap_or(0);
     if configured < 0 && diagnostics.origin == InputOrigin::Operator {
-        // As Consul's own ports are switched off.
+        // Treat a negative port as "no port", as Consul does for its own listeners.
         diagnostics.warn(
             read::key_location(value, "port"),
             format!("a port of {configured} counts as none"),
@@ -227,7 +229,7 @@ fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
     }
     parse_port(configured).unwrap_or_else(|error| {
         if diagnostics.origin == InputOrigin::ApiClient {
-            // Some state -1 where there is none.
+            // Some clients send -1 to mean "no port".
             return 0;
         }
         let at = ConfigError::at(read::key_location(value, "port"), error.to_string());
@@ -264,7 +266,7 @@ fn read_mesh(
 
 fn read_weights(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Weights {
     let Some(configured) = value.get("weights") else { return Weights::default() };
-    // Go's zero values in an API body; Consul's defaults in a file.
+    // A missing weight is Go's zero value in an API body, and Consul's default of 1 in a file.
     let default_weight = match diagnostics.origin {
         InputOrigin::ApiClient => 0,
         InputOrigin::Operator => 1,
@@ -288,7 +290,8 @@ fn read_service_checks(
 ) -> Vec<CheckDefinition> {
     let single = value.get("check").filter(|check| !check::is_empty_check(check));
     let list = read::get_list(value, "checks").iter().filter(|check| !check::is_empty_check(check));
-    // Scripts report to checks by their numbers: Consul counts `check` last in a file, and first in its API.
+    // Scripts rely on the generated check IDs, so match Consul's numbering: `check` comes last in a
+    // file and first in an API body.
     let configured: Vec<&ConfigValue> = match diagnostics.origin {
         InputOrigin::Operator => list.chain(single).collect(),
         InputOrigin::ApiClient => single.into_iter().chain(list).collect(),
@@ -313,7 +316,7 @@ fn read_service_checks(
         let previous = definitions.iter_mut().find(|existing| existing.id == definition.id);
         match (previous, diagnostics.origin) {
             (None, _) => definitions.push(definition),
-            // Consul's API registers one after the other.
+            // Consul's API registers the checks in order, so the last duplicate wins.
             (Some(previous), InputOrigin::ApiClient) => *previous = definition,
             (Some(_), InputOrigin::Operator) => {
                 let text = format!("service `{name}` has two checks of the id `{}`", definition.id);
@@ -325,7 +328,7 @@ fn read_service_checks(
     definitions
 }
 
-/// The keys of a service, in files and in HTTP bodies.
+/// The schema of a service definition, for both files and HTTP bodies.
 pub(crate) static SERVICE_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
@@ -355,7 +358,7 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
     ],
 };
 
-/// One of several ports of a service.
+/// The schema of an entry in a service's `ports` list.
 static PORT_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
@@ -365,13 +368,11 @@ static PORT_SCHEMA: Schema = Schema {
     ],
 };
 
-/// An address of a service for one network.
 static TAGGED_ADDRESS_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[supported("address", SchemaType::Text), supported("port", SchemaType::Integer)],
 };
 
-/// Weights of a service by its health.
 static WEIGHTS_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[supported("passing", SchemaType::Integer), supported("warning", SchemaType::Integer)],

@@ -1,4 +1,5 @@
-//! Files, folders, fragments and flags → one document: read within bounds, checked each, merged in order.
+//! Reads configuration files, directories, `-hcl` fragments and flags, validates each, and merges
+//! them in order.
 
 #![expect(
     clippy::disallowed_methods,
@@ -26,63 +27,60 @@ use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
 use crate::value::{ConfigValue, ValueKind};
 use crate::{hcl, json};
 
-/// In which language a file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigFormat {
     Json,
-    /// HCL 1.
+    /// HCL version 1.
     Hcl,
 }
 
-/// Where configuration comes from, in the order in which later ones win (Consul's).
+/// The sources of a configuration. As in Consul, fragments override files, and flags override both.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigSources {
-    /// `-dev`.
+    /// Whether `-dev` was given.
     pub dev: bool,
-    /// `-config-file` and `-config-dir`, in the order of the command line.
+    /// The `-config-file` and `-config-dir` paths, in command-line order.
     pub paths: Vec<PathBuf>,
-    /// `-config-format`: for files whose name does not say.
+    /// The `-config-format` flag, which overrides detection by file extension.
     pub format: Option<ConfigFormat>,
-    /// `-hcl` fragments.
+    /// The values of the `-hcl` flags.
     pub fragments: Vec<String>,
-    /// Flags that state one setting each.
     pub flags: Vec<FlagSetting>,
 }
 
-/// A flag as a setting.
+/// A command-line flag that sets one configuration key.
 #[derive(Clone, Debug)]
 pub struct FlagSetting {
-    /// As the user wrote it, for errors: `-dns-port`.
+    /// The flag as the user wrote it, such as `-dns-port`. Used in error messages.
     pub flag: String,
-    /// The key that it sets, dotted: `ports.dns`. A list key is appended to.
+    /// The dotted key that the flag sets, such as `ports.dns`. For a list key, the value is
+    /// appended.
     pub key: String,
-    /// Its text; the key's type decides how it is read. A map takes `name:value`.
+    /// The raw value, parsed according to the key's type. A map entry is written as `name:value`.
     pub value: String,
 }
 
 impl ConfigSources {
-    /// Whether a file of a folder is read: its name says that it is a configuration, or `-config-format` does.
+    /// Returns whether a file in a configuration directory is loaded: it has a known extension, or
+    /// `-config-format` is set.
     #[must_use]
     pub fn should_read(&self, path: &Path) -> bool {
         self.format.or_else(|| format_from_extension(path)).is_some()
     }
 }
 
-/// What all sources say together.
+/// The merged document of all sources, with the errors and warnings from reading them.
 pub(crate) struct MergedSources {
     pub(crate) root: ConfigValue,
     pub(crate) outline: ConfigOutline,
-    /// What is wrong with the sources.
     pub(crate) errors: Vec<ConfigError>,
-    /// What should be said of them.
     pub(crate) warnings: Vec<String>,
-    /// A line for each file with secrets that everybody on this machine may read.
+    /// One line per world-readable file that contains secrets.
     pub(crate) permission_warnings: Vec<String>,
-    /// Keys that are stated and have no effect, dotted, each once.
+    /// Dotted paths of the keys that are set but have no effect.
     no_effect_keys: BTreeSet<String>,
 }
 
-/// Reads and merges all sources.
 pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
     let location = SourceLocation::whole_source(&Arc::from("configuration"));
     let root = ConfigValue { kind: ValueKind::Object(Vec::new()), location };
@@ -117,7 +115,7 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
 }
 
 impl MergedSources {
-    /// A path of the command line: a folder, or a file that must be one.
+    /// Adds a directory or file given on the command line. A file of unknown format is an error.
     fn add_path(&mut self, path: &Path, format: Option<ConfigFormat>) {
         match fs::metadata(path) {
             Ok(metadata) if metadata.is_dir() => self.add_dir(path, format),
@@ -133,7 +131,7 @@ impl MergedSources {
         }
     }
 
-    /// The files of a folder in the order of their names; no folders in it.
+    /// Adds the files of a directory in name order. Subdirectories are skipped.
     fn add_dir(&mut self, path: &Path, format: Option<ConfigFormat>) {
         let entries = match fs::read_dir(path) {
             Ok(entries) => entries,
@@ -153,7 +151,7 @@ impl MergedSources {
         files.sort();
         for file in files {
             match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
-                // A folder's other files are nobody's mistake, even those that cannot be read.
+                // Unrelated files in the directory are not an error, even if they are unreadable.
                 (None, _) => self.warnings.push(format!(
                     "{}: skipped, its name ends neither in `.json` nor in `.hcl`",
                     file.display()
@@ -181,18 +179,19 @@ impl MergedSources {
             Err(error) => {
                 let (location, kind) = (error.location(source), error.kind);
                 let error = ConfigError::at(&location, kind.to_string()).with_hint(kind.hint());
-                // Consul takes what is no UTF-8 in JSON, but not in HCL.
+                // Consul accepts invalid UTF-8 in JSON, but not in HCL.
                 if (kind, format) != (text::TextErrorKind::NotUtf8, ConfigFormat::Json) {
                     return self.errors.push(error);
                 }
                 (text::decode_lossy(bytes), Some(error))
             }
         };
-        // Asked again: a character of two bytes in UTF-16 may have three in UTF-8.
+        // Check the size again after decoding: a two-byte UTF-16 character may take three bytes in
+        // UTF-8.
         if CONFIG_FILE_BYTES_MAX < u64::try_from(text.len()).unwrap_or(u64::MAX) {
             return self.errors.push(too_large_error(source, CONFIG_FILE_BYTES_MAX));
         }
-        // Consul takes an empty file for an empty document.
+        // Consul treats an empty file as an empty document.
         if text.trim().is_empty() {
             return;
         }
@@ -209,12 +208,13 @@ impl MergedSources {
                 ));
                 self.add_document(document);
             }
-            // In other encodings a character may hold the byte of a quotation mark or backslash.
+            // Prefer the encoding error: in other encodings, a character may contain a quote or
+            // backslash byte that breaks parsing.
             (_, Some(error)) | (Err(error), None) => self.errors.push(error),
         }
     }
 
-    /// A document that states each key once, with a warning of those that it stated twice.
+    /// Merges the document's duplicate keys and warns about them.
     fn deduplicate(&mut self, mut document: ConfigValue, format: ConfigFormat) -> ConfigValue {
         let mut duplicates = Vec::new();
         duplicates::merge_duplicate_keys(&mut document, format, &mut duplicates);
@@ -222,7 +222,7 @@ impl MergedSources {
         document
     }
 
-    /// Checks a document and lays it over what there is.
+    /// Validates a document and merges it over the earlier sources.
     fn add_document(&mut self, document: ConfigValue) {
         let (value, validator) =
             schema::validate_document(InputOrigin::Operator, document, &CONFIG_SCHEMA);
@@ -239,7 +239,8 @@ impl MergedSources {
     }
 }
 
-/// One line for all keys without effect, since a file for other versions may hold dozens.
+/// Returns a single warning for all keys without effect, since a file written for another version
+/// may have dozens.
 fn no_effect_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
     let keys: Vec<String> = no_effect_keys.iter().map(|key| format!("`{key}`")).collect();
     match keys.as_slice() {
@@ -249,7 +250,8 @@ fn no_effect_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
     }
 }
 
-/// `service` and `check` are one more of `services` and `checks`: several files may each hold one.
+/// Moves `service` and `check` into the `services` and `checks` lists, so that definitions from
+/// several files accumulate.
 fn singular_to_plural(mut value: ConfigValue) -> ConfigValue {
     let ValueKind::Object(entries) = &mut value.kind else { return value };
     for (singular, plural) in [("service", "services"), ("check", "checks")] {
@@ -270,7 +272,7 @@ fn is_definition_key(key: &str) -> bool {
     ["service", "check"].iter().any(|name| name.eq_ignore_ascii_case(key))
 }
 
-/// A misfit in our words.
+/// Converts a schema violation to the error reported for configuration files.
 pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
     let path: String = violation.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
     match &violation.kind {
@@ -310,13 +312,13 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
     }
 }
 
-/// Reads a regular file of at most so many bytes.
+/// Reads a regular file of at most `bytes_max` bytes.
 pub(super) fn read_file_bounded(
     path: &Path,
     source: &Arc<str>,
     bytes_max: u64,
 ) -> Result<Vec<u8>, ConfigError> {
-    // Asked before it is opened: opening a pipe would wait for a writer.
+    // Check the file type before opening, because opening a FIFO blocks until it has a writer.
     let metadata = fs::metadata(path).map_err(|error| io_error(path, &error))?;
     if !metadata.is_file() {
         return Err(ConfigError::at(&SourceLocation::whole_source(source), "not a regular file"));
@@ -326,7 +328,7 @@ pub(super) fn read_file_bounded(
     }
     let file = File::open(path).map_err(|error| io_error(path, &error))?;
     let mut bytes = Vec::new();
-    // Bounded once more: it may have grown.
+    // Limit the read too, in case the file has grown since the size check.
     let mut bounded = file.take(bytes_max + 1);
     bounded.read_to_end(&mut bytes).map_err(|error| io_error(path, &error))?;
     if bytes_max < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
@@ -349,12 +351,12 @@ fn format_from_extension(path: &Path) -> Option<ConfigFormat> {
     }
 }
 
-/// A file as a whole.
+/// Returns a location that refers to the whole file.
 pub(super) fn file_location(path: &Path) -> SourceLocation {
     SourceLocation::whole_source(&Arc::from(path.display().to_string()))
 }
 
-/// Why a file or folder could not be had, in our words.
+/// Converts an I/O error on `path` to a `ConfigError`.
 pub(super) fn io_error(path: &Path, error: &std::io::Error) -> ConfigError {
     let location = file_location(path);
     match error.kind() {

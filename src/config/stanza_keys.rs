@@ -1,4 +1,5 @@
-//! The keys of the objects that a configuration holds, each object a table; `settings/rows.rs` adds its keys to them.
+//! Defines the schemas of nested configuration blocks. The keys in `settings/rows.rs` are added to
+//! them.
 
 use crate::keys::{ignored, no_effect, supported};
 use crate::schema::{KeyMatching, Schema, SchemaType};
@@ -39,7 +40,8 @@ pub(crate) static PORTS: Schema = Schema {
 pub(crate) static PERFORMANCE: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        // A leaving server finishes what it was asked, and others take the rest.
+        // No drain time is needed: a leaving server finishes its pending requests, and other
+        // servers take new ones.
         ignored("leave_drain_time"),
         ignored("enable_xds_load_balancing"),
         ignored("grpc_keepalive_interval"),
@@ -95,7 +97,7 @@ pub(crate) static DNS_CONFIG: Schema = Schema {
 pub(crate) static HTTP_CONFIG: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        // Texts, since zero and less mean "no limit" to Consul.
+        // Typed as strings, because Consul accepts zero and negative durations to mean "no limit".
         no_effect("read_timeout", SchemaType::Text),
         no_effect("read_header_timeout", SchemaType::Text),
         no_effect("write_timeout", SchemaType::Text),

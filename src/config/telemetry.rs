@@ -1,4 +1,4 @@
-//! Canonical Value → what `telemetry` says.
+//! Reads the `telemetry` block.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::build::{report_at_key, set_if_some};
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// For how long Prometheus is to find what is not counted any more; zero where it is to find nothing, and nothing
-/// where nobody said.
+/// Reads `prometheus_retention_time`. Returns zero if Prometheus output is disabled, and `None` if
+/// the key is unset.
 pub(crate) fn read_prometheus_retention(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -19,7 +19,7 @@ pub(crate) fn read_prometheus_retention(
     let text = section.get(RETENTION_KEY).and_then(read::as_str)?;
     let parsed = match text.strip_prefix('-') {
         None => parse_duration(text),
-        // To Consul, less than none is none.
+        // Consul treats a negative duration as zero.
         Some(rest) => parse_duration(rest).map(|_| Duration::ZERO),
     };
     match parsed {
@@ -36,7 +36,7 @@ pub(crate) fn read_prometheus_retention(
     }
 }
 
-/// What metrics are called, and which are told.
+/// Reads the metric name prefix and filters.
 pub(crate) fn read_metric_names(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -60,7 +60,7 @@ pub(crate) fn read_metric_names(
     names
 }
 
-/// Where metrics are sent; an empty address is none.
+/// The statsd and DogStatsD destinations. An empty address disables that sink.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatsdSettings {
     pub address: String,
@@ -68,7 +68,7 @@ pub struct StatsdSettings {
     pub dogstatsd_tags: Vec<String>,
 }
 
-/// Reads the old keys, and then those of `telemetry`, which count where both are stated.
+/// Reads the statsd settings. Addresses in `telemetry` override the legacy top-level keys.
 pub(crate) fn read_statsd(root: &ConfigValue) -> StatsdSettings {
     let mut statsd = StatsdSettings::default();
     for (section, key) in [(Some(root), "statsd_addr"), (root.get("telemetry"), "statsd_address")] {
@@ -83,8 +83,6 @@ pub(crate) fn read_statsd(root: &ConfigValue) -> StatsdSettings {
     statsd
 }
 
-/// Which metrics are told, by the beginnings of their names.
 const FILTER_KEY: &str = "prefix_filter";
 
-/// Whether and for how long Prometheus is answered.
 const RETENTION_KEY: &str = "prometheus_retention_time";

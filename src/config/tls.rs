@@ -1,4 +1,4 @@
-//! Canonical Value → how connections are encrypted: `ca_file`, `verify_incoming`…, and the same in `tls`.
+//! Reads the TLS settings from the `tls` block and from top-level keys such as `ca_file`.
 
 use std::path::PathBuf;
 
@@ -10,15 +10,16 @@ use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// The settings for one purpose: what is stated for it counts before `tls.defaults`, and that before the whole file.
+/// The layered TLS settings for one protocol. Its own block overrides `tls.defaults`, which
+/// overrides the top-level keys.
 struct TlsLayers<'a> {
     root: &'a ConfigValue,
     objects: Vec<&'a ConfigValue>,
-    /// The key that asks these clients for certificates, if one does.
+    /// The key that enabled client certificate verification, if any.
     verify_incoming_key: Option<&'static str>,
 }
 
-/// Reads all of it. Without a certificate of its own, an agent answers no HTTPS.
+/// Reads all TLS settings. Clears `ports.https` if the agent has no certificate for HTTPS.
 pub(crate) fn read_tls_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -56,7 +57,7 @@ fn read_rpc_and_https(
     https: &mut Option<u16>,
 ) -> TlsConfig {
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // Such an agent ran before there was TLS, and so did those that it knows.
+        // An agent with this setting predates TLS support, and so do its peers.
         if TLS_KEYS.iter().any(|key| root.get(key).is_some()) {
             let text =
                 format!("connections stay open, because of `{UNPROTECTED_KEY}`: remove it for TLS");
@@ -71,7 +72,7 @@ fn read_rpc_and_https(
     let config = TlsConfig {
         rpc: rpc.read_tls_files(diagnostics),
         https: for_api.read_tls_files(diagnostics),
-        // A name counts only in a certificate that is checked.
+        // Verifying the hostname requires verifying the certificate.
         verify_outgoing: rpc.get_bool("verify_outgoing") || verify_server_hostname,
         verify_server_hostname,
         checks_use_agent_tls: read::get_bool(root, "enable_agent_tls_for_checks") == Some(true),
@@ -91,7 +92,8 @@ fn read_rpc_and_https(
 }
 
 impl<'a> TlsLayers<'a> {
-    /// `verifies_own` is the flag of the whole file that asks only these clients for certificates.
+    /// Creates the layers for `stanza`. `specific_verify_key` is the top-level key that requires
+    /// client certificates for this protocol only.
     fn new(root: &'a ConfigValue, stanza: &str, specific_verify_key: &'static str) -> Self {
         let layers = Self::without_client_auth(root, stanza);
         let general = layers.get_bool(VERIFY_INCOMING).then_some(VERIFY_INCOMING);
@@ -100,7 +102,8 @@ impl<'a> TlsLayers<'a> {
         Self { verify_incoming_key: general.or(specific), ..layers }
     }
 
-    /// Stub resolvers have no certificate, so only `tls.dns` itself can ask them for one.
+    /// Creates the layers for DNS. Stub resolvers have no client certificates, so `verify_incoming`
+    /// is read only from `tls.dns`.
     fn for_dns(root: &'a ConfigValue) -> Self {
         let specific =
             root.get("tls").and_then(|tls| read::get_bool(tls.get("dns")?, VERIFY_INCOMING));
@@ -114,7 +117,7 @@ impl<'a> TlsLayers<'a> {
         Self { root, objects: objects.collect(), verify_incoming_key: None }
     }
 
-    /// The first of the objects that states a key.
+    /// Returns the highest-priority layer that sets `key`.
     fn find_layer(&self, key: &str) -> Option<&'a ConfigValue> {
         let objects = self.objects.iter().copied().chain([self.root]);
         objects.into_iter().find(|object| object.get(key).is_some())
@@ -132,7 +135,7 @@ impl<'a> TlsLayers<'a> {
         Some(self.get_str(key)).filter(|text| !text.is_empty()).map(PathBuf::from)
     }
 
-    /// Notes a fault, once for all purposes that it is about.
+    /// Reports an error unless it was already reported for another protocol.
     fn report_once(&self, diagnostics: &mut Diagnostics, key: &str, text: &str) {
         let location = read::key_location(self.find_layer(key).unwrap_or(self.root), key);
         let error = ConfigError::at(location, text);
@@ -172,7 +175,7 @@ impl<'a> TlsLayers<'a> {
         let text = self.get_str("tls_min_version");
         match text.to_ascii_lowercase().as_str() {
             "tls13" | "tlsv1_3" => true,
-            // There is nothing older than TLS 1.2 here.
+            // TLS 1.2 is the oldest supported version, so lower minimums are raised to it.
             "" | "tls10" | "tls11" | "tls12" | "tlsv1_0" | "tlsv1_1" | "tlsv1_2" | "tls_auto" => {
                 false
             }
@@ -184,8 +187,8 @@ impl<'a> TlsLayers<'a> {
         }
     }
 
-    /// The suites that are stated and offered here. Consul knows others, too, which are left out; where none remains,
-    /// all that are safe are offered.
+    /// Returns the configured cipher suites that lictor supports, skipping the others that Consul
+    /// accepts. An empty result enables all secure suites.
     fn read_cipher_suites(&self, diagnostics: &mut Diagnostics) -> Vec<String> {
         let key = "tls_cipher_suites";
         let Some(object) = self.find_layer(key) else { return Vec::new() };
@@ -193,7 +196,7 @@ impl<'a> TlsLayers<'a> {
         let mut suites = Vec::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             let name = name.to_ascii_uppercase();
-            // Go leaves the end of some out.
+            // Go omits the `_SHA256` suffix from some suite names.
             let is_match =
                 |suite: &str| suite == name || suite.strip_suffix("_SHA256") == Some(name.as_str());
             match CIPHER_SUITES.into_iter().find(|suite| is_match(suite)) {
@@ -214,7 +217,7 @@ impl<'a> TlsLayers<'a> {
 
 const VERIFY_INCOMING: &str = "verify_incoming";
 
-/// The keys that ask for TLS.
+/// The top-level keys that indicate TLS is configured.
 const TLS_KEYS: [&str; 9] = [
     "tls",
     "ca_file",

@@ -1,14 +1,14 @@
-//! Bytes → JSON text: what is no Unicode becomes replacement characters, as in Go.
+//! Replaces invalid Unicode in JSON input with replacement characters, as Go does.
 //!
-//! Clients write Latin-1, cut a text in the middle of a character, or pass on what a program printed; scripts of
-//! Python write such bytes as halves of surrogate pairs.
+//! Clients send Latin-1, truncate strings in the middle of a character, or forward raw program
+//! output. Python scripts encode such bytes as lone surrogates.
 
 use std::borrow::Cow;
 
 use lictor_base::model::text::decode_lossy;
 
-/// Reads a body as text: each byte that is no UTF-8, and each half of a surrogate pair that is escaped alone, is a
-/// replacement character.
+/// Decodes `body` as UTF-8, replacing each invalid byte and each escaped lone surrogate with
+/// U+FFFD.
 #[must_use]
 pub fn repair_unicode(body: &[u8]) -> Cow<'_, str> {
     let text = decode_lossy(body);
@@ -18,7 +18,8 @@ pub fn repair_unicode(body: &[u8]) -> Cow<'_, str> {
     text
 }
 
-/// What to do about a character outside strings that word processors, web pages and old programs leave there.
+/// Returns a hint for a stray character typically left by word processors, web pages or old
+/// programs.
 pub(crate) fn hint_for_char(ch: char) -> Option<&'static str> {
     match ch {
         '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '«' | '»' => {
@@ -52,7 +53,8 @@ fn replace_lone_surrogates(text: &str) -> String {
                 rest = escape.get(6..).unwrap_or_default();
                 continue;
             }
-            // Whatever is escaped, it begins no escape itself.
+            // Copy the escaped character too, so that an escaped backslash does not start another
+            // escape.
             (None, _) => 1 + escape.chars().nth(1).map_or(0, char::len_utf8),
         };
         let (escape, after) = escape.split_at(bytes);
@@ -63,7 +65,7 @@ fn replace_lone_surrogates(text: &str) -> String {
     repaired
 }
 
-/// The half of a surrogate pair that a text begins with, escaped (RFC 8259 §7).
+/// Parses a leading `\uXXXX` escape if it encodes a UTF-16 surrogate (RFC 8259 §7).
 fn parse_surrogate_escape(text: &str) -> Option<u16> {
     let digits = text.strip_prefix("\\u")?.get(..4)?;
     let unit = u16::from_str_radix(digits, 16).ok()?;

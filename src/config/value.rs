@@ -1,46 +1,43 @@
-//! Documents as trees with places, the same for JSON and HCL, and how two of them merge.
+//! Defines the document tree shared by JSON and HCL, with source locations, and merges such trees.
 
 use crate::error::SourceLocation;
 
-/// A piece of a document.
+/// A value in a configuration document, with its source location.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ConfigValue {
     pub(crate) kind: ValueKind,
     pub(crate) location: SourceLocation,
 }
 
-/// What a piece of a document is.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ValueKind {
-    /// JSON's `null`, which means "not stated".
+    /// JSON `null`, which means unset.
     Null,
-    /// `true` or `false`.
     Bool(bool),
-    /// A number as it was written: its key's type decides how it is read.
+    /// An unparsed number. The key's schema type determines how it is parsed.
     Number(String),
-    /// A string, escapes resolved.
+    /// A string, with escapes decoded.
     Text(String),
-    /// `[…]`.
     List(Vec<ConfigValue>),
-    /// `{…}`, in the order of the document.
+    /// An object, with its fields in document order.
     Object(Vec<ConfigField>),
-    /// HCL's repeated blocks of one key: a list where the key wants one, else one merged object.
+    /// Repeated HCL blocks with the same key. The schema converts them to a list or merges them
+    /// into one object.
     Blocks(Vec<ConfigValue>),
 }
 
-/// A key with its value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ConfigField {
-    /// As it was written.
+    /// The key in its original spelling.
     pub(crate) key: String,
-    /// Where the key begins.
+    /// The location of the key.
     pub(crate) location: SourceLocation,
-    /// What it is set to.
     pub(crate) value: ConfigValue,
 }
 
 impl ConfigValue {
-    /// Whether a setting asks for nothing, which is just what a key without effect does: `ports.grpc = -1`.
+    /// Returns whether the value turns a feature off, as in `ports.grpc = -1`. An unimplemented key
+    /// needs no warning in that case.
     pub(crate) fn is_disabling(&self) -> bool {
         match &self.kind {
             ValueKind::Bool(is_on) => !is_on,
@@ -52,7 +49,7 @@ impl ConfigValue {
         }
     }
 
-    /// What the value is called in errors.
+    /// Describes the value's type for an error message.
     pub(crate) fn kind_name(&self) -> &'static str {
         match &self.kind {
             ValueKind::Null => "null",
@@ -65,17 +62,18 @@ impl ConfigValue {
         }
     }
 
-    /// The value of a key, in a tree whose keys are canonical.
+    /// Returns the value of `key`. The match is exact, so the tree's keys must be canonical.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         self.fields().iter().find(|field| field.key == key).map(|field| &field.value)
     }
 
-    /// The keys of an object with their values; none of anything else.
+    /// Returns the fields of an object, or an empty slice for any other value.
     pub(crate) fn fields(&self) -> &[ConfigField] {
         if let ValueKind::Object(fields) = &self.kind { fields } else { &[] }
     }
 
-    /// Lays a later document over this one: lists append, objects merge, anything else replaces.
+    /// Merges `later` into this value. Lists are appended, objects are merged recursively, and
+    /// other values are replaced.
     pub(crate) fn merge(&mut self, later: Self) {
         match (&mut self.kind, later.kind) {
             (ValueKind::List(items), ValueKind::List(more)) => items.extend(more),

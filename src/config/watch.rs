@@ -1,5 +1,7 @@
-//! Canonical Value → the watches of a configuration. One that cannot run is left out with a warning, since agents have
-//! always started with it.
+//! Reads the watch definitions of a configuration.
+//!
+//! An invalid watch is skipped with a warning, so that existing configurations that contain one
+//! still start.
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ pub(crate) fn read_watches(
     read::get_list(root, "watches").iter().filter_map(read).collect()
 }
 
-/// The type of a watch, and what it is about.
+/// Returns a watch's display name, made of its type and target.
 pub(crate) fn watch_name(object: &ConfigValue) -> String {
     let words = ["type"].iter().chain(&TARGET_KEYS).map(|key| read::get_str(object, key));
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
@@ -98,7 +100,8 @@ fn read_timeout(object: &ConfigValue) -> Option<Duration> {
 
 const TARGET_KEYS: [&str; 5] = ["key", "prefix", "service", "state", "name"];
 
-/// Long enough for a deploy. Without any, a program that hangs would end its watch for good.
+/// Default timeout for a handler program: long enough for a deploy, but finite so that a hung
+/// program cannot block its watch forever.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
-//! Canonical Value → the settings of the web page.
+//! Reads the web UI settings.
 //!
-//! A bad value is a warning: files that have one were accepted while these keys had no effect.
+//! Invalid values are only warnings, because existing files may contain them from when these keys
+//! had no effect.
 
 use std::path::PathBuf;
 
@@ -8,15 +9,15 @@ use crate::build::set_if_some;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// `ui_config`, and the keys that Consul had for it before 1.9.
+/// The settings from `ui_config` and from its legacy top-level keys (before Consul 1.9).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UiSettings {
     pub is_enabled: bool,
-    /// With a slash at both ends.
+    /// The URL path of the UI, with a leading and a trailing slash.
     pub content_path: String,
-    /// Files to serve in the place of the built-in ones.
+    /// A directory to serve instead of the built-in files.
     pub dir: Option<PathBuf>,
-    /// Template of the link on the page of a service; empty for none.
+    /// URL template for the dashboard link on a service's page. Empty means no link.
     pub dashboard_url: String,
 }
 
@@ -80,7 +81,8 @@ fn read_ui_keys(
     }
 }
 
-/// Removes the user info (RFC 3986 §3.2.1) from a URL template, and the query parameters that are named like secrets.
+/// Removes the user info (RFC 3986 §3.2.1) and any query parameters with secret-like names from a
+/// URL template.
 fn without_credentials(link: &str) -> String {
     let Some((scheme, rest)) = link.split_once("://") else { return link.to_owned() };
     let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
@@ -97,11 +99,12 @@ fn without_credentials(link: &str) -> String {
 fn is_secret_parameter(parameter: &str) -> bool {
     let Some((name, value)) = parameter.split_once('=') else { return false };
     let name = name.to_ascii_lowercase().replace(['-', '_'], "");
-    // A placeholder is filled from the catalog, with the rights of the page's user.
+    // A placeholder is not a secret: it is filled in from the catalog with the UI user's
+    // permissions.
     !value.starts_with("{{") && SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// `v1` and its like belong to the API.
+/// Validates a segment of the UI path. Segments such as `v1` are reserved for the API.
 fn is_valid_path_segment(segment: &str) -> bool {
     !matches!(segment.as_bytes(), [] | [b'v', b'0'..=b'9', ..])
         && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

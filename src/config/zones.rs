@@ -1,4 +1,5 @@
-//! A folder → the zones of its files, each on its own: one that does not load costs no other.
+//! Loads a directory of zone files. Each file loads independently, so an invalid one does not
+//! affect the others.
 
 use fs_err as fs;
 use std::collections::HashMap;
@@ -15,35 +16,35 @@ use lictor_dns::zone::{
 use crate::error::ConfigError;
 use crate::sources::{file_location, io_error, read_file_bounded};
 
-/// What a folder of zone files holds.
+/// The result of loading a directory of zone files.
 #[derive(Clone, Debug, Default)]
 pub struct LoadedZones {
-    /// The zones that are good, with their files, in the order of the files' names.
+    /// The valid zones and their files, in file name order.
     pub zones: Vec<(PathBuf, StaticZone)>,
-    /// The files that are not.
     pub rejected: Vec<RejectedZone>,
-    /// What is odd, also about files that were refused.
+    /// Warnings for all files, including rejected ones.
     pub warnings: Vec<ConfigError>,
 }
 
-/// A zone file that was not taken.
+/// A zone file that failed to load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedZone {
-    /// The file; the folder itself if that could not be read.
+    /// The file, or the directory if it could not be listed.
     pub path: PathBuf,
-    /// Why, never nothing.
+    /// Never empty.
     pub errors: Vec<ConfigError>,
 }
 
 impl LoadedZones {
-    /// All that is wrong, in the order of the files.
+    /// Returns the errors of all rejected files, in file order.
     pub fn errors(&self) -> impl Iterator<Item = &ConfigError> {
         self.rejected.iter().flat_map(|rejected| &rejected.errors)
     }
 
-    /// These zones, and of those before the ones whose files are refused now: a mistake in a file does not
-    /// take its zone out of service. Zones whose files are gone are gone too, unless the folder could not
-    /// be read.
+    /// Returns the loaded zones, plus the previous version of each zone whose file is now rejected.
+    ///
+    /// A mistake in a file therefore does not take its zone out of service. A zone whose file was
+    /// deleted is dropped, unless the directory could not be read.
     #[must_use]
     pub fn merge_with_previous(
         self,
@@ -53,7 +54,7 @@ impl LoadedZones {
         let mut all: Vec<(PathBuf, Arc<StaticZone>)> =
             zones.into_iter().map(|(path, zone)| (path, Arc::new(zone))).collect();
         for (path, zone) in previous {
-            // A folder's own refusal speaks for every file in it.
+            // If the directory itself was rejected, treat every file in it as rejected.
             let is_rejected =
                 rejected.iter().any(|it| it.path == *path || path.parent() == Some(&*it.path));
             let is_replaced = all.iter().any(|(_, other)| other.apex() == zone.apex());
@@ -65,8 +66,9 @@ impl LoadedZones {
     }
 }
 
-/// Reads every zone file of a folder, in the order of their names; hidden files and folders in it are left alone.
-/// Until a file says `$ORIGIN`, its origin is the zone in its name.
+/// Loads every zone file in `dir` in name order, skipping hidden files and subdirectories.
+///
+/// A file's origin is derived from its name until it sets `$ORIGIN`.
 #[must_use]
 pub fn load_zones(dir: &Path) -> LoadedZones {
     let mut loaded = LoadedZones::default();
@@ -115,15 +117,15 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
             }
         }
     }
-    // A thousand zones with leftovers are one line to read.
+    // Report anomalous records once for all zones, instead of once per zone.
     loaded.warnings.extend(odd_records.warnings());
     loaded
 }
 
-/// Reads one zone file and what it includes.
+/// Loads one zone file and the files that it includes.
 ///
 /// # Errors
-/// [`ZoneParseError`] with all that is wrong, also if the file cannot be read.
+/// Returns a [`ZoneParseError`] with all errors if the file is invalid or cannot be read.
 pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
     let name = path.display().to_string();
     let bytes = read_file_bounded(path, &Arc::from(name.as_str()), zone_file_bytes_max()).map_err(
@@ -138,11 +140,11 @@ pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
     zone::parse(&name, &bytes, origin.as_ref(), &mut DiskIncludes)
 }
 
-/// The zone files of a folder, in the order of their names.
+/// The zone files in a directory, sorted by name.
 #[derive(Default)]
 struct ZoneFileListing {
     zones: Vec<PathBuf>,
-    /// Files that hold a zone under a name that says nothing of it.
+    /// Files that appear to contain a zone but are not named like zone files.
     misnamed: Vec<PathBuf>,
 }
 
@@ -171,7 +173,8 @@ fn list_zone_files(dir: &Path) -> Result<ZoneFileListing, ConfigError> {
     Ok(found)
 }
 
-/// The zone that the name of a zone file speaks of: `example.com.zone`, `db.example.com` as on Debian, `example.com.db`.
+/// Extracts the zone name from `example.com.zone`, `db.example.com` (Debian style) or
+/// `example.com.db`.
 fn zone_from_file_name(file: &str) -> Option<&str> {
     file.strip_suffix(".zone").or_else(|| {
         let zone = file.strip_prefix("db.").or_else(|| file.strip_suffix(".db"))?;
@@ -179,13 +182,14 @@ fn zone_from_file_name(file: &str) -> Option<&str> {
     })
 }
 
-/// The same, where it can be an origin: `db.192` is about `168.192.in-addr.arpa` or another zone, which its `$ORIGIN` says.
+/// Derives the default origin from a file name. Numeric names such as `db.192` yield `None`,
+/// because only `$ORIGIN` identifies their zone.
 fn origin_from_file_name(file: &str) -> Option<&str> {
     let is_number = |zone: &str| zone.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     file.strip_suffix(".zone").or_else(|| zone_from_file_name(file).filter(|zone| !is_number(zone)))
 }
 
-/// Whether a file has an SOA record near its beginning.
+/// Returns whether the word `SOA` occurs near the start of the file.
 fn has_soa_near_start(path: &Path) -> bool {
     let mut start = Vec::new();
     let is_read = path.is_file()
@@ -196,13 +200,13 @@ fn has_soa_near_start(path: &Path) -> bool {
     is_read && words.any(|word| word.eq_ignore_ascii_case(b"SOA"))
 }
 
-/// Files of the disk, those with relative paths beside the file that includes them.
+/// Resolves `$INCLUDE` from disk. Relative paths are relative to the including file.
 struct DiskIncludes;
 
 impl IncludeResolver for DiskIncludes {
     fn read(&mut self, path: &str, from: &str) -> Result<IncludedFile, String> {
         let path = Path::new(from).parent().unwrap_or(Path::new("")).join(path);
-        // Without `.` parts, so that one file has one name.
+        // Remove `.` components, so that the same file always gets the same name.
         let path: PathBuf = path.components().collect();
         let name = path.display().to_string();
         match read_file_bounded(&path, &Arc::from(name.as_str()), zone_file_bytes_max()) {
@@ -212,12 +216,13 @@ impl IncludeResolver for DiskIncludes {
     }
 }
 
-/// Largest file: the room that a zone has in all.
+/// Returns the size limit of a zone file, which equals the size limit of a whole zone.
 fn zone_file_bytes_max() -> u64 {
     u64::try_from(ZONE_BYTES_MAX).unwrap_or(u64::MAX)
 }
 
-/// How files end that editors, packages and name servers leave beside zone files, and those that zones include.
+/// Suffixes of include files, and of files that editors, package managers and name servers leave
+/// next to zone files.
 const IGNORED_SUFFIXES: [&str; 14] = [
     "~",
     ".bak",
@@ -235,5 +240,5 @@ const IGNORED_SUFFIXES: [&str; 14] = [
     ".rpmsave",
 ];
 
-/// Where an SOA record is looked for: comments may stand before it.
+/// How much of a file to search for an SOA record, allowing for leading comments.
 const SNIFFED_BYTES: u64 = 16 * 1024;

@@ -1,4 +1,4 @@
-//! Canonical Value → the first settings of the autopilot.
+//! Reads the `autopilot` block, which holds a new cluster's initial autopilot settings.
 
 use lictor_base::model::autopilot::AutopilotConfig;
 
@@ -6,7 +6,6 @@ use crate::build::set_if_some;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// Reads `autopilot`.
 pub(crate) fn read_autopilot(diagnostics: &mut Diagnostics, root: &ConfigValue) -> AutopilotConfig {
     let mut autopilot = AutopilotConfig::default();
     let Some(section) = root.get("autopilot") else { return autopilot };

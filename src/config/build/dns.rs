@@ -1,4 +1,4 @@
-//! Canonical Value → the settings of DNS answers.
+//! Reads the DNS settings: `dns_config`, `domain` and `alt_domain`.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// Reads `dns_config`.
+/// Reads the `dns_config` block.
 pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> DnsSettings {
     let mut dns = DnsSettings::default();
     let Some(configured) = root.get("dns_config") else { return dns };
@@ -68,7 +68,8 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
             );
             report_at_key(diagnostics, configured, "udp_answer_limit", &text);
         }
-        // Consul never sends more than 8; a limit of 0, where it sends none at all, helps nobody.
+        // Consul never sends more than 8 records. It sends none for a limit of 0, which is useless,
+        // so treat 0 as 8.
         dns.udp_answer_limit = match u8::try_from(limit.clamp(0, 8)) {
             Ok(0) | Err(_) => 8,
             Ok(limit) => limit,
@@ -88,7 +89,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     }
     if let Some(soa) = configured.get("soa") {
         let mut timer = |key: &str, field: &mut u32| {
-            // RFC 2181 §8: the top bit of a time stays zero.
+            // RFC 2181 §8: the most significant bit must be zero.
             let number = read::get_integer_in_range(diagnostics, soa, key, 0..=i64::from(i32::MAX));
             set_if_some(field, number.and_then(|number| u32::try_from(number).ok()));
         };
@@ -100,7 +101,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     dns
 }
 
-/// Reads who may ask.
+/// Reads `allow_clients` and `deny_clients`.
 pub(crate) fn read_client_access(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -116,7 +117,7 @@ fn read_networks(diagnostics: &mut Diagnostics, configured: &ConfigValue, key: &
     let mut networks = Vec::new();
     for item in read::get_list(configured, key) {
         let text = read::to_owned_string(item).unwrap_or_default();
-        // One address is the network of itself.
+        // A bare IP address is treated as a single-host network.
         match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
             Ok(network) if networks.len() < ADDRESSES_MAX => networks.push(network),
             Ok(_) => {
@@ -159,7 +160,8 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
     let is_label_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_label_byte);
-    // RFC 1035 §2.3.4: 255 octets on the wire, two more than as text; some must be left for our names.
+    // RFC 1035 §2.3.4 limits a name to 255 octets on the wire (253 as text). Leave space for the
+    // labels that lictor prepends.
     if bare.len() <= DOMAIN_BYTES_MAX && bare.split('.').all(is_label) {
         return Some(bare);
     }
@@ -167,7 +169,7 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
     None
 }
 
-/// Reads a map by the names of services; `value_of` is given the map and a key of it.
+/// Reads a map keyed by service name. `read_value` is called with the map and each key.
 fn read_per_service<T: Copy + Default>(
     configured: &ConfigValue,
     key: &str,
@@ -183,11 +185,11 @@ fn read_per_service<T: Copy + Default>(
     values
 }
 
-/// A duration in whole seconds, as DNS has them.
+/// Reads a duration as a TTL, truncated to whole seconds.
 fn read_ttl(diagnostics: &mut Diagnostics, object: &ConfigValue, key: &str) -> Option<Ttl> {
     let text = read::as_str(object.get(key)?)?;
     match parse_duration(text) {
-        // RFC 2181 §8: at most 2^31 - 1.
+        // RFC 2181 §8: a TTL is at most 2^31 - 1.
         Ok(duration) if duration.as_secs() <= u64::from(i32::MAX.unsigned_abs()) => {
             u32::try_from(duration.as_secs()).ok().map(Ttl)
         }

@@ -1,4 +1,4 @@
-//! Canonical Value → the settings of forwarding.
+//! Reads the settings for forwarding DNS queries to recursors.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::network::render_or_report;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// Reads `recursor`, `recursors` and what `dns_config` says of them.
+/// Reads `recursor`, `recursors` and the recursor options in `dns_config`.
 pub(crate) fn read_forward_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -49,8 +49,9 @@ pub(crate) fn read_forward_config(
     forward
 }
 
-/// Notes recursors that are where DNS of this agent is told to listen. The port may be any and addresses may
-/// come and go, so the rest is found out once it listens.
+/// Rejects recursors that point at this agent's own DNS listener.
+///
+/// The port may be ephemeral and addresses may change, so other loops are detected after binding.
 pub(crate) fn reject_recursor_loops(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -76,7 +77,7 @@ pub(crate) fn reject_recursor_loops(
     }
 }
 
-/// The recursors of both keys, each once.
+/// Reads `recursor` and `recursors`, removing duplicates.
 fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recursor> {
     let mut found = Vec::new();
     let single = root.get("recursor").into_iter();
@@ -85,7 +86,7 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
         let Some(text) = render_or_report(diagnostics, &item.location, "recursors", text) else {
             continue;
         };
-        // Consul takes several in one text.
+        // Consul accepts several space-separated recursors in one string.
         for word in text.split_whitespace() {
             match parse_recursor(word) {
                 Ok(recursor) if !found.contains(&recursor) => found.push(recursor),
@@ -112,7 +113,7 @@ fn parse_recursor(text: &str) -> Result<Recursor, String> {
     if text.eq_ignore_ascii_case(SYSTEM_RECURSOR) {
         return Ok(Recursor::System);
     }
-    // `[::1]` without a port is what people write who have just taken the port away.
+    // Accept `[::1]`, which is what remains when a user deletes the port.
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = match (text.parse::<SocketAddr>(), bare.parse::<IpAddr>()) {
         (Ok(address), _) => address,
@@ -125,13 +126,13 @@ fn parse_recursor(text: &str) -> Result<Recursor, String> {
     Ok(Recursor::Address(address))
 }
 
-/// A recursor by the name of its host.
+/// Parses a recursor given as `host` or `host:port`.
 fn parse_recursor_host(text: &str) -> Result<Recursor, String> {
     let (host, port) = match text.split_once(':') {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
         None => (text, Some(DNS_PORT)),
     };
-    // `1.1.1` is a slip, though the C library would take it for an address.
+    // Reject `1.1.1` as a typo, although libc would accept it as an address.
     let last = host.strip_suffix('.').unwrap_or(host).rsplit('.').next().unwrap_or_default();
     let is_number = last.bytes().all(|byte| byte.is_ascii_digit());
     match port {

@@ -1,4 +1,4 @@
-//! Canonical Value → Config: what each key means, and what keys mean together.
+//! Builds a `Config` from the merged document and validates combinations of keys.
 
 mod dns;
 
@@ -34,7 +34,7 @@ use crate::value::ConfigValue;
 use crate::watch;
 use crate::web_ui;
 
-/// Reads a merged document. What is wrong is noted.
+/// Builds the configuration from the merged document, reporting errors to `diagnostics`.
 pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &ConfigValue) -> Config {
     let mut config = Config { settings: Settings::read(Some(root)), ..Config::new(dev) };
     read_identity(diagnostics, root, &mut config);
@@ -116,7 +116,7 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
 
 fn read_datacenter(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     let Some(configured) = root.get("datacenter").and_then(read::to_owned_string) else { return };
-    // Consul folds it, and refuses what no DNS name could carry.
+    // Consul lowercases the datacenter and rejects names that are not valid in DNS.
     let folded = configured.to_lowercase();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     match Datacenter::new(&folded) {
@@ -134,7 +134,7 @@ fn read_datacenter(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &m
 fn read_process_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     config.data_dir = read_path(root, "data_dir");
     log::read_log_settings(diagnostics, root, &mut config.log);
-    // Servers stay members when they are stopped, for they come back; Consul's defaults.
+    // Consul's defaults: a stopped server remains a member, because it is expected to return.
     config.leave_on_terminate = !config.server;
     config.skip_leave_on_interrupt = config.server;
     set_if_some(&mut config.leave_on_terminate, read::get_bool(root, "leave_on_terminate"));
@@ -204,7 +204,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
         report_duplicate(diagnostics, &kind, previous.as_ref(), &item.location);
         for check in &definition.checks {
             let previous = check_locations.insert(check.id.clone(), item.location.clone());
-            // Twice in one service was noted already.
+            // `read_service` has already reported duplicates within a single service.
             let previous = previous.filter(|location| *location != item.location);
             report_duplicate(
                 diagnostics,
@@ -232,7 +232,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
         if let Some(id) = &definition.service_id
             && !service_locations.contains_key(id.folded())
         {
-            // It may have been registered over HTTP, and be kept.
+            // Only a warning: the service may have been registered over HTTP and persisted.
             let text =
                 format!("check `{}` is about service `{id}`, which no file defines", definition.id);
             diagnostics.warn(read::key_location(item, "service_id"), text);
@@ -242,7 +242,8 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
     attach_checks_to_services(&mut config.services, &mut config.checks);
 }
 
-/// Notes a check that runs a program where none may run. The file alone is right: a flag of the agent may allow it.
+/// Records a script check that is defined while scripts are disabled. The file is still valid,
+/// since an agent flag may enable them.
 fn check_script_allowed(
     diagnostics: &mut Diagnostics,
     config: &Config,
@@ -264,7 +265,7 @@ fn check_script_allowed(
     diagnostics.disabled_checks.push(ConfigError::at(location, text).with_hint(hint));
 }
 
-/// Notes an id that was stated before.
+/// Reports a duplicate definition if `previous` is `Some`.
 fn report_duplicate(
     diagnostics: &mut Diagnostics,
     kind: &str,
@@ -278,7 +279,8 @@ fn report_duplicate(
     }
 }
 
-/// Moves the checks that name a service to it, so that a service and its checks come and go together.
+/// Moves each check with a `service_id` into its service, so that both are registered and removed
+/// together.
 fn attach_checks_to_services(
     services: &mut [ServiceDefinition],
     checks: &mut Vec<CheckDefinition>,
@@ -298,7 +300,7 @@ fn attach_checks_to_services(
     *checks = rest;
 }
 
-/// What keys mean together; the texts are Consul's.
+/// Validates settings that depend on each other. Error messages follow Consul's.
 fn validate_combinations(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     read_cluster_settings(diagnostics, root, config);
     if config.max_query_time < config.default_query_time {
@@ -308,7 +310,7 @@ fn validate_combinations(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     }
     if config.dev {
         config.bootstrap = config.server;
-        // Whatever a file says: `-dev` keeps nothing on disk.
+        // `-dev` persists nothing, even if a file sets `data_dir`.
         config.data_dir = None;
         if config.settings.import_dir.is_some() {
             diagnostics.warn(
@@ -319,7 +321,7 @@ fn validate_combinations(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     }
 }
 
-/// What a cluster begins with.
+/// Reads and validates the bootstrap, Raft timing and join settings.
 fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     let expect = config.bootstrap_expect;
     if config.data_dir.is_none() && !config.dev {
@@ -352,14 +354,15 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
         );
     }
     if expect == 1 {
-        // Waiting for one server is not waiting.
+        // `bootstrap_expect = 1` is equivalent to `bootstrap`: there are no other servers to wait
+        // for.
         config.bootstrap = true;
     }
     if let Some(performance) = root.get("performance")
         && let Some(configured) = read::get_integer(performance, "raft_multiplier")
     {
         let used = configured.clamp(1, RAFT_MULTIPLIER_MAX);
-        // 0 asks for the default.
+        // 0 selects the default, so it needs no warning.
         if !(0..=RAFT_MULTIPLIER_MAX).contains(&configured) {
             let text = format!(
                 "`raft_multiplier` is {configured}, taken for {used}: it goes from 1 to {RAFT_MULTIPLIER_MAX}"
@@ -378,7 +381,7 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     }
 }
 
-/// A fault at a key, or of all sources together where nobody states the key.
+/// Creates an error at the location of `key`, or without a location if the key is unset.
 fn error_at_key(root: &ConfigValue, key: &str, text: &str) -> ConfigError {
     root.get(key).map_or_else(
         || ConfigError::without_location(text),
@@ -386,7 +389,7 @@ fn error_at_key(root: &ConfigValue, key: &str, text: &str) -> ConfigError {
     )
 }
 
-/// Notes a fault at a key.
+/// Reports an error at the location of `key`.
 pub(crate) fn report_at_key(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
@@ -396,7 +399,7 @@ pub(crate) fn report_at_key(
     diagnostics.report(ConfigError::at(read::key_location(object, key), text), "");
 }
 
-/// Replaces a default by what is stated.
+/// Overwrites `field` if a value is configured.
 pub(crate) fn set_if_some<T>(field: &mut T, configured: Option<T>) {
     if let Some(configured) = configured {
         *field = configured;
@@ -420,7 +423,7 @@ fn read_positive_duration(
     Some(duration)
 }
 
-/// Characters of a UUID with its hyphens.
+/// Length of a hyphenated UUID.
 const UUID_CHARS: usize = 36;
 
 /// The largest `raft_multiplier`, as in Consul.

@@ -1,6 +1,7 @@
-//! One row for each key of a configuration → its check, its field, its default, its reload and its line in the manual.
+//! Derives each configuration key's schema entry, field, default, reload behavior and manual entry
+//! from a single table row.
 
-/// Makes [`ROWS`] and [`Settings`] of the list in [`rows`].
+/// Generates [`ROWS`] and [`Settings`] from the table in [`rows`].
 macro_rules! settings {
     ($($section:literal {$(
         $(#[doc = $description:literal])+
@@ -16,7 +17,7 @@ macro_rules! settings {
             description: concat!($($description),+),
         },)+)+];
 
-        /// The values of the keys that mean the same whatever other keys say.
+        /// The values of the configuration keys that do not depend on other keys.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Settings {$($($(
             #[doc = concat!("The key `", $key, "`.")]
@@ -24,17 +25,17 @@ macro_rules! settings {
         )?)+)+}
 
         impl Settings {
-            /// Reads a merged document; without one, each key has its default.
+            /// Reads the settings from the merged document. `None` yields the defaults.
             pub(crate) fn read(root: Option<&ConfigValue>) -> Self {
                 Self {$($($($field: read_setting(root, $key, $default),)?)+)+}
             }
 
-            /// The values under their names in `/v1/agent/self`.
+            /// Serializes the settings with their field names in `/v1/agent/self`.
             pub(crate) fn to_json(&self) -> serde_json::Value {
                 [$($($(($debug_name, self.$field.to_json()),)?)+)+].into_iter().collect()
             }
 
-            /// Copies the values that a reload applies.
+            /// Copies the settings that can change on reload from `source`.
             pub fn copy_reloadable(&mut self, source: &Self) {
                 $($($(if AppliesOn::$applies_on == AppliesOn::Reload {
                     self.$field.clone_from(&source.$field);
@@ -56,38 +57,39 @@ pub use self::rows::Settings;
 use crate::schema::SchemaType;
 use crate::value::{ConfigValue, ValueKind};
 
-/// A key that has an effect.
+/// Describes one supported configuration key.
 #[cfg_attr(not(test), expect(dead_code, reason = "a test writes the manual's tables of the rest"))]
 pub(crate) struct SettingRow {
-    /// The heading that it stands under in the manual.
+    /// The manual section that lists the key.
     pub(crate) section: &'static str,
-    /// With dots between it and the objects that hold it: `ports.dns`.
+    /// The dotted path, such as `ports.dns`.
     pub(crate) key: &'static str,
     pub(crate) value_type: SchemaType,
-    /// As the manual shows it. For a field of [`Settings`] it is a value, perhaps in backticks, or `none`.
+    /// The default as printed in the manual. For a [`Settings`] field it is also parsed, so it must
+    /// be `none` or a value, optionally in backticks.
     pub(crate) default: &'static str,
     pub(crate) applies_on: AppliesOn,
     pub(crate) description: &'static str,
 }
 
-/// From when on a changed value counts.
+/// When a change to a setting takes effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AppliesOn {
     Restart,
     Reload,
-    /// From a reload for TLS, and from a restart for everything else.
+    /// On reload for TLS, and on restart for everything else.
     TlsReload,
 }
 
-/// The type of a field of [`Settings`].
+/// A type that can be used for a [`Settings`] field.
 trait SettingValue {
-    /// Reads a text that the schema has checked; an empty one stands for no value.
+    /// Parses a string that the schema has already validated. An empty string means unset.
     fn from_text(text: &str) -> Self;
 
     fn to_json(&self) -> serde_json::Value;
 }
 
-/// What a document states under a dotted key, or else the default.
+/// Returns the value at the dotted path `key`, or the parsed `default` if it is unset.
 fn read_setting<T: SettingValue>(root: Option<&ConfigValue>, key: &str, default: &str) -> T {
     let configured = root.and_then(|root| key.split('.').try_fold(root, ConfigValue::get));
     match configured.map(|value| &value.kind) {

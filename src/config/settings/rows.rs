@@ -1,10 +1,13 @@
-//! The keys of a configuration that have an effect, by the sections of the manual's page `configuration`.
+//! Lists the supported configuration keys, grouped by the sections of the manual's `configuration`
+//! page.
 //!
 //! ```text
-//! /// what it does
-//! "key": type, "default", when a change counts => field of `Settings`: its type, "name in /v1/agent/self";
+//! /// description
+//! "key": type, "default", Restart or Reload => `Settings` field: type, "name in /v1/agent/self";
 //! ```
-//! A row ends before `=>` if `build` reads the key, because it has rules of its own or depends on other keys.
+//!
+//! The part from `=>` on is omitted if `build` reads the key, because it needs its own validation
+//! or depends on other keys.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,90 +28,93 @@ settings! {
         "node_name": Text, "the host's name", Restart;
         /// UUID of this node
         "node_id": Text, "random, kept in `data_dir`", Restart;
-        /// metadata of this node, which clients can select by
+        /// node metadata that clients can filter on
         "node_meta": Map, "none", Restart;
         /// run as a server: vote in Raft and store the catalog
         "server": Bool, "`false`", Restart;
-        /// begin a cluster alone; the same as `bootstrap_expect = 1`
+        /// bootstrap a cluster with only this server; equivalent to `bootstrap_expect = 1`
         "bootstrap": Bool, "`false`", Restart;
-        /// number of servers to wait for before a cluster begins
+        /// number of servers to wait for before bootstrapping a cluster
         "bootstrap_expect": Integer, "0", Restart;
-        /// time that new servers wait for [an earlier cluster](clusters.md#start-over) to return
+        /// how long new servers wait for [a previous cluster](clusters.md#start-over) to return
         "bootstrap_wait": Duration, "`15m`", Restart => bootstrap_wait: Duration, "BootstrapWait";
-        /// folder for the state
+        /// directory for persistent state
         "data_dir": Text, "required, except with `-dev`", Restart;
-        /// data dir of the Consul agent that this one [takes over from](moving.md), while `data_dir` is new
+        /// data directory of a Consul agent to [migrate from](moving.md); read only while
+        /// `data_dir` is new
         "import_dir": Text, "none", Restart => import_dir: Option<PathBuf>, "ImportDir";
-        /// agents to join at the start, as `host` or `host:port`; without any of them it fails
+        /// agents to join at startup, as `host` or `host:port`; startup fails if none responds
         "start_join": Texts, "none", Restart;
-        /// agents to join as soon as one answers, and whenever no other server is left
+        /// agents to join, retrying until one responds; also used whenever no other server is left
         "retry_join": Texts, "none", Restart;
-        /// longest time between two tries of `retry_join`; 4 s if it is longer
+        /// maximum delay between `retry_join` attempts, capped at 4 s
         "retry_interval": Duration, "`30s`", Restart;
-        /// after so many times `retry_interval`, the agent gives up and stops
+        /// exit if the agent has not joined after this many `retry_interval` periods
         "retry_max": Integer, "0: no limit", Restart;
-        /// join the agents of before again after a leave
+        /// rejoin the previous cluster when restarted after a leave
         "rejoin_after_leave": Bool, "`false`", Restart;
-        /// time until a failed agent is forgotten
+        /// how long a failed agent stays in the member list
         "reconnect_timeout": Duration, "`72h`", Restart;
-        /// the same as `retry_join_wan`: no start waits for another datacenter
+        /// equivalent to `retry_join_wan`; startup never waits for another datacenter
         "start_join_wan": Texts, "none", Restart;
-        /// servers of other datacenters to join as soon as one answers
+        /// servers of other datacenters to join, retrying until one responds
         "retry_join_wan": Texts, "none", Restart;
-        /// longest time between two tries to join them; 4 s if it is longer
+        /// maximum delay between `retry_join_wan` attempts, capped at 4 s
         "retry_interval_wan": Duration, "`30s`", Restart;
-        /// after so many times `retry_interval_wan`, the server goes on without them
+        /// continue without the other datacenters after this many `retry_interval_wan` periods
         "retry_max_wan": Integer, "0: no limit", Restart;
-        /// time until a failed server of another datacenter is forgotten
+        /// how long a failed server of another datacenter stays in the member list
         "reconnect_timeout_wan": Duration, "`72h`", Restart;
-        /// copy the catalog and answer, without a vote
+        /// replicate the catalog and serve requests without voting in Raft
         "read_replica": Bool, "`false`", Restart;
-        /// the same, as before Consul 1.9
+        /// name of `read_replica` before Consul 1.9
         "non_voting_server": Bool, "`false`", Restart;
-        /// how many times as long a server waits for the leader's heartbeat before it asks for an election, from 1 to
-        /// 10; slow networks and disks are waited for in any case
+        /// multiplier, from 1 to 10, for the heartbeat timeout that triggers an election; slow
+        /// networks and disks are tolerated at any value
         "performance.raft_multiplier": Integer, "1", Restart;
-        /// how long writes and reads wait while there is no leader, and at other agents from when the last server was
-        /// lost
+        /// how long reads and writes wait for a leader; client agents measure it from the loss of
+        /// their last server
         "performance.rpc_hold_timeout": Duration, "`7s`", Restart => leader_hold: Duration, "RPCHoldTimeout";
         /// leave the cluster on SIGTERM
         "leave_on_terminate": Bool, "`false` on servers", Reload;
-        /// end on SIGINT without leaving
+        /// exit on SIGINT without leaving the cluster
         "skip_leave_on_interrupt": Bool, "`true` on servers", Reload;
-        /// tell nobody where this agent is in the network
+        /// do not publish this agent's network coordinates
         "disable_coordinates": Bool, "`false`", Restart => disable_coordinates: bool, "DisableCoordinates";
-        /// `false` lets others [run programs here](commands.md#run-programs-on-many-nodes)
+        /// `false` allows [remote execution](commands.md#run-programs-on-many-nodes) on this node
         "disable_remote_exec": Bool, "`true`", Restart => disable_remote_exec: bool, "DisableRemoteExec";
-        /// tell clients the `wan` addresses of nodes and services in other datacenters
+        /// return the `wan` addresses of nodes and services in other datacenters
         "translate_wan_addrs": Bool, "`false`", Restart => translate_wan_addrs: bool, "TranslateWANAddrs";
-        /// leave TLS, ACLs and the encryption of gossip off, whatever else is stated
+        /// disable TLS, ACLs and gossip encryption, even if they are configured
         "run_without_protection": Bool, "`false`", TlsReload;
     }
 
     "Addresses and ports" {
-        /// addresses where DNS and HTTP listen
+        /// addresses that DNS and HTTP listen on
         "client_addr": Text, "`127.0.0.1`", Restart;
-        /// addresses where DNS listens
+        /// addresses that DNS listens on
         "addresses.dns": Text, "`client_addr`", Restart;
-        /// addresses where HTTP listens; unix sockets too, as in `127.0.0.1 unix:///run/lictor/api.sock`
+        /// addresses or unix sockets that HTTP listens on, as in
+        /// `127.0.0.1 unix:///run/lictor/api.sock`
         "addresses.http": Text, "`client_addr`", Restart;
-        /// `0.0.0.0` and `[::]` each accept both IPv4 and IPv6, on every listener; with `false`, only their own family
+        /// let every listener on `0.0.0.0` or `[::]` accept both IPv4 and IPv6; with `false`, each
+        /// accepts only its own family
         "dual_stack": Bool, "`true`", Restart => dual_stack: bool, "DualStack";
-        /// DNS, over UDP and TCP
+        /// DNS port (UDP and TCP)
         "ports.dns": Integer, "8600", Restart;
-        /// HTTP API
+        /// HTTP API port
         "ports.http": Integer, "8500", Restart;
-        /// calls between servers
+        /// server RPC port
         "ports.server": Integer, "8300", Restart;
-        /// gossip between the agents of the datacenter, over UDP and TCP
+        /// port for gossip within the datacenter (UDP and TCP)
         "ports.serf_lan": Integer, "8301", Restart;
         /// networks from which agents may join
         "serf_lan_allowed_cidrs": Texts, "all", Restart;
         /// networks from which servers of other datacenters may join
         "serf_wan_allowed_cidrs": Texts, "all", Restart;
-        /// gossip between the servers of all datacenters, over UDP and TCP
+        /// port for gossip between the servers of all datacenters (UDP and TCP)
         "ports.serf_wan": Integer, "8302", Restart;
-        /// address where servers of other datacenters reach this one
+        /// bind address for traffic from the servers of other datacenters
         "serf_wan": Text, "`bind_addr`", Restart;
         /// owner of the unix sockets
         "unix_sockets.user": Text, "the agent's", Restart;
@@ -116,341 +122,352 @@ settings! {
         "unix_sockets.group": Text, "the agent's", Restart;
         /// permissions of the unix sockets, as in `0660`
         "unix_sockets.mode": Text, "by the umask", Restart;
-        /// address for traffic between agents
+        /// bind address for traffic between agents
         "bind_addr": Text, "`0.0.0.0`", Restart;
-        /// address that others use for this node
+        /// address that other agents use to reach this node
         "advertise_addr": Text, "`bind_addr`, or a private address", Restart;
-        /// the same, for IPv4 only
+        /// advertised IPv4 address of this node
         "advertise_addr_ipv4": Text, "none", Restart;
-        /// the same, for IPv6 only
+        /// advertised IPv6 address of this node
         "advertise_addr_ipv6": Text, "none", Restart;
-        /// address that other datacenters use for this node
+        /// address that other datacenters use to reach this node
         "advertise_addr_wan": Text, "`advertise_addr`", Restart;
-        /// the same, for IPv4 only
+        /// IPv4 address advertised to other datacenters
         "advertise_addr_wan_ipv4": Text, "none", Restart;
-        /// the same, for IPv6 only
+        /// IPv6 address advertised to other datacenters
         "advertise_addr_wan_ipv6": Text, "none", Restart;
-        /// more addresses of this node, by name of the network
+        /// additional addresses of this node, by network name
         "tagged_addresses": Map, "`lan` and `wan`", Restart;
     }
 
     "DNS" {
-        /// domain that DNS answers for
+        /// domain under which DNS serves the catalog
         "domain": Text, "`consul`", Reload;
-        /// a second domain
+        /// second domain under which DNS serves the catalog
         "alt_domain": Text, "none", Reload;
-        /// folder of zone files
+        /// directory of zone files
         "zones_dir": Text, "none", Reload => zones_dir: Option<PathBuf>, "ZonesDir";
-        /// keys by name, with the zones that they may [transfer and update](zones.md)
+        /// TSIG keys by name, with the zones that each may [transfer and update](zones.md)
         "dns_keys": MapOfObjects(&DNS_KEY_SCHEMA), "none", Reload;
-        /// secondaries without a key by address, with the zones that they may transfer
+        /// secondaries that use no key, by address, with the zones that each may transfer
         "dns_secondaries": MapOfObjects(&SECONDARY_SCHEMA), "none", Reload;
-        /// zones that take updates, by name
+        /// zones that accept dynamic updates, by name
         "dns_zones": MapOfObjects(&ZONE_SCHEMA), "none", Reload;
-        /// DNS servers for all other names, by address or host name; `system` stands for those of `/etc/resolv.conf`
+        /// upstream DNS servers for all other names, by address or host name; `system` means those
+        /// in `/etc/resolv.conf`
         "recursors": Texts, "none", Reload;
-        /// one such server
+        /// a single upstream DNS server, added to `recursors`
         "recursor": Text, "none", Reload;
-        /// which recursor is asked first: the first one, or `random`
+        /// order in which recursors are tried: `sequential` or `random`
         "dns_config.recursor_strategy": Text, "`sequential`", Reload;
-        /// time until the next recursor is asked
+        /// how long to wait for a recursor before trying the next
         "dns_config.recursor_timeout": Duration, "`2s`", Reload;
         /// TTL of node answers
         "dns_config.node_ttl": Duration, "`0s`", Reload;
-        /// TTL of service answers by name; `web*` stands for all that begin so, `*` for all
+        /// TTL of service answers, by service name; `web*` matches a prefix and `*` matches all
+        /// services
         "dns_config.service_ttl": Map, "`0s`", Reload;
-        /// so many addresses of a service are [drawn by weight](deploys.md#weights), up to 64; names as in `service_ttl`
+        /// number of addresses per answer to [select by weight](deploys.md#weights), up to 64;
+        /// keyed like `service_ttl`
         "dns_config.answers": MapOfIntegers, "0: all", Reload;
-        /// seconds for which resolvers may keep a negative answer
+        /// how long resolvers may cache a negative answer, in seconds
         "dns_config.soa.min_ttl": Integer, "0", Reload;
-        /// SOA timer, in seconds
+        /// SOA refresh interval, in seconds
         "dns_config.soa.refresh": Integer, "3600", Reload;
-        /// SOA timer, in seconds
+        /// SOA retry interval, in seconds
         "dns_config.soa.retry": Integer, "600", Reload;
-        /// SOA timer, in seconds
+        /// SOA expiry time, in seconds
         "dns_config.soa.expire": Integer, "86400", Reload;
-        /// leave out instances with a warning too
+        /// also exclude instances whose status is warning
         "dns_config.only_passing": Bool, "`false`", Reload;
-        /// records of a service in an answer over UDP without EDNS
+        /// maximum number of service records in a UDP answer without EDNS
         "dns_config.udp_answer_limit": Integer, "3", Reload;
-        /// addresses in an answer
+        /// maximum number of addresses in an answer
         "dns_config.a_record_limit": Integer, "0: no limit", Reload;
-        /// largest answer over UDP, in bytes
+        /// maximum size of a UDP answer, in bytes
         "dns_config.max_udp_size": Integer, "65507", Reload;
-        /// when the flag TC is set: `false` never, `true` also beyond `udp_answer_limit`
+        /// when to set the TC flag: `false` never sets it, and `true` also sets it when
+        /// `udp_answer_limit` is exceeded
         "dns_config.enable_truncate": Bool, "for lack of room", Reload;
-        /// write names in full
+        /// disable DNS name compression
         "dns_config.disable_compression": Bool, "`false`", Reload;
-        /// add metadata of nodes as TXT records
+        /// include node metadata as TXT records
         "dns_config.enable_additional_node_meta_txt": Bool, "`true`", Reload;
-        /// tell clients the version and the node (`version.bind`, `id.server`, NSID)
+        /// report the version and node name to clients (`version.bind`, `id.server`, NSID)
         "dns_config.enable_identity": Bool, "`true`", Reload;
-        /// list services and instances, for [DNS-SD](dns-names.md#browsing)
+        /// list services and instances for [DNS-SD](dns-names.md#browsing)
         "dns_config.enable_browsing": Bool, "`true`", Reload;
-        /// keys of the metadata of services that DNS-SD shows; `*` stands for all
+        /// service metadata keys to publish through DNS-SD; `*` means all
         "dns_config.browsing_meta": Texts, "none", Reload;
-        /// instances up to which a client agent [prefetches](dns-names.md#client-agents) all services; 0 for never
+        /// a client agent [prefetches](dns-names.md#client-agents) all services if there are at
+        /// most this many instances; 0 disables prefetching
         "dns_config.prefetch_limit": Integer, "10000", Reload;
-        /// networks that may ask
+        /// networks allowed to query DNS
         "dns_config.allow_clients": Texts, "everybody", Reload;
-        /// networks that may not ask; the longest prefix decides
+        /// networks not allowed to query DNS; the longest matching prefix wins
         "dns_config.deny_clients": Texts, "nobody", Reload;
-        /// answer from a catalog that is older than 5 s
+        /// allow answers from a catalog that is more than 5 s out of date
         "dns_config.allow_stale": Bool, "`true`", Reload;
-        /// how old the catalog may be
+        /// maximum staleness of the catalog used for answers
         "dns_config.max_stale": Duration, "`87600h`", Reload;
     }
 
     "HTTP" {
-        /// beginnings of paths that get 403
+        /// path prefixes to reject with status 403
         "http_config.block_endpoints": Texts, "none", Reload;
-        /// networks that may write
+        /// networks allowed to send write requests
         "http_config.allow_write_http_from": Texts, "everybody", Reload;
-        /// headers of every answer
+        /// headers added to every response
         "http_config.response_headers": Map, "none", Reload;
-        /// the same, as before Consul 1.0
+        /// name of `http_config.response_headers` before Consul 1.0
         "http_api_response_headers": Map, "none", Reload;
-        /// obey the parameter `cached`
+        /// honor the `cached` query parameter
         "http_config.use_cache": Bool, "`true`", Reload;
-        /// largest request line with headers
+        /// maximum size of the request line and headers, in bytes
         "http_config.max_header_bytes": Integer, "65536", Restart;
         /// accept control characters in paths
         "disable_http_unprintable_char_filter": Bool, "`false`", Reload;
-        /// wait of a blocking query that names none
+        /// wait time of a blocking query that does not specify one
         "default_query_time": Duration, "`5m`", Restart;
-        /// longest wait of a blocking query
+        /// maximum wait time of a blocking query
         "max_query_time": Duration, "`10m`", Restart;
-        /// age up to which reads of the catalog need no leader
+        /// maximum staleness at which catalog reads are served without the leader
         "discovery_max_stale": Duration, "`0s`", Restart => discovery_max_stale: Duration, "DiscoveryMaxStale";
-        /// connections of one client address; 0 for no limit
+        /// maximum HTTP connections per client address; 0 for no limit
         "limits.http_max_conns_per_client": Integer, "200", Reload;
-        /// connections of one agent address to the RPC port; 0 for no limit
+        /// maximum RPC connections per agent address; 0 for no limit
         "limits.rpc_max_conns_per_client": Integer, "100", Restart;
-        /// largest value of a key, in bytes
+        /// maximum size of a KV value, in bytes
         "limits.kv_max_value_size": Integer, "524288", Restart;
-        /// largest body of a transaction, in bytes
+        /// maximum size of a transaction body, in bytes
         "limits.txn_max_req_len": Integer, "524288", Restart;
-        /// shortest TTL of a session
+        /// minimum TTL of a session
         "session_ttl_min": Duration, "`10s`", Restart;
     }
 
     "Web page" {
-        /// serve [the page](page.md)
+        /// serve [the web UI](page.md)
         "ui_config.enabled": Bool, "off, except with `-dev`", Restart;
-        /// its path
+        /// URL path of the web UI
         "ui_config.content_path": Text, "`/ui/`", Restart;
-        /// folder whose files are served in its place; switches it on
+        /// directory of files to serve instead of the built-in web UI; also enables the UI
         "ui_config.dir": Text, "none", Restart;
-        /// under `service`, a [link](page.md#settings) for the page of each service
+        /// the `service` entry is a template for a [dashboard link](page.md#settings) on each
+        /// service's page
         "ui_config.dashboard_url_templates": Map, "none", Restart;
-        /// `ui_config.enabled`, as before Consul 1.9
+        /// name of `ui_config.enabled` before Consul 1.9
         "ui": Bool, "none", Restart;
-        /// `ui_config.content_path`, likewise
+        /// name of `ui_config.content_path` before Consul 1.9
         "ui_content_path": Text, "none", Restart;
-        /// `ui_config.dir`, likewise
+        /// name of `ui_config.dir` before Consul 1.9
         "ui_dir": Text, "none", Restart;
     }
 
     "Services and checks" {
-        /// services; `service` blocks add up
+        /// service definitions; `service` blocks are added to this list
         "services": Objects(&SERVICE_SCHEMA), "none", Reload;
-        /// the same
+        /// a service definition; may be repeated
         "service": Objects(&SERVICE_SCHEMA), "none", Reload;
-        /// checks of the node, or of the service that `service_id` names
+        /// check definitions, for the node or for the service given by `service_id`
         "checks": Objects(&CHECK_SCHEMA), "none", Reload;
-        /// the same
+        /// a check definition; may be repeated
         "check": Objects(&CHECK_SCHEMA), "none", Reload;
-        /// programs and URLs that [get data at each change](watches.md)
+        /// programs and URLs to [notify when data changes](watches.md)
         "watches": Objects(&WATCH_SCHEMA), "none", Reload;
-        /// let files define checks that run programs
+        /// allow script checks in configuration files
         "enable_local_script_checks": Bool, "`false`", Restart => enable_local_script_checks: bool, "EnableLocalScriptChecks";
-        /// let everybody who reaches the API define them too
+        /// allow script checks both in configuration files and from any HTTP API client
         "enable_script_checks": Bool, "`false`", Restart => enable_script_checks: bool, "EnableRemoteScriptChecks";
-        /// longest time until the catalog gets new output of a check whose status stays
+        /// maximum delay before new check output is synced to the catalog if the status is
+        /// unchanged
         "check_update_interval": Duration, "`5m`", Restart => check_update_interval: Duration, "CheckUpdateInterval";
-        /// time that a [flapping check](checks.md#checks-that-flap) must pass before it counts as passing
+        /// how long a [flapping check](checks.md#checks-that-flap) must pass before it is reported
+        /// as passing
         "check_flap_hold": Duration, "`0s`", Restart => check_flap_hold: Duration, "CheckFlapHold";
-        /// output kept of a check, in bytes
+        /// maximum stored output per check, in bytes
         "check_output_max_size": Integer, "4096", Restart;
-        /// keep no output of checks
+        /// do not store check output
         "discard_check_output": Bool, "`false`", Restart => discard_check_output: bool, "DiscardCheckOutput";
     }
 
     "Log, files and metrics" {
         /// `trace`, `debug`, `info`, `warn` or `error`
         "log_level": Text, "`info`", Reload;
-        /// write JSON lines
+        /// write the log as JSON lines
         "log_json": Bool, "`false`", Restart;
-        /// write the log to a file too; a path that ends in `/` names a folder
+        /// also write the log to this file; a path that ends in `/` is a directory
         "log_file": Text, "none", Restart;
-        /// size at which a new log file begins
+        /// size at which the log file is rotated
         "log_rotate_bytes": Integer, "no limit", Restart;
-        /// age at which a new log file begins; a file without any of these three keys is left to logrotate
+        /// age at which the log file is rotated; if none of the three rotation keys is set, a named
+        /// file is left to logrotate
         "log_rotate_duration": Duration, "`24h` with a folder", Restart;
-        /// number of old log files to keep
+        /// number of rotated log files to keep
         "log_rotate_max_files": Integer, "all", Restart;
-        /// write the log to [syslog](log.md#syslog) too
+        /// also write the log to [syslog](log.md#syslog)
         "enable_syslog": Bool, "`false`", Restart;
-        /// its facility
+        /// syslog facility
         "syslog_facility": Text, "`LOCAL0`", Restart;
-        /// file for the process id
+        /// file to write the process ID to
         "pid_file": Text, "none", Restart => pid_file: Option<PathBuf>, "PidFile";
         /// reload when a configuration file changes
         "auto_reload_config": Bool, "`false`", Restart => auto_reload: bool, "AutoReloadConfig";
-        /// beginning of the names of metrics
+        /// prefix of metric names
         "telemetry.metrics_prefix": Text, "`consul`", Restart;
-        /// leave out gauges with this machine's name
+        /// omit the gauges whose names include the hostname
         "telemetry.disable_hostname": Bool, "`false`", Restart;
-        /// `+NAME` shows and `-NAME` hides metrics whose names begin so
+        /// `+NAME` includes and `-NAME` excludes metrics with that prefix
         "telemetry.prefix_filter": Texts, "none", Restart;
-        /// show metrics that no filter names
+        /// include metrics that match no filter
         "telemetry.filter_default": Bool, "`true`", Restart;
-        // A text, since a negative duration means something here.
-        /// `0s` switches the answers for Prometheus off
+        // Typed as a string, because a negative duration is valid here.
+        /// `0s` disables Prometheus output
         "telemetry.prometheus_retention_time": Text, "on", Restart;
         /// `host:port` of a [statsd server](monitoring.md#statsd)
         "telemetry.statsd_address": Text, "none", Restart;
         /// `host:port` or `unix:///path` of a DogStatsD server
         "telemetry.dogstatsd_addr": Text, "none", Restart;
-        /// tags of all metrics there, as in `env:prod`
+        /// tags added to all DogStatsD metrics, as in `env:prod`
         "telemetry.dogstatsd_tags": Texts, "none", Restart;
-        /// `telemetry.statsd_address`, as before Consul 0.7
+        /// name of `telemetry.statsd_address` before Consul 0.7
         "statsd_addr": Text, "none", Restart;
-        /// `telemetry.dogstatsd_addr`, likewise
+        /// name of `telemetry.dogstatsd_addr` before Consul 0.7
         "dogstatsd_addr": Text, "none", Restart;
-        /// `telemetry.dogstatsd_tags`, likewise
+        /// name of `telemetry.dogstatsd_tags` before Consul 0.7
         "dogstatsd_tags": Texts, "none", Restart;
     }
 
     "Autopilot" {
-        /// remove a failed server if at least two more servers work than have failed
+        /// remove a failed server if working servers outnumber failed ones by at least two
         "autopilot.cleanup_dead_servers": Bool, "`true`", Restart;
-        /// longest silence of the leader for a healthy server
+        /// maximum time since a healthy server's last contact with the leader
         "autopilot.last_contact_threshold": Duration, "`200ms`", Restart;
-        /// log entries that a healthy server may be behind
+        /// maximum number of log entries that a healthy server may lag behind
         "autopilot.max_trailing_logs": Integer, "250", Restart;
-        /// number of servers below which none is removed
+        /// minimum number of servers to keep when removing failed ones
         "autopilot.min_quorum": Integer, "0", Restart;
-        /// time that a new server must be healthy before it votes
+        /// how long a new server must be healthy before it becomes a voter
         "autopilot.server_stabilization_time": Duration, "`10s`", Restart;
-        /// stored and shown only
+        /// stored and reported, but has no effect
         "autopilot.redundancy_zone_tag": Text, "none", Restart;
-        /// stored and shown only
+        /// stored and reported, but has no effect
         "autopilot.disable_upgrade_migration": Bool, "`false`", Restart;
-        /// stored and shown only
+        /// stored and reported, but has no effect
         "autopilot.upgrade_version_tag": Text, "none", Restart;
     }
 
     "Encrypted gossip" {
-        /// key of the gossip, the same for all agents; `lictor keygen` prints one
+        /// gossip encryption key, shared by all agents; `lictor keygen` prints one
         "encrypt": Text, "none", Restart;
-        /// accept encrypted messages only
+        /// reject unencrypted gossip
         "encrypt_verify_incoming": Bool, "`true`", Restart;
-        /// encrypt the agent's own messages
+        /// encrypt outgoing gossip
         "encrypt_verify_outgoing": Bool, "`true`", Restart;
-        /// forget at a restart what `lictor keyring` changed
+        /// do not persist changes made with `lictor keyring` across restarts
         "disable_keyring_file": Bool, "`false`", Restart;
     }
 
     "TLS" {
-        /// certificates of those who issue certificates for others
+        /// file of trusted CA certificates
         "ca_file": Text, "none", Reload;
-        /// a folder of such files
+        /// directory of trusted CA certificate files
         "ca_path": Text, "none", Reload;
         /// this agent's certificate
         "cert_file": Text, "none", Reload;
-        /// the key of `cert_file`
+        /// private key for `cert_file`
         "key_file": Text, "none", Reload;
-        /// ask all agents and HTTPS clients for a certificate
+        /// require a certificate from all agents and HTTPS clients
         "verify_incoming": Bool, "`false`", Reload;
-        /// ask agents for one
+        /// require a certificate from agents that connect over RPC
         "verify_incoming_rpc": Bool, "`false`", Reload;
-        /// ask HTTPS clients for one
+        /// require a certificate from HTTPS clients
         "verify_incoming_https": Bool, "`false`", Reload;
-        /// encrypt calls to servers, and check who issued their certificates
+        /// use TLS for RPC to servers, and verify their certificates against the CA
         "verify_outgoing": Bool, "`false`", Reload;
-        /// also ask for the name `server.DATACENTER.DOMAIN` in them
+        /// also require the name `server.DATACENTER.DOMAIN` in server certificates
         "verify_server_hostname": Bool, "`false`", Reload;
-        /// [checks](checks.md#tls) also trust the agent's CA, and present its certificate
+        /// make [checks](checks.md#tls) also trust the agent's CA and present the agent's
+        /// certificate
         "enable_agent_tls_for_checks": Bool, "`false`", Reload;
-        /// `tls12` or `tls13`
+        /// minimum TLS version: `tls12` or `tls13`
         "tls_min_version": Text, "`tls12`", Reload;
-        /// suites for TLS 1.2, with commas between; none means all that are safe
+        /// comma-separated cipher suites for TLS 1.2; if unset, all secure suites are offered
         "tls_cipher_suites": Text, "none", Reload;
-        /// port of [DNS over TLS](encrypted-dns.md), at the addresses of DNS
+        /// port for [DNS over TLS](encrypted-dns.md), on the DNS addresses
         "ports.dns_tls": Integer, "off", Restart;
-        /// port of DNS over QUIC, at the addresses of DNS
+        /// port for DNS over QUIC, on the DNS addresses
         "ports.dns_quic": Integer, "off", Restart;
-        /// answer DNS at `/dns-query` of the HTTPS port
+        /// serve DNS over HTTPS at `/dns-query` on the HTTPS port
         "dns_config.https": Bool, "`false`", Reload;
-        /// port of HTTPS
+        /// HTTPS API port
         "ports.https": Integer, "off", Restart;
-        /// addresses of HTTPS
+        /// addresses that HTTPS listens on
         "addresses.https": Text, "`client_addr`", Restart;
     }
 
     "Access control" {
-        /// ask clients for tokens
+        /// enable ACLs
         "acl.enabled": Bool, "`false`", Restart;
-        /// what holds where no rule applies: `allow` or `deny`
+        /// policy when no rule matches: `allow` or `deny`
         "acl.default_policy": Text, "`allow`", Restart;
-        /// log and count the [rules that `deny` would take](security.md#from-allow-to-deny)
+        /// log and count the [rules that `deny` would require](security.md#from-allow-to-deny)
         "acl.log_missing_rules": Bool, "`false`", Restart => log_missing_rules: bool, "ACLLogMissingRules";
-        /// what a token may do while no server can be asked: `allow`, `deny`, or what it was allowed last
+        /// policy while no server is reachable: `allow`, `deny`, or `extend-cache` to use cached
+        /// permissions
         "acl.down_policy": Text, "`extend-cache`", Restart;
-        /// how long what is known of tokens counts without a server, with `down_policy = "deny"`
+        /// how long cached tokens stay valid without a server if `down_policy = "deny"`
         "acl.token_ttl": Duration, "`30s`", Restart;
-        /// make the listing of keys a right of its own
+        /// require a separate permission to list KV keys
         "acl.enable_key_list_policy": Bool, "`false`", Restart;
-        /// keep tokens that the agent is given over HTTP in `data_dir`
+        /// save tokens set through the HTTP API in `data_dir`
         "acl.enable_token_persistence": Bool, "`false`", Restart;
-        /// let DNS show all nodes, services and prepared queries
+        /// let DNS serve all nodes, services and prepared queries regardless of its token
         "acl.dns_reads_all": Bool, "`false`", Restart;
         /// datacenter that owns global tokens, policies and roles
         "primary_datacenter": Text, "none", Restart;
     }
 
     "Tokens of the agent" {
-        /// token that may do everything, which a new cluster gets
+        /// management token that a new cluster is created with
         "acl.tokens.initial_management": Text, "none", Restart;
-        /// the same, as before Consul 1.11
+        /// name of `acl.tokens.initial_management` before Consul 1.11
         "acl.tokens.master": Text, "none", Restart;
-        /// token for clients that show none
+        /// token for requests that carry none
         "acl.tokens.default": Text, "none", Restart;
-        /// token for what the agent writes about its node
+        /// token that the agent uses to update its own node
         "acl.tokens.agent": Text, "`default`", Restart;
-        /// token that opens the agent even without a server
+        /// token that grants access to this agent even without a server
         "acl.tokens.agent_recovery": Text, "none", Restart;
-        /// the same, as before Consul 1.11
+        /// name of `acl.tokens.agent_recovery` before Consul 1.11
         "acl.tokens.agent_master": Text, "none", Restart;
-        /// token for DNS
+        /// token for DNS queries
         "acl.tokens.dns": Text, "`default`", Restart;
-        /// token for services of files that state none
+        /// token for services in configuration files that do not set one
         "acl.tokens.config_file_service_registration": Text, "none", Restart;
-        /// accepted and kept; tokens are not copied
+        /// accepted and stored; tokens are not replicated
         "acl.tokens.replication": Text, "none", Restart;
     }
 
     "Access control before Consul 1.4" {
-        /// the same as `primary_datacenter`, and switch ACLs on, as before Consul 1.4
+        /// equivalent to `primary_datacenter`, and also enables ACLs, as it did before Consul 1.4
         "acl_datacenter": Text, "none", Restart;
-        /// the same as `acl.default_policy`
+        /// equivalent to `acl.default_policy`
         "acl_default_policy": Text, "`allow`", Restart;
-        /// the same as `acl.down_policy`
+        /// equivalent to `acl.down_policy`
         "acl_down_policy": Text, "`extend-cache`", Restart;
-        /// the same as `acl.token_ttl`
+        /// equivalent to `acl.token_ttl`
         "acl_ttl": Duration, "`30s`", Restart;
-        /// the same as `acl.enable_key_list_policy`
+        /// equivalent to `acl.enable_key_list_policy`
         "acl_enable_key_list_policy": Bool, "`false`", Restart;
-        /// the same as `acl.tokens.initial_management`
+        /// equivalent to `acl.tokens.initial_management`
         "acl_master_token": Text, "none", Restart;
-        /// the same as `acl.tokens.default`
+        /// equivalent to `acl.tokens.default`
         "acl_token": Text, "none", Restart;
-        /// the same as `acl.tokens.agent`
+        /// equivalent to `acl.tokens.agent`
         "acl_agent_token": Text, "none", Restart;
-        /// the same as `acl.tokens.agent_recovery`
+        /// equivalent to `acl.tokens.agent_recovery`
         "acl_agent_master_token": Text, "none", Restart;
-        /// the same as `acl.tokens.replication`
+        /// equivalent to `acl.tokens.replication`
         "acl_replication_token": Text, "none", Restart;
     }
 }

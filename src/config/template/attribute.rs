@@ -1,4 +1,4 @@
-//! An interface address × the name of an attribute → its text.
+//! Formats the attributes of an interface address for the `attr` and `join` template functions.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use crate::template::interfaces::InterfaceAddress;
 
-/// An attribute of every address, joined.
+/// Formats the attribute `name` of each address and joins the results with `separator`.
 pub(super) fn join_attribute(
     name: &str,
     separator: &str,
@@ -26,7 +26,7 @@ pub(super) fn format_attribute(name: &str, address: &InterfaceAddress) -> Result
         ("type", IpNet::V4(_)) => "IPv4".to_owned(),
         ("type", IpNet::V6(_)) => "IPv6".to_owned(),
         ("address" | "host", _) => ip.to_string(),
-        // Interfaces have no ports.
+        // Interface addresses have no port.
         ("port", _) => "0".to_owned(),
         ("netmask", _) => net.netmask().to_string(),
         ("mask_bits", _) => net.prefix_len().to_string(),
@@ -34,7 +34,7 @@ pub(super) fn format_attribute(name: &str, address: &InterfaceAddress) -> Result
         ("binary", IpNet::V6(v6)) => format!("{:0128b}", v6.addr().to_bits()),
         ("hex", IpNet::V4(v4)) => format!("{:08x}", v4.addr().to_bits()),
         ("hex", IpNet::V6(v6)) => format!("{:032x}", v6.addr().to_bits()),
-        // Where two addresses are all that there are, both can be used (RFC 3021).
+        // Skip the network and broadcast addresses, except in /31 (RFC 3021) and /32 networks.
         ("first_usable", IpNet::V4(v4)) if v4.prefix_len() < 31 => {
             Ipv4Addr::from_bits(v4.network().to_bits() + 1).to_string()
         }

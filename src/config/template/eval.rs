@@ -1,4 +1,4 @@
-//! Nodes × Interfaces → the text that a template gives.
+//! Evaluates a parsed template against a set of network interfaces.
 
 use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_STEPS_MAX};
 
@@ -6,18 +6,17 @@ use crate::template::functions;
 use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
 use crate::template::parser::{TemplateBlockKind, TemplateNode, TemplateOperand, TemplatePipeline};
 
-/// What a pipeline can give.
+/// The result of evaluating a pipeline or operand.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum TemplateValue {
     Text(String),
     Number(i64),
     Bool(bool),
-    /// One address of an interface.
     Address(InterfaceAddress),
     Addresses(Vec<InterfaceAddress>),
 }
 
-/// What a template may still do.
+/// The number of evaluation steps that a template has left.
 #[derive(Debug)]
 pub(super) struct TemplateBudget(usize);
 
@@ -35,7 +34,7 @@ pub(super) fn evaluate(
 
 struct TemplateEvaluator<'a> {
     interfaces: &'a NetworkInterfaces,
-    /// With the dollar; the last of a name counts.
+    /// The variables in scope. Names include the `$`, and later entries shadow earlier ones.
     variables: Vec<(String, TemplateValue)>,
     budget: TemplateBudget,
     out: String,
@@ -218,7 +217,7 @@ impl TemplateEvaluator<'_> {
 }
 
 impl TemplateValue {
-    /// What it is called in errors.
+    /// Describes the value for an error message.
     pub(super) fn describe(&self) -> String {
         match self {
             Self::Text(text) => format!("the text {text:?}"),
@@ -229,7 +228,7 @@ impl TemplateValue {
         }
     }
 
-    /// Go's idea of what is true.
+    /// Returns whether Go templates treat the value as true.
     pub(super) fn is_truthy(&self) -> bool {
         match self {
             Self::Text(text) => !text.is_empty(),
@@ -240,13 +239,13 @@ impl TemplateValue {
         }
     }
 
-    /// The text of what has one.
+    /// Formats a scalar value as a string. Fails for interface addresses.
     pub(super) fn to_text(&self) -> Result<String, String> {
         match self {
             Self::Text(text) => Ok(text.clone()),
             Self::Number(number) => Ok(number.to_string()),
             Self::Bool(flag) => Ok(flag.to_string()),
-            // Go prints the fields of its structures, which are no address.
+            // Go would print the struct's fields, which is not a usable address.
             Self::Address(_) | Self::Addresses(_) => Err(format!(
                 "it gives {}, not an address; end with `| attr \"address\"`",
                 self.describe()

@@ -1,4 +1,4 @@
-//! A list of interface addresses × what is wanted → those that fit, and the others.
+//! Filters interface addresses for the `include` and `exclude` template functions.
 
 use std::net::IpAddr;
 
@@ -10,8 +10,10 @@ use regex::{Regex, RegexBuilder};
 use crate::template::interfaces::InterfaceAddress;
 use crate::template::reserved::{NON_FORWARDABLE, SPECIAL_PURPOSE, rfc_networks};
 
-/// What `include` and `exclude` make of a list. With several values between `|`, an address can be in both,
-/// and more than once, as go-sockaddr has it.
+/// The results of `include` and `exclude` for one selector.
+///
+/// As in go-sockaddr, with several `|`-separated values an address can appear in both lists, and
+/// more than once.
 #[derive(Debug, Default)]
 pub(super) struct AddressPartition {
     pub(super) included: Vec<InterfaceAddress>,
@@ -35,7 +37,7 @@ impl AddressPartition {
     }
 }
 
-/// Goes through a list.
+/// Partitions `list` by whether each address's `selector` property matches `value`.
 pub(super) fn filter_addresses(
     selector: &str,
     value: &str,
@@ -52,7 +54,7 @@ pub(super) fn filter_addresses(
             result.partition(list, |address| pattern.is_match(&address.name));
         }
         "port" => {
-            // Interfaces have no ports; each counts as 0.
+            // Interface addresses have no port, so match the pattern against 0.
             let is_match = compile_regex(value)?.is_match("0");
             result.partition(list, |_| is_match);
         }
@@ -102,12 +104,13 @@ pub(super) fn filter_addresses(
     Ok(result)
 }
 
-/// Whether routers pass packets to the address on.
+/// Returns whether routers forward packets to this address.
 pub(super) fn is_forwardable(address: &InterfaceAddress) -> bool {
     !is_in_networks(address, &NON_FORWARDABLE)
 }
 
-/// Whether the address is in one of the networks of RFC 6890, which go-sockaddr calls private.
+/// Returns whether the address is in an RFC 6890 network, which is go-sockaddr's definition of
+/// private.
 pub(super) fn is_private(address: &InterfaceAddress) -> bool {
     is_in_networks(address, &SPECIAL_PURPOSE)
 }
@@ -116,7 +119,7 @@ fn is_in_networks(address: &InterfaceAddress, networks: &[IpNet]) -> bool {
     networks.iter().any(|network| network.contains(&address.net))
 }
 
-/// A network, or an address as the network that holds it alone.
+/// Parses a CIDR network. A bare address is treated as a single-host network.
 fn parse_network(text: &str) -> Result<IpNet, String> {
     let host_network = || text.parse::<IpAddr>().ok().map(IpNet::from);
     let network = text.parse::<IpNet>().ok().or_else(host_network);
@@ -129,11 +132,11 @@ fn compile_regex(text: &str) -> Result<Regex, String> {
     built.map_err(|_| format!("`{text}` is no regular expression, or too large a one"))
 }
 
-/// The flags of a selector: an address fits if its interface has all of the one kind, or if it has one of the
-/// other kind itself.
+/// A parsed `flags` selector. An address matches if its interface has all of the interface flags,
+/// or if it satisfies any of the address conditions.
 #[derive(Debug, Default)]
 struct FlagSelector {
-    /// Of interfaces; `Some` if one was named.
+    /// `None` if the selector names no interface flag.
     interface_flags: Option<InterfaceFlags>,
     address_predicates: Vec<fn(IpAddr) -> bool>,
     wants_forwardable: bool,
@@ -147,7 +150,8 @@ impl FlagSelector {
                 "up" => flags.add_interface_flag(InterfaceFlags::IFF_UP),
                 "broadcast" => flags.add_interface_flag(InterfaceFlags::IFF_BROADCAST),
                 "point-to-point" => flags.add_interface_flag(InterfaceFlags::IFF_POINTOPOINT),
-                // go-sockaddr takes `up` back with it, so that alone it fits every interface.
+                // In go-sockaddr, `down` only cancels `up`, so on its own it matches every
+                // interface.
                 "down" => {
                     let others = flags.interface_flags.unwrap_or(InterfaceFlags::empty());
                     flags.interface_flags = Some(others - InterfaceFlags::IFF_UP);
@@ -201,14 +205,15 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// As Go has it: whatever is nothing special, private addresses included.
+/// Matches Go's `IsGlobalUnicast`, which also accepts private addresses.
 fn is_global_unicast(ip: IpAddr) -> bool {
     let is_broadcast = matches!(ip, IpAddr::V4(v4) if v4.is_broadcast());
     let is_special = ip.is_unspecified() || ip.is_loopback() || ip.is_multicast();
     !is_broadcast && !is_special && !is_link_local(ip)
 }
 
-/// Whether it is a multicast address of a scope (RFC 4291 §2.7); IPv4 knows the one of a link, `224.0.0.0/24`.
+/// Returns whether `ip` is a multicast address with this scope (RFC 4291 §2.7). For IPv4, only
+/// link-local scope (`224.0.0.0/24`) matches.
 fn has_multicast_scope(ip: IpAddr, scope: u16) -> bool {
     match ip {
         IpAddr::V4(v4) => scope == 2 && v4.octets().starts_with(&[224, 0, 0]),
@@ -218,7 +223,7 @@ fn has_multicast_scope(ip: IpAddr, scope: u16) -> bool {
     }
 }
 
-/// A value of `include "type"`.
+/// The argument of a `type` selector, as in `include "type" "IPv4"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressTypeFilter {
     Ip,

@@ -1,4 +1,4 @@
-//! Names and arguments → results: the functions that templates can call.
+//! Implements the functions that templates can call.
 
 use crate::template::attribute::{format_attribute, join_attribute};
 use crate::template::eval::{TemplateBudget, TemplateValue};
@@ -7,7 +7,7 @@ use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
 use crate::template::math::apply_math;
 use crate::template::sort::sort_addresses;
 
-/// Each function with the way to use it. The names are go-sockaddr's, then Go's.
+/// Each function's name and a usage example: go-sockaddr's functions first, then Go's built-ins.
 const FUNCTIONS: &[(&str, &str)] = &[
     ("GetAllInterfaces", "GetAllInterfaces"),
     ("GetDefaultInterfaces", "GetDefaultInterfaces"),
@@ -40,10 +40,10 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("printf", "printf \"%s\" GetPrivateIP"),
 ];
 
-/// How to use a function.
+/// Returns the usage example of a function.
 ///
 /// # Errors
-/// What is wrong with the name, and which one may be meant.
+/// Returns a message, with a suggestion if possible, if the function is unknown.
 pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
     if let Some((_, usage)) = FUNCTIONS.iter().find(|(candidate, _)| *candidate == name) {
         return Ok(usage);
@@ -64,7 +64,7 @@ pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
     })
 }
 
-/// Steps that a regular expression costs before it has seen anything.
+/// The number of steps charged for compiling a regular expression.
 const REGEX_COST: usize = 10_000;
 
 pub(super) fn call_function(
@@ -81,7 +81,7 @@ pub(super) fn call_function(
     let all = if name.starts_with("Get") { interfaces.addresses.len() } else { 0 };
     budget.spend(1 + all + sizes.sum::<usize>())?;
     budget.spend(match (name, arguments) {
-        // An expression is compiled, and each of several values may choose an address once more.
+        // Charge for compiling a regex, and for one pass over the list per `|`-separated value.
         (
             "include" | "exclude",
             [_, TemplateValue::Text(value), TemplateValue::Addresses(list)],
@@ -152,7 +152,8 @@ pub(super) fn call_function(
     }
 }
 
-/// The functions that begin with the machine's interfaces.
+/// Calls one of the `Get*` functions, which query the host's interfaces. Returns `None` if the name
+/// or arguments do not match.
 fn call_interface_function(
     name: &str,
     arguments: &[TemplateValue],
@@ -162,7 +163,7 @@ fn call_interface_function(
     let all = &interfaces.addresses;
     let mut sorted =
         |by: &str, list: Vec<InterfaceAddress>| sort_addresses(by, &list, interfaces, budget);
-    // Those that could be a node's address, best first.
+    // Returns the private or public addresses that could serve as a node address, best first.
     let mut usable = |wants_private: bool| {
         let is_up = |address: &&InterfaceAddress| address.is_up() && is_forwardable(address);
         let mut list = sorted("default,type,size", all.iter().filter(is_up).cloned().collect())?;
@@ -205,7 +206,8 @@ fn call_interface_function(
     })
 }
 
-/// Go's own functions, as far as they make sense here.
+/// Calls one of the supported Go template built-ins. Returns `None` if the name or arguments do not
+/// match.
 fn call_go_builtin(
     name: &str,
     arguments: &[TemplateValue],
@@ -248,7 +250,7 @@ fn print_values(items: &[TemplateValue], separator: &str) -> Result<String, Stri
     Ok(items.iter().map(TemplateValue::to_text).collect::<Result<Vec<_>, _>>()?.join(separator))
 }
 
-/// `printf`, with the verbs that texts and whole numbers need.
+/// Implements `printf` for the verbs `%s`, `%v` and `%d`.
 fn printf(format: &str, items: &[TemplateValue]) -> Result<String, String> {
     let mut text = String::new();
     let mut items = items.iter();
@@ -270,7 +272,7 @@ fn printf(format: &str, items: &[TemplateValue]) -> Result<String, String> {
     if items.next().is_some() { Err("`printf` has too many values".to_owned()) } else { Ok(text) }
 }
 
-/// Leaves out what is like the one before it.
+/// Removes consecutive addresses with the same name or address, depending on `by`.
 fn dedup_addresses(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
     let is_same = |one: &mut InterfaceAddress, other: &mut InterfaceAddress| match by {
         "name" => one.name == other.name,
@@ -285,7 +287,7 @@ fn dedup_addresses(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceA
     Ok(list)
 }
 
-/// The list without its beginning, or only its end for a negative number.
+/// Skips the first `count` addresses. A negative `count` keeps only that many from the end.
 fn skip_addresses(count: i64, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
     let distance = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     let start = if count < 0 { list.len().checked_sub(distance) } else { Some(distance) };

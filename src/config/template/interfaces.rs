@@ -1,4 +1,4 @@
-//! The kernel's lists of interfaces, addresses and routes → Interfaces.
+//! Reads the host's network interfaces, addresses and default route from the kernel.
 
 use std::fmt::{self, Write};
 use std::net::IpAddr;
@@ -11,26 +11,26 @@ use nix::ifaddrs::{InterfaceAddress as Entry, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 
-/// The interfaces of a machine that have addresses.
+/// The host's network interfaces that have an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkInterfaces {
-    /// By interface, those of one with IPv4 first.
+    /// Grouped by interface, with each interface's IPv4 addresses first.
     pub(super) addresses: Vec<InterfaceAddress>,
-    /// The interface behind which the default gateway is.
+    /// The interface of the default route.
     pub(super) default_interface: Option<Arc<str>>,
 }
 
-/// One address of an interface.
+/// An IP address assigned to a network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InterfaceAddress {
     pub(super) name: Arc<str>,
-    /// Those of [`FLAG_NAMES`] that it has.
+    /// The interface's flags. Templates only use those in [`FLAG_NAMES`].
     pub(super) flags: InterfaceFlags,
-    /// The address with the length of its network's prefix.
+    /// The address and its prefix length.
     pub(super) net: IpNet,
 }
 
-/// The flags that Go knows, in its words and order.
+/// The interface flags that Go reports, with Go's names and in Go's order.
 pub(super) const FLAG_NAMES: [(&str, InterfaceFlags); 5] = [
     ("up", InterfaceFlags::IFF_UP),
     ("broadcast", InterfaceFlags::IFF_BROADCAST),
@@ -40,14 +40,15 @@ pub(super) const FLAG_NAMES: [(&str, InterfaceFlags); 5] = [
 ];
 
 impl NetworkInterfaces {
-    /// Asks the kernel. Without an answer there are no interfaces.
+    /// Queries the kernel for the interfaces. Returns an empty set if the query fails.
     pub(crate) fn from_system() -> Self {
         let Ok(entries) = getifaddrs() else { return Self::default() };
-        // The kernel lists the interfaces first, then the addresses of all of them, IPv4 before IPv6.
+        // The kernel lists all interfaces, then all IPv4 addresses, then all IPv6 addresses.
+        // Regroup them by interface.
         let mut names: Vec<Arc<str>> = Vec::new();
         let mut addresses = Vec::new();
         for entry in entries {
-            // An address can have a label of its own, `eth0:1`.
+            // Strip the address label from names such as `eth0:1`.
             let name = entry.interface_name.split(':').next().unwrap_or_default();
             let index =
                 names.iter().position(|existing| **existing == *name).unwrap_or_else(|| {
@@ -63,7 +64,8 @@ impl NetworkInterfaces {
         addresses.sort_by_key(|(index, _)| *index);
         let addresses =
             addresses.into_iter().map(|(_, address)| address).take(INTERFACE_ADDRESSES_MAX);
-        // Absent where there is no Linux, or a unit hides it: no interface is the default one then.
+        // This file is missing outside Linux or if a systemd unit hides it. There is then no
+        // default interface.
         let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
         Self {
             addresses: addresses.collect(),
@@ -71,13 +73,13 @@ impl NetworkInterfaces {
         }
     }
 
-    /// The addresses of interfaces that are up, as templates would find them.
+    /// Returns the addresses of the interfaces that are up, in the order that templates see them.
     pub(crate) fn active_ips(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().filter(|address| address.is_up()).map(|address| address.net.addr())
     }
 }
 
-/// For people: `lo 127.0.0.1/8 ::1/128, eth0 10.0.0.5/24`.
+/// Formats the interfaces for messages, as in `lo 127.0.0.1/8 ::1/128, eth0 10.0.0.5/24`.
 impl fmt::Display for NetworkInterfaces {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut previous: Option<&str> = None;
@@ -102,7 +104,8 @@ impl InterfaceAddress {
         self.flags.contains(InterfaceFlags::IFF_UP)
     }
 
-    /// As go-sockaddr writes it: without the length of a prefix that holds only the address.
+    /// Formats the address like go-sockaddr, which omits the prefix length of a single-host
+    /// network.
     pub(super) fn to_sockaddr_string(&self) -> String {
         let net = self.net;
         if net.prefix_len() == net.max_prefix_len() {
@@ -111,7 +114,7 @@ impl InterfaceAddress {
         net.to_string()
     }
 
-    /// `up|loopback`, or `0`.
+    /// Formats the flags as in `up|loopback`, or as `0` if none is set.
     pub(super) fn format_flags(&self) -> String {
         let mut text = String::new();
         for (name, _) in FLAG_NAMES.iter().filter(|(_, flag)| self.flags.contains(*flag)) {
@@ -137,7 +140,8 @@ fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
-/// The interface of the first default route that leads through a gateway, as `ip route` lists them.
+/// Parses `/proc/net/route` and returns the interface of the first default route that has a
+/// gateway.
 pub(super) fn parse_default_interface(routes: &str) -> Option<&str> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
@@ -149,5 +153,5 @@ pub(super) fn parse_default_interface(routes: &str) -> Option<&str> {
     })
 }
 
-/// An address of zeros, as the kernel's table of routes writes it.
+/// `0.0.0.0` as written in `/proc/net/route`.
 const ZERO_ADDRESS: &str = "00000000";

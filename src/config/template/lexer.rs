@@ -1,36 +1,33 @@
-//! A text with templates → pieces: text, and actions as tokens.
+//! Splits a template into literal text and tokenized actions.
 
-/// A part of the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TemplateChunk {
-    /// What stands between actions, already trimmed where an action asks for it.
+    /// Literal text between actions, already trimmed next to `{{-` and `-}}`.
     Text(String),
-    /// What stands between `{{` and `}}`.
+    /// The tokens between `{{` and `}}`.
     Action(Vec<TemplateToken>),
 }
 
-/// A word of an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TemplateToken {
-    /// A function or a keyword.
+    /// A function name or keyword.
     Identifier(String),
-    /// `$` or `$name`, with the dollar.
+    /// `$` or `$name`, including the dollar sign.
     Variable(String),
-    /// `.`
     Dot,
-    /// `.Name`; joined to what stands before it, or by itself.
+    /// A field access such as `.Name`. `is_joined` is true if no whitespace precedes it.
     Field {
         name: String,
         is_joined: bool,
     },
-    /// `"…"` or `` `…` ``, escapes resolved.
+    /// A quoted or raw string literal, with escapes decoded.
     Text(String),
     Number(i64),
-    /// One of `|`, `(`, `)`, `,`, `=`, and `:` for `:=`.
+    /// One of `|`, `(`, `)`, `,` and `=`, or `:` to represent `:=`.
     Punct(char),
 }
 
-/// Cuts a text into its pieces.
+/// Splits a template into text and action chunks.
 pub(super) fn tokenize(text: &str) -> Result<Vec<TemplateChunk>, String> {
     let mut chunks = Vec::new();
     let mut rest = text;
@@ -60,12 +57,12 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TemplateChunk>, String> {
 
 struct TemplateLexer<'a> {
     rest: &'a str,
-    /// Whether a space stands before `rest`.
+    /// Whether whitespace precedes `rest`.
     follows_space: bool,
 }
 
 impl<'a> TemplateLexer<'a> {
-    /// The tokens up to the end of the action; `None` for a comment.
+    /// Scans the tokens up to the closing `}}`. Returns `None` if the action is a comment.
     fn scan_action(&mut self) -> Result<Option<Vec<TemplateToken>>, String> {
         self.skip_spaces();
         if let Some(comment) = self.rest.strip_prefix("/*") {
@@ -83,7 +80,8 @@ impl<'a> TemplateLexer<'a> {
         Ok(Some(tokens))
     }
 
-    /// What follows the action, and whether its beginning is trimmed.
+    /// Returns the input after the closing `}}`, and whether its leading whitespace must be
+    /// trimmed.
     fn after_action(&self) -> Result<(&'a str, bool), String> {
         let trims = self.rest.strip_prefix("-}}");
         let plain = self.rest.strip_prefix("}}").map(|rest| (rest, false));
@@ -140,7 +138,7 @@ impl<'a> TemplateLexer<'a> {
         }
     }
 
-    /// A name, with `before` characters that are no letters.
+    /// Scans an identifier, including a prefix (`$` or `.`) of `before` bytes.
     fn scan_name(&mut self, before: usize) -> String {
         let tail = self.rest.get(before..).unwrap_or_default();
         let length = tail.find(|ch| !is_identifier_char(ch)).unwrap_or(tail.len());
@@ -206,5 +204,5 @@ fn unclosed_action_error() -> String {
     "`{{` is not followed by `}}`".to_owned()
 }
 
-/// What Go trims and skips.
+/// The characters that Go templates treat as whitespace.
 const WHITESPACE: [char; 4] = [' ', '\t', '\r', '\n'];

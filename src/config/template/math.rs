@@ -1,4 +1,4 @@
-//! An interface address × `"network" "+1"` → another address.
+//! Implements the `math` template function, which does arithmetic on addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use crate::template::interfaces::InterfaceAddress;
 
-/// Does a sum with an address.
+/// Applies the `address`, `network` or `mask` operation to an interface address.
 pub(super) fn apply_math(
     operation: &str,
     value: &str,
@@ -36,11 +36,11 @@ pub(super) fn apply_math(
     Ok(InterfaceAddress { net, ..address.clone() })
 }
 
-/// An address that many further on, around the end if need be.
+/// Adds `offset` to the address, wrapping around on overflow.
 fn offset_address(ip: IpAddr, offset: i64) -> IpAddr {
     match ip {
         IpAddr::V4(v4) => {
-            // The sum modulo 2^32 is that of the lower halves.
+            // Truncation is safe, because only the low 32 bits affect a sum modulo 2^32.
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "modulo")]
             let offset = offset as u32;
             IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().wrapping_add(offset)))
@@ -51,7 +51,8 @@ fn offset_address(ip: IpAddr, offset: i64) -> IpAddr {
     }
 }
 
-/// The address of that number in a network; negative numbers count from its end, and too large ones go around.
+/// Returns the address at index `number` in the network. Negative indexes count from the end, and
+/// out-of-range indexes wrap around.
 fn nth_address(net: IpNet, number: i64) -> IpAddr {
     let hosts = match net.hostmask() {
         IpAddr::V4(mask) => u128::from(mask.to_bits()),
@@ -67,7 +68,7 @@ fn nth_address(net: IpNet, number: i64) -> IpAddr {
     }
 }
 
-/// A number with its sign, that is no larger than all addresses of the family.
+/// Parses an offset, which needs an explicit sign and cannot exceed the size of the address family.
 fn parse_signed_offset(value: &str, net: IpNet) -> Result<i64, String> {
     let has_sign = value.starts_with(['+', '-']);
     let is_in_range = |number: &i64| match net {

@@ -1,18 +1,22 @@
-//! Texts with go-sockaddr's templates × the interfaces of a machine → texts with addresses.
+//! Renders go-sockaddr address templates against a host's network interfaces.
 //!
 //! ```text
-//!   text ─ lexer ─► pieces ─ parser ─► nodes ─ run × functions × Interfaces ─► text
+//! text ─ lexer ─► chunks ─ parser ─► nodes ─ eval, functions ─► text
 //! ```
-//! Invariants
-//! - Pure, but for [`NetworkInterfaces::read`]: the interfaces come in as data, so that tests are tables.
-//! - What a template gives is what Consul 1.8.7 makes of it on the same machine, its peculiarities included:
-//!   `include "flags" "forwardable|up"` means one of both, `exclude "type" "ipv4|ipv6"` excludes nothing.
-//!   Only for more than a dozen interface addresses that a `sort` finds equal is their order our own.
-//! - A template can be no longer than [`TEMPLATE_BYTES_MAX`], no deeper than [`TEMPLATE_DEPTH_MAX`], and do
-//!   no more than [`TEMPLATE_STEPS_MAX`].
 //!
-//! Deliberately absent: Go's `define`, `template` and `block`, its functions `call`, `html`, `js`, `slice` and
-//! `urlquery`, and numbers with a point. Each is refused by its name.
+//! Invariants:
+//! - Only [`NetworkInterfaces::from_system`] performs I/O. Interfaces are passed in as data, so
+//!   tests can be table-driven.
+//! - The output matches Consul 1.8.7 on the same host, including its quirks:
+//!   `include "flags" "forwardable|up"` matches either flag, and `exclude "type" "ipv4|ipv6"`
+//!   excludes nothing. The only difference is the order of equal addresses when `sort` is given
+//!   more than 12.
+//! - Templates are limited by [`TEMPLATE_BYTES_MAX`], [`TEMPLATE_DEPTH_MAX`] and
+//!   [`TEMPLATE_STEPS_MAX`].
+//!
+//! Not supported by design: Go's `define`, `template` and `block` actions; its `call`, `html`,
+//! `js`, `slice` and `urlquery` functions; and floating-point numbers. Each is rejected with an
+//! error that names it.
 //!
 //! [`TEMPLATE_BYTES_MAX`]: lictor_base::model::limits::TEMPLATE_BYTES_MAX
 //! [`TEMPLATE_DEPTH_MAX`]: lictor_base::model::limits::TEMPLATE_DEPTH_MAX
@@ -42,15 +46,14 @@ use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
 pub(crate) use self::interfaces::NetworkInterfaces;
 
-/// Whether a text holds a template.
 pub(crate) fn is_template(text: &str) -> bool {
     text.contains("{{")
 }
 
-/// The text with the results of its templates in their places.
+/// Replaces each template action in `text` with its result.
 ///
 /// # Errors
-/// What is wrong with a template, as half a sentence.
+/// Returns a message, phrased to follow a colon, if the template is invalid or exceeds a limit.
 pub(crate) fn render_template(
     text: &str,
     interfaces: &NetworkInterfaces,

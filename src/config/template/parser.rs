@@ -1,4 +1,4 @@
-//! Pieces → nodes: what a template prints, and under which conditions.
+//! Parses template chunks into a syntax tree.
 
 use std::collections::VecDeque;
 
@@ -7,14 +7,13 @@ use lictor_base::model::limits::TEMPLATE_DEPTH_MAX;
 use crate::template::functions;
 use crate::template::lexer::{TemplateChunk, TemplateToken};
 
-/// A part of a template.
 #[derive(Clone, Debug)]
 pub(super) enum TemplateNode {
-    /// Text as it is.
+    /// Literal text.
     Text(String),
-    /// `{{ pipeline }}`
+    /// An action of the form `{{ pipeline }}`, which prints its result.
     Print(TemplatePipeline),
-    /// `{{ if … }}`, `{{ with … }}` or `{{ range … }}`, up to its `{{ end }}`.
+    /// An `{{ if … }}`, `{{ with … }}` or `{{ range … }}` block, up to its `{{ end }}`.
     Block {
         kind: TemplateBlockKind,
         pipeline: TemplatePipeline,
@@ -23,47 +22,41 @@ pub(super) enum TemplateNode {
     },
 }
 
-/// What a block does with its pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TemplateBlockKind {
-    /// Its body stands where the value is not empty.
+    /// Runs the body if the value is not empty.
     If,
-    /// The same, with the value as `.`.
+    /// Runs the body with `.` set to the value, if the value is not empty.
     With,
-    /// Its body stands once for each interface, with that as `.`.
+    /// Runs the body once per interface address, with `.` set to that address.
     Range,
 }
 
-/// Commands, each of which gets the result of the one before it as its last argument.
+/// A sequence of commands, each of which receives the previous result as its last argument.
 #[derive(Clone, Debug)]
 pub(super) struct TemplatePipeline {
-    /// What the result is called from now on.
+    /// The variables that the result is assigned to.
     pub(super) variables: Vec<String>,
-    /// Whether those names are new, `:=`, or known, `=`.
+    /// Whether the variables are declared with `:=` rather than assigned with `=`.
     pub(super) is_declaration: bool,
-    /// Never empty; nor is one of them.
+    /// There is at least one command, and each has at least one operand.
     pub(super) commands: Vec<Vec<TemplateOperand>>,
 }
 
-/// A word of a command.
 #[derive(Clone, Debug)]
 pub(super) enum TemplateOperand {
-    /// `.`
     Dot,
-    /// `$name`
+    /// A variable reference such as `$name`.
     Variable(String),
     Text(String),
     Number(i64),
-    /// `true` or `false`.
     Bool(bool),
     Function(String),
-    /// `(…)`
     Parenthesized(TemplatePipeline),
-    /// `….Name`
+    /// A field access on an operand, such as `$addr.Name`.
     Field(Box<TemplateOperand>, String),
 }
 
-/// Builds the tree of a template.
 pub(super) fn parse_template(chunks: Vec<TemplateChunk>) -> Result<Vec<TemplateNode>, String> {
     let mut parser = TemplateParser { chunks: chunks.into(), depth: 0 };
     let (nodes, end) = parser.parse_nodes()?;
@@ -79,7 +72,8 @@ struct TemplateParser {
 }
 
 impl TemplateParser {
-    /// Nodes up to `end` or `else`, which is returned, or up to the end of the text.
+    /// Parses nodes until an `end` or `else` action, whose tokens are also returned, or until the
+    /// input ends.
     fn parse_nodes(&mut self) -> Result<(Vec<TemplateNode>, Option<Vec<TemplateToken>>), String> {
         let mut nodes = Vec::new();
         while let Some(chunk) = self.chunks.pop_front() {
@@ -104,7 +98,7 @@ impl TemplateParser {
         Ok((nodes, None))
     }
 
-    /// A block, of whose first action `before` tokens are its keywords.
+    /// Parses a block. `tokens` is its opening action, which starts with `keyword_count` keywords.
     fn parse_block(
         &mut self,
         kind: TemplateBlockKind,
@@ -119,7 +113,7 @@ impl TemplateParser {
         let mut else_body = Vec::new();
         if leading_keyword(&end) == "else" {
             match end.get(1) {
-                // `else if` shares the `end` of the first `if`.
+                // An `else if` shares the `end` of the enclosing `if`.
                 Some(TemplateToken::Identifier(word)) if word == "if" => {
                     else_body.push(self.parse_block(TemplateBlockKind::If, end, 2)?);
                 }
@@ -146,7 +140,7 @@ impl TemplateParser {
         if tokens.is_empty() { Ok(pipeline) } else { Err("`)` closes nothing".to_owned()) }
     }
 
-    /// A pipeline up to its `)`, which stays, or to the end of the action.
+    /// Parses a pipeline up to the end of the action or a closing `)`, which is not consumed.
     fn parse_commands(
         &mut self,
         tokens: &mut VecDeque<TemplateToken>,
@@ -215,7 +209,8 @@ fn parse_operand(token: TemplateToken) -> Result<TemplateOperand, String> {
     })
 }
 
-/// The names of `$name :=`, `$name =` and `$index, $name :=`.
+/// Consumes a leading `$name :=`, `$name =` or `$index, $name :=`. Returns the variable names and
+/// whether they are declared.
 fn parse_assignment(tokens: &mut VecDeque<TemplateToken>) -> Result<(Vec<String>, bool), String> {
     let sign = tokens.iter().take(4).position(|t| matches!(t, TemplateToken::Punct(':' | '=')));
     let Some(end) = sign else { return Ok((Vec::new(), true)) };
@@ -243,7 +238,7 @@ fn validate_command(command: Vec<TemplateOperand>) -> Result<Vec<TemplateOperand
     Ok(command)
 }
 
-/// The value that stands where a function has to.
+/// Formats the command's first operand for an error message, or returns `None` if it is a function.
 fn describe_non_callable(command: &[TemplateOperand]) -> Option<String> {
     match command.first()? {
         TemplateOperand::Text(text) => Some(format!("{text:?}")),

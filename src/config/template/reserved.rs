@@ -1,10 +1,10 @@
-//! Numbers of RFCs → the networks that they set apart, as go-sockaddr lists them.
+//! Lists the networks reserved by various RFCs, following go-sockaddr's tables.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-/// The networks of an RFC; `None` for one that is not listed.
+/// Returns the networks that an RFC reserves, or `None` if the RFC is not listed.
 pub(super) fn rfc_networks(rfc: u32) -> Option<Vec<IpNet>> {
     Some(match rfc {
         919 => vec![BROADCAST],
@@ -56,7 +56,7 @@ pub(super) fn rfc_networks(rfc: u32) -> Option<Vec<IpNet>> {
     })
 }
 
-/// RFC 6890, with all of `2001::/16`: so go-sockaddr reads it.
+/// The special-purpose networks of RFC 6890. As in go-sockaddr, this includes all of `2001::/16`.
 pub(super) static SPECIAL_PURPOSE: [IpNet; 24] = [
     THIS_NETWORK,
     PRIVATE_10,
@@ -84,7 +84,7 @@ pub(super) static SPECIAL_PURPOSE: [IpNet; 24] = [
     LINK_LOCAL_V6,
 ];
 
-/// Those of RFC 6890 that no router passes on.
+/// The RFC 6890 networks that routers do not forward.
 pub(super) static NON_FORWARDABLE: [IpNet; 15] = [
     THIS_NETWORK,
     LOOPBACK,

@@ -1,4 +1,4 @@
-//! A list of interface addresses × `default,-size` → the list in that order.
+//! Implements the `sort` template function, which orders addresses by keys such as `default,-size`.
 
 use std::cmp::Ordering;
 
@@ -8,12 +8,12 @@ use crate::template::eval::TemplateBudget;
 use crate::template::filter::is_private;
 use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
 
-/// Sorts by one key after the other.
+/// Sorts addresses by a comma-separated list of keys.
 ///
-/// go-sockaddr's comparisons are no order in the mathematical sense (an IPv4 and an IPv6 address are equal by
-/// size, and each private one comes before the other), which the library's sort may answer with a panic; and
-/// which one of several equal addresses is the first is part of the result. So this is the insertion sort that
-/// Go uses for lists of a dozen.
+/// go-sockaddr's comparisons are not a total order: IPv4 and IPv6 addresses compare equal by size,
+/// and two private ones can each sort before the other. The standard library's sort may panic on
+/// such an order, and the position of equal addresses affects the result. This therefore reproduces
+/// the insertion sort that Go uses for up to 12 elements.
 pub(super) fn sort_addresses(
     by: &str,
     list: &[InterfaceAddress],
@@ -27,7 +27,7 @@ pub(super) fn sort_addresses(
         orders.fold(Ordering::Equal, Ordering::then) == Ordering::Less
     };
     let mut list = list.to_vec();
-    // Go 1.15, with which Consul 1.8.7 is built, first compares addresses that are six places apart.
+    // Go 1.15, which Consul 1.8.7 is built with, starts with a Shell sort pass with a gap of 6.
     if list.len() <= GO_INSERTION_MAX {
         for index in GO_GAP..list.len() {
             swap_if(&mut list, index - GO_GAP, index, comes_before);
@@ -44,7 +44,7 @@ pub(super) fn sort_addresses(
     Ok(list)
 }
 
-/// Swaps two items if the later one comes before the earlier one.
+/// Swaps two items if they are out of order, and returns whether it did.
 fn swap_if<T>(
     list: &mut [T],
     earlier: usize,
@@ -59,7 +59,6 @@ fn swap_if<T>(
     is_out_of_order
 }
 
-/// What to sort by.
 #[derive(Clone, Copy, Debug)]
 struct SortKey {
     field: SortField,
@@ -116,7 +115,7 @@ impl SortKey {
             }
             SortField::Name => left.name.cmp(&right.name),
             SortField::Private if is_same_type => is_private(right).cmp(&is_private(left)),
-            // Only the first counts.
+            // Across address families, only the left address is examined.
             SortField::Private if is_private(left) => Ordering::Less,
             SortField::Type => {
                 matches!(left.net, IpNet::V6(_)).cmp(&matches!(right.net, IpNet::V6(_)))
@@ -129,8 +128,8 @@ impl SortKey {
     }
 }
 
-/// Up to here Go sorts by insertion.
+/// The longest list that Go sorts with insertion sort.
 const GO_INSERTION_MAX: usize = 12;
 
-/// How far apart Go compares before.
+/// The gap of the Shell sort pass that Go runs before the insertion sort.
 const GO_GAP: usize = 6;

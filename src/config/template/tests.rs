@@ -1,5 +1,8 @@
-//! Templates on machines with fixed interfaces, against what Consul makes of them there: `tests/templates/*.txt`.
-//! A template, then its result with single spaces between words, or `!` and why it is refused.
+//! Tests template rendering with fixed interfaces against Consul's results in
+//! `tests/templates/*.txt`.
+//!
+//! Each template is followed by its output with whitespace collapsed, or by `!` and the error
+//! message.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -13,7 +16,8 @@ use nix::net::if_::InterfaceFlags;
 use crate::template::interfaces::{FLAG_NAMES, InterfaceAddress, parse_default_interface};
 use crate::template::{NetworkInterfaces, render_template};
 
-/// The interfaces that lines describe: `interface eth0 up|broadcast 10.0.0.5/24 …` and `default eth0`.
+/// Parses interfaces from lines such as `interface eth0 up|broadcast 10.0.0.5/24 …` and
+/// `default eth0`.
 pub(crate) fn parse_interfaces(text: &str) -> NetworkInterfaces {
     let mut interfaces = NetworkInterfaces::default();
     for line in text.lines() {
@@ -66,7 +70,7 @@ fn templates_render_like_consul() {
     assert!(200 < count, "only {count} templates");
 }
 
-/// Any text is either filled in or refused.
+/// Any input either renders or returns an error.
 #[test]
 fn truncated_templates_do_not_panic() {
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates/busy.txt");
@@ -86,7 +90,7 @@ fn truncated_templates_do_not_panic() {
     assert!(1_000 < rejected, "only {rejected} parts are refused");
 }
 
-/// What would take too long, or too much of the stack.
+/// Templates that would use too much time or stack are rejected.
 #[test]
 fn templates_over_limits_are_rejected() {
     let nets: Vec<String> = (0..2_040).map(|n| format!("10.0.{}.{}/8", n / 256, n % 256)).collect();
@@ -102,7 +106,7 @@ fn templates_over_limits_are_rejected() {
     assert!(rejected("{{ range . }}{{ . | attr \"binary\" }}{{ end }}").contains("bytes"));
 }
 
-/// `/proc/net/route`, with the network's bytes in the machine's order.
+/// The fixtures use the format of `/proc/net/route`, which prints addresses in host byte order.
 #[test]
 fn default_interface_is_first_gateway_route() {
     let routes = |lines: &str| {

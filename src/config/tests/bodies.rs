@@ -1,4 +1,4 @@
-//! Bodies of the HTTP API.
+//! Tests decoding of service and check registration bodies.
 
 use expect_test::{expect, expect_file};
 use lictor_base::model::definition::ServiceDefinition;
@@ -13,15 +13,15 @@ fn render_service(result: Result<ServiceDefinition, BodyDecodeError>) -> String 
     }
 }
 
-/// Each body, and what is said of it, against a file.
+/// Decodes each body and compares the results with a golden file.
 fn check(file: &str, bodies: &[&str], decode: impl Fn(&[u8]) -> String) {
     let output = bodies.iter().map(|body| format!("{body}\n    {}\n", decode(body.as_bytes())));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/config/");
     expect_file![format!("{path}{file}")].assert_eq(&output.collect::<String>());
 }
 
-// Each body was put to Consul 1.8.7; where it accepts what cannot work (a port of 70000, the
-// ids `consul` and `serfHealth`, which are the leader's), this does not.
+// Each body was verified against Consul 1.8.7. Unlike Consul, lictor rejects input that cannot
+// work: a port of 70000, and the IDs `consul` and `serfHealth`, which the leader owns.
 #[test]
 fn service_bodies_decode_like_consul() {
     check("service_bodies.txt", SERVICE_BODIES, |body| render_service(service_from_json(body)));
@@ -48,7 +48,7 @@ fn deep_and_large_bodies_are_rejected() {
 
 #[test]
 fn invalid_unicode_becomes_replacement_characters() {
-    // Each as Consul 1.8.7 reads it.
+    // The expected names match Consul 1.8.7.
     let check = |name: &[u8], expected: &str| {
         let body = [&b"{\"Name\":\""[..], name, b"\"}"].concat();
         assert_eq!(service_from_json(&body).unwrap().name.as_str(), expected);
@@ -92,7 +92,7 @@ fn tags_over_limits_are_rejected() {
     .assert_eq(&rejected);
 }
 
-/// Bodies of `/v1/agent/service/register`.
+/// Request bodies for `/v1/agent/service/register`.
 const SERVICE_BODIES: &[&str] = &[
     r#""#,
     r#"{"#,
@@ -167,7 +167,7 @@ const SERVICE_BODIES: &[&str] = &[
     r#"{"Name":"zz","Check":{"CheckID":"serfhealth","TTL":"10s"}}"#,
 ];
 
-/// Bodies of `/v1/agent/check/register`.
+/// Request bodies for `/v1/agent/check/register`.
 const CHECK_BODIES: &[&str] = &[
     r#""#,
     r#"{}"#,

@@ -1,4 +1,4 @@
-//! Files, folders and flags.
+//! Tests loading configuration from files, directories and flags.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ fn example_dir_loads_without_warnings() {
     assert!(3 <= web, "{web} instances of web");
 }
 
-/// A folder with everything that can be wrong with a file.
+/// Loads a directory that contains every kind of invalid file.
 #[test]
 fn errors_of_all_files_are_reported_together() {
     let dir = tempfile::tempdir().unwrap();
@@ -119,7 +119,7 @@ fn unreadable_file_is_an_error() {
         &ConfigSources { dev: true, paths: vec![file.clone()], ..ConfigSources::default() },
         dir.path(),
     );
-    // Root may read everything.
+    // Root can read the file regardless of its mode.
     let is_root = nix::unistd::geteuid().is_root();
     let denied = "secret.json: cannot be read: permission denied\n  hint: let this user read it\n";
     assert_eq!(output, if is_root { "all as by default\n" } else { denied });

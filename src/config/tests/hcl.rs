@@ -1,4 +1,4 @@
-//! HCL fragments.
+//! Tests HCL parsing with `-hcl` fragments.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn check_hcl(fragment: &str, expected: &Expect) {
     expected.assert_eq(render_load_result(&sources, Path::new("/nowhere")).trim_end());
 }
 
-/// Many fragments, and what each says.
+/// Loads each fragment separately and compares the combined output with `expected`.
 fn check_fragments(fragments: &[&str], expected: &Expect) {
     let mut out = String::new();
     for fragment in fragments {
@@ -249,7 +249,7 @@ fn deeply_nested_documents_are_rejected() {
 
 #[test]
 fn long_line_parses_in_linear_time() {
-    // Columns counted from the line's start each time would take minutes.
+    // This would take minutes if each column were counted from the start of the line.
     let items = vec!["{\"name\":\"web\",\"tags\":[\"a\",\"b\"]}"; 60_000].join(",");
     let sources = ConfigSources {
         dev: true,
@@ -262,7 +262,8 @@ fn long_line_parses_in_linear_time() {
 
 #[test]
 fn huge_invalid_documents_fail_quickly() {
-    // Each unknown key is compared with all known ones, and each block with those before it.
+    // These inputs would be slow without limits: each unknown key is compared with all known keys,
+    // and each block with all earlier blocks.
     let unknown = (0..200_000).map(|n| format!("bogus{n} = 1\n")).collect::<Vec<_>>().concat();
     let blocks =
         (0..50_000).map(|n| format!("node_meta {{ k{n} = \"\" }}\n")).collect::<Vec<_>>().concat();

@@ -1,4 +1,4 @@
-//! Keys of all versions of Consul, and what becomes of them.
+//! Tests that the keys of every Consul version are recognized, and records how each is treated.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -35,7 +35,8 @@ fn keys_of_all_consul_versions_are_known() {
     assert_eq!(describe_support(&CONFIG_SCHEMA, "ports.dsn"), None);
 }
 
-/// What becomes of a dotted key; keys may hold dots themselves.
+/// Describes how lictor treats a dotted key, or returns `None` if it is unknown. Key names may
+/// themselves contain dots.
 fn describe_support(schema: &Schema, path: &str) -> Option<&'static str> {
     let ends = path.match_indices('.').map(|(at, _)| at).chain([path.len()]);
     let (key, rest) = ends.into_iter().find_map(|end| {

@@ -1,4 +1,4 @@
-//! The manual has every key, with its type.
+//! Tests that the manual documents every key with its type.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use crate::settings::{AppliesOn, ROWS};
 use crate::tests::render_load_result;
 use crate::{ConfigSources, FlagSetting};
 
-/// `cargo golden` writes them.
+/// Run `cargo golden` to regenerate the manual's tables.
 #[test]
 fn manual_tables_match_setting_rows() {
     let page = read_manual_page("configuration");
@@ -72,7 +72,8 @@ fn manual_defaults_match_actual_defaults() {
         let (key, default) = (cells[0].trim_matches(['|', ' ', '`']), cells[2]);
         let literal = default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
         let number = Some(default).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-        // A default may be another key's value, and there is no flag for a key of a service or a map.
+        // Skip defaults that refer to another key, and service and map keys, which cannot be set by
+        // a flag.
         let value = literal.or(number).filter(|value| !rows.contains_key(value));
         let Some(value) = value.filter(|_| !key.starts_with("service.") && rows[key] != "map")
         else {
@@ -85,8 +86,8 @@ fn manual_defaults_match_actual_defaults() {
     assert!(50 < tried, "only {tried} defaults were compared");
 }
 
-/// Compares a page with keys: those that work have a row with their type, or are named in another one; those without
-/// effect are named below the tables.
+/// Asserts that the page documents every key. A supported key needs a row with its type or a
+/// mention in another row; other keys must be mentioned outside the tables.
 fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)>) {
     let rows: BTreeMap<&str, &str> = page.lines().filter_map(parse_table_row).collect();
     let mut errors = Vec::new();
@@ -110,15 +111,15 @@ fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)
     assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
-/// The key and the type of a row `| key | type |`.
+/// Parses the key and type from a table row of the form `| key | type | …`.
 fn parse_table_row(line: &str) -> Option<(&str, &str)> {
     let (key, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
     let (value_type, _) = rest.split_once(" | ")?;
     TYPE_NAMES.contains(&value_type).then_some((key, value_type))
 }
 
-/// Every key of a table by its dotted name, with what it does and holds. Objects of which some keys work are left out:
-/// their keys stand for them.
+/// Maps each dotted key of the schema to its support level and type. A supported object is replaced
+/// by its nested keys.
 fn collect_keys(schema: &Schema, prefix: &str) -> BTreeMap<String, (KeySupport, &'static str)> {
     let mut found = BTreeMap::new();
     for key in schema.keys {
@@ -137,7 +138,6 @@ fn collect_keys(schema: &Schema, prefix: &str) -> BTreeMap<String, (KeySupport, 
     found
 }
 
-/// What the manual calls a type.
 fn manual_type_name(value_type: SchemaType) -> &'static str {
     match value_type {
         SchemaType::Bool => "boolean",

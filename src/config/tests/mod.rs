@@ -1,4 +1,5 @@
-//! Files, folders, flags and HTTP bodies, good and bad, against what is said of them.
+//! Tests loading of valid and invalid files, directories, flags and HTTP bodies against expected
+//! output.
 
 #![allow(clippy::needless_raw_string_hashes, reason = "expect-test writes every expectation so")]
 
@@ -27,7 +28,8 @@ mod zones;
 
 mod zone_files;
 
-/// What differs from the defaults, the definitions, and the warnings; or the faults.
+/// Loads the sources and renders either the errors, or the warnings, non-default settings and
+/// definitions.
 pub(super) fn render_load_result(sources: &ConfigSources, base_dir: &Path) -> String {
     let diagnostics =
         Diagnostics::with_interfaces(InputOrigin::Operator, parse_interfaces(INTERFACES));
@@ -62,7 +64,7 @@ fn render_loaded(loaded: &LoadedConfig, dev: bool) -> String {
     lines.join("\n")
 }
 
-/// A definition without what it leaves unsaid.
+/// Serializes a definition without its default-valued fields.
 fn compact_json(definition: &impl serde::Serialize) -> String {
     let mut value = serde_json::to_value(definition).unwrap();
     prune_defaults(&mut value);
@@ -95,7 +97,7 @@ fn default_weights() -> serde_json::Map<String, Value> {
         .collect()
 }
 
-/// The machine on which the files are read.
+/// The network interfaces that templates see in these tests.
 const INTERFACES: &str = "interface lo up|loopback 127.0.0.1/8 ::1/128
 interface eth0 up|broadcast|multicast 10.0.0.5/24 10.0.0.6/24 fe80::5/64
 interface eth1 up|broadcast|multicast 52.10.20.30/20

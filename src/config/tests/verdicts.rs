@@ -1,4 +1,5 @@
-//! Files that people have, and whether Consul and lictor take them.
+//! Tests that lictor and Consul accept the same realistic configuration files, apart from known
+//! differences.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Zone files of `tests/zones`, good and bad, against the texts beside them.
+//! Tests the valid and invalid zone files in `tests/zones` against their golden files.
 
 use fs_err as fs;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ fn example_zone_loads_without_warnings() {
     assert!(output.starts_with("zone example.test., "), "{output}");
 }
 
-/// Whether a file is good, and its listing or faults.
+/// Loads a zone file. Returns whether it is valid, and its listing or errors.
 fn load_and_render(file: &Path) -> (bool, String) {
     let (is_valid, output) = match load_zone(file) {
         Ok(parsed) => {

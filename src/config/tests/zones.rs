@@ -1,4 +1,4 @@
-//! Folders of zone files.
+//! Tests loading directories of zone files.
 
 use fs_err as fs;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use lictor_dns::zone::{StaticZone, format_name};
 
 use crate::{LoadedZones, load_zones};
 
-/// A zone with so many hosts.
+/// Returns a zone file with `hosts` generated host records.
 fn zone_text(hosts: usize) -> String {
     format!(
         "$TTL 1\n@ SOA a b 1 1 1 1 1\n@ NS a\na A 192.0.2.1\n$GENERATE 1-{hosts} h$ A 192.0.2.2\n"
@@ -180,7 +180,7 @@ fn rejected_file_retains_last_good_zone() {
     write("a.zone", "broken");
     write("b.zone", &zone_text(3));
     assert_eq!(reload(dir.path()), "b.5 a.3");
-    // Another file took the zone over.
+    // A different file now defines zone `a.`, replacing the retained version.
     write("c.zone", &format!("$ORIGIN a.\n{}", zone_text(9)));
     assert_eq!(reload(dir.path()), "b.5 a.11");
     fs::remove_file(path("a.zone")).unwrap();
