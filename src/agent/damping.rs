@@ -1,4 +1,4 @@
-//! Results of a check → whether it stays critical because it flaps (`check_flap_hold`).
+//! Keeps a flapping check critical until it has been stable for `check_flap_hold`.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use lictor_base::model::time::Now;
 
 #[derive(Debug, Default)]
 pub(crate) struct FlapDamper {
-    /// The last [`FLAP_FAILURES`] moments at which good results ended.
+    /// The times of the last [`FLAP_FAILURES`] transitions to critical.
     failures: Vec<Now>,
-    /// Since when no result was critical; nothing while the last one is.
+    /// Start of the current streak of non-critical results. `None` if the last result was critical.
     good_since: Option<Now>,
 }
 
 impl FlapDamper {
-    /// Notes a result. Returns whether it is a good one that does not count yet; a failure always counts at once.
+    /// Records a result, and returns `true` if the check must stay critical despite a non-critical
+    /// result. Failures always take effect immediately.
     pub(crate) fn should_hold(&mut self, status: HealthStatus, hold: Duration, now: Now) -> bool {
         if status != HealthStatus::Critical {
             return now.since(*self.good_since.get_or_insert(now)) < hold
@@ -35,7 +36,8 @@ impl FlapDamper {
 mod tests {
     use super::*;
 
-    /// One result each five minutes: `.` is good, `x` critical, and `h` good but held.
+    /// Feeds the damper one result every five minutes. In `expected`, `.` is passing, `x` is
+    /// critical, and `h` is passing but held critical.
     fn check(expected: &str) {
         let (mut damper, hold) = (FlapDamper::default(), Duration::from_secs(600));
         let found = expected.chars().zip(0..).map(|(letter, step)| {

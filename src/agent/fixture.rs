@@ -1,5 +1,5 @@
-//! What this room's tests share: short definitions, a catalog with one writer, probes without a network,
-//! and an agent amid all that.
+//! Provides test helpers: definition builders, an in-memory catalog, a fake prober, and a harness
+//! that runs an agent against them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -52,7 +52,7 @@ pub(crate) fn node_info() -> NodeAttributes {
     }
 }
 
-/// A service of an id and a name that are the same.
+/// Builds a service that uses `id` as both its ID and its name.
 pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefinition {
     let checks = checks.into_iter();
     let with_service = |check| CheckDefinition { service_id: Some(service_id(id)), ..check };
@@ -93,7 +93,7 @@ pub(crate) fn ttl_check(id: &str, seconds: u64) -> CheckDefinition {
     check(id, Probe::Ttl { ttl: Duration::from_secs(seconds) })
 }
 
-/// A check that runs by the clock; what it finds is the fake prober's business.
+/// Builds a periodic check. `FakeProber` determines its results.
 pub(crate) fn interval_check(id: &str, interval_s: u64) -> CheckDefinition {
     let timing =
         ProbeTiming { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
@@ -111,7 +111,7 @@ pub(crate) fn alias_check(id: &str, node: Option<&str>, service: Option<&str>) -
     check(id, Probe::Alias { node, service: service.map(service_id) })
 }
 
-/// One line a service and check: what is stated, for comparison.
+/// Formats a `LocalView` with one line per service and check.
 pub(crate) fn format_local(local: &LocalView) -> String {
     let mut lines = Vec::new();
     for (id, service) in &local.services {
@@ -125,7 +125,7 @@ pub(crate) fn format_local(local: &LocalView) -> String {
     lines.join("\n")
 }
 
-/// The same of a node in the catalog.
+/// Formats a node's catalog entry with one line per service and check.
 pub(crate) fn format_catalog(view: &View, node: &str) -> String {
     let Some(entry) = view.node(node) else { return "no node".to_owned() };
     let mut lines = Vec::new();
@@ -138,15 +138,14 @@ pub(crate) fn format_catalog(view: &View, node: &str) -> String {
     lines.join("\n")
 }
 
-/// A catalog with one writer, in this process: commands are really applied and published.
+/// An in-process `Proposer` that applies commands to a real catalog and publishes the resulting
+/// views.
 pub(crate) struct FakeCluster {
-    /// The state and where it is published.
     state: Mutex<(Catalog, ViewPublisher)>,
-    /// Whether anybody leads.
     pub(crate) has_leader: AtomicBool,
-    /// Commands that were applied.
+    /// The commands applied so far, in order.
     pub(crate) applied: Mutex<Vec<Command>>,
-    /// Whether the next command panics.
+    /// If set, the next proposal panics.
     pub(crate) should_panic: AtomicBool,
 }
 
@@ -216,13 +215,15 @@ impl Proposer for FakeCluster {
     }
 }
 
-/// Probes without a network: by the check's id, `hang…` never ends, `bug…` panics, `torn…` panics in its first run before
-/// that is under way, anything else finds what is stated.
+/// A prober that returns preset results without using the network.
+///
+/// Some check ID prefixes are special: `hang` never completes, `bug` panics inside the probe's
+/// future, and `torn` panics once in `run` itself, before the future is created.
 #[derive(Default)]
 pub(crate) struct FakeProber {
-    /// What checks find, by the beginning of their id; passing with an empty output unless stated.
+    /// Preset results by check ID. Other checks pass with empty output.
     pub(crate) results: Mutex<BTreeMap<String, (HealthStatus, String)>>,
-    /// Every run, by its check, at its time.
+    /// The check ID and start time of every run.
     pub(crate) runs: Mutex<Vec<(String, Instant)>>,
 }
 
@@ -253,31 +254,26 @@ impl Prober for FakeProber {
     }
 }
 
-/// An agent with all that it needs.
+/// A running agent with a fake cluster and a fake prober.
 pub(crate) struct AgentHarness {
     pub(crate) agent: Agent,
     pub(crate) cluster: Arc<FakeCluster>,
-    /// What the cluster published.
     pub(crate) reader: ViewReader,
     pub(crate) prober: Arc<FakeProber>,
     pub(crate) stop: CancellationToken,
 }
 
-/// What a test may state of its agent.
 #[derive(Default)]
 pub(crate) struct HarnessOptions<'a> {
-    /// Where it keeps things.
     pub(crate) data_dir: Option<&'a Path>,
     pub(crate) files: FileDefinitions,
-    /// Which checks may run programs; none unless stated.
+    /// Defaults to `ScriptPolicy::Never`.
     pub(crate) script_policy: Option<ScriptPolicy>,
-    /// Whether the cluster begins without a leader.
+    /// Whether the cluster starts without a leader.
     pub(crate) is_leaderless: bool,
-    /// Whether it runs the jobs of `exec`.
     pub(crate) runs_remote_jobs: bool,
-    /// `discard_check_output`.
     pub(crate) discard_check_output: bool,
-    /// `check_update_interval` in seconds; 300 unless stated.
+    /// Defaults to 300 seconds.
     pub(crate) check_update_interval_s: Option<u64>,
 }
 
@@ -320,17 +316,17 @@ impl AgentHarness {
         Ok(Self { agent, cluster, reader, prober, stop })
     }
 
-    /// What the agent states.
+    /// Formats the agent's local services and checks.
     pub(crate) fn format_local(&self) -> String {
         format_local(&self.agent.local())
     }
 
-    /// What the catalog has on its node.
+    /// Formats the catalog entry of the agent's node.
     pub(crate) fn format_catalog(&self) -> String {
         format_catalog(&self.reader.load(), "n1")
     }
 
-    /// Waits on the virtual clock until something is true; how long that took.
+    /// Advances the virtual clock until `condition` holds, and returns the elapsed time.
     pub(crate) async fn wait_until(
         &self,
         what: &str,
@@ -343,31 +339,32 @@ impl AgentHarness {
                 "never {what}: {}",
                 self.format_local()
             );
-            // Ever longer steps: exact for what is soon, cheap for what is late.
+            // Steps grow with the elapsed time, so short waits are precise and long waits are
+            // cheap.
             advance_time((started.elapsed() / 50).max(Duration::from_millis(10))).await;
         }
         started.elapsed()
     }
 
-    /// Stops the agent, and waits until all of it ended.
+    /// Stops the agent and waits for its tasks to exit.
     pub(crate) async fn shutdown(self) {
         self.stop.cancel();
         self.agent.wait_until_stopped().await;
     }
 }
 
-/// Lets the virtual clock run.
+/// Advances Tokio's paused clock by `duration`.
 pub(crate) async fn advance_time(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Whether a process is there and not only waiting to be collected.
+/// Returns whether the process exists and is not a zombie.
 fn is_running(pid: &str) -> bool {
     let stat = fs_err::read_to_string(format!("/proc/{}/stat", pid.trim()));
     stat.is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-/// Waits until the system has done away with killed processes; fails after a while.
+/// Waits until the processes in `pids` (one per line) have exited. Panics after 20 seconds.
 pub(crate) async fn wait_for_exit(pids: &str) {
     let exited = async {
         while pids.lines().any(is_running) {

@@ -1,4 +1,6 @@
-//! The agent as everybody else sees it: calls go through one channel to one task, reading takes no lock.
+//! Defines [`Agent`], the public handle to the agent's tasks.
+//!
+//! Mutations are sent through a channel to a single task. Reading the local view is lock-free.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,36 +29,33 @@ use crate::sync::task::{CatalogSyncer, Generation, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalView, sync};
 
-/// The agent; clones are the same one.
+/// A handle to the running agent. Clones refer to the same agent.
 #[derive(Clone)]
 pub struct Agent {
-    /// To the task that owns what is stated.
+    /// Sends requests to the task that owns the `LocalView`.
     requests: mpsc::Sender<ActionRequest>,
     local: Arc<ArcSwap<LocalView>>,
-    /// The number of what is stated.
+    /// The generation number of the published `LocalView`.
     generation: watch::Receiver<Generation>,
-    /// How far the catalog follows.
+    /// How far the catalog has caught up with the `LocalView`.
     progress: watch::Receiver<SyncProgress>,
-    /// To the task that tells the catalog; taken by whoever leaves.
+    /// Asks the sync task to deregister the node. The first call to `leave` takes the sender.
     leave: Arc<Mutex<Option<LeaveSender>>>,
-    /// The last changes of what its checks say.
+    /// Recent status changes of the local checks.
     pub history: ChangeHistory,
-    /// User events that came.
     events: Arc<SharedEventLog>,
-    /// Jobs that some of them announced.
     remote_jobs: RemoteJobRunner,
     tasks: TaskTracker,
 }
 
-/// Tells that something else is stated.
+/// Waits for changes to the agent's `LocalView`.
 pub struct LocalViewWatcher {
-    /// The number of what is stated.
     generation: watch::Receiver<Generation>,
 }
 
 impl LocalViewWatcher {
-    /// Waits until something else is stated than at the last wake-up, or at first than when it was made; for ever,
-    /// where the agent has stopped.
+    /// Waits until the view has changed since the previous call, or since the watcher was created.
+    /// Never returns once the agent has stopped.
     pub async fn changed(&mut self) {
         if self.generation.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -64,16 +63,16 @@ impl LocalViewWatcher {
     }
 }
 
-/// The other end of [`sync::task::Leave`].
+/// The sending half of `sync::task::LeaveReceiver`.
 type LeaveSender = oneshot::Sender<oneshot::Sender<Result<(), String>>>;
 
 impl Agent {
-    /// Loads what is kept, takes the files' definitions, starts checks and synchronisation; all end with
-    /// `stop`. To be called on a Tokio runtime.
+    /// Loads the persisted state, applies the definitions in `files`, and spawns the check and sync
+    /// tasks, which run until `stop` is cancelled. Must be called on a Tokio runtime.
     ///
     /// # Errors
-    /// [`AgentError`], where a file's definition is refused or the data dir cannot be used. Damaged kept
-    /// files are none: they are set aside, with a word in the log.
+    /// Returns an error if a definition in `files` is rejected or the data directory is unusable. A
+    /// corrupt persisted file is not an error: it is renamed and logged.
     pub fn start(
         options: AgentOptions,
         files: FileDefinitions,
@@ -158,13 +157,13 @@ impl Agent {
         })
     }
 
-    /// All that is stated now.
+    /// Returns a snapshot of the locally registered services and checks.
     #[must_use]
     pub fn local(&self) -> Arc<LocalView> {
         self.local.load_full()
     }
 
-    /// Begins to wait until something else is stated than now.
+    /// Returns a watcher that reports changes to the local view made after this call.
     #[must_use = "it only tells who waits for it"]
     pub fn watch_local_view(&self) -> LocalViewWatcher {
         let mut generation = self.generation.clone();
@@ -172,21 +171,25 @@ impl Agent {
         LocalViewWatcher { generation }
     }
 
-    /// Waits until the catalog agrees with everything that this agent states at the time of the call: after a start,
-    /// clients then find what files and kept registrations state. Without a leader, or while the catalog refuses
-    /// something, this waits on, so callers set a time limit. Returns at once when the agent has stopped or left.
+    /// Waits until the catalog reflects the local view as of this call.
+    ///
+    /// After startup, this ensures that clients can find the configured and persisted services. The
+    /// wait continues while there is no leader or the catalog rejects a write, so callers should
+    /// apply a timeout. Returns immediately if the agent has stopped or left.
     pub async fn wait_until_synced(&self) {
         let generation = *self.generation.borrow();
         let mut progress = self.progress.clone();
-        // An error means that the synchronisation has ended.
+        // An error means that the sync task has exited, so there is nothing to wait for.
         let _ = progress.wait_for(|progress| generation <= progress.synced).await;
     }
 
-    /// States a service. It is kept on disk when this returns, and in the catalog if there is a leader.
-    /// With `replace_checks`, checks of the service that the definition does not state go.
+    /// Registers a service. On return it is persisted and, if there is a leader, in the catalog.
+    ///
+    /// If `replace_checks` is set, existing checks of the service that `definition` omits are
+    /// removed.
     ///
     /// # Errors
-    /// [`AgentError::RemoteScriptsDisabled`], [`AgentError::Storage`].
+    /// Returns [`AgentError::RemoteScriptsDisabled`] or [`AgentError::Storage`].
     pub async fn register_service(
         &self,
         definition: ServiceDefinition,
@@ -197,34 +200,35 @@ impl Agent {
         self.send_action(AgentAction::RegisterService(Box::new(definition), existing_checks)).await
     }
 
-    /// States a service no longer, nor its checks.
+    /// Deregisters a service and its checks.
     ///
     /// # Errors
-    /// [`AgentError::UnknownService`], [`AgentError::Storage`].
+    /// Returns [`AgentError::UnknownService`] or [`AgentError::Storage`].
     pub async fn deregister_service(&self, id: &ServiceId) -> Result<(), AgentError> {
         self.send_action(AgentAction::DeregisterService(id.clone())).await
     }
 
-    /// States a check. It is kept on disk when this returns, and in the catalog if there is a leader.
+    /// Registers a check. On return it is persisted and, if there is a leader, in the catalog.
     ///
     /// # Errors
-    /// [`AgentError::ServiceMissing`], [`AgentError::RemoteScriptsDisabled`], [`AgentError::Storage`].
+    /// Returns [`AgentError::ServiceMissing`], [`AgentError::RemoteScriptsDisabled`] or
+    /// [`AgentError::Storage`].
     pub async fn register_check(&self, definition: CheckDefinition) -> Result<(), AgentError> {
         self.send_action(AgentAction::RegisterCheck(Box::new(definition))).await
     }
 
-    /// States a check no longer.
+    /// Deregisters a check.
     ///
     /// # Errors
-    /// [`AgentError::UnknownCheck`], [`AgentError::Storage`].
+    /// Returns [`AgentError::UnknownCheck`] or [`AgentError::Storage`].
     pub async fn deregister_check(&self, id: &CheckId) -> Result<(), AgentError> {
         self.send_action(AgentAction::DeregisterCheck(id.clone())).await
     }
 
-    /// Speaks for a TTL check.
+    /// Sets the status and output of a TTL check, and restarts its TTL.
     ///
     /// # Errors
-    /// [`AgentError::UnknownCheck`], [`AgentError::NotTtl`].
+    /// Returns [`AgentError::UnknownCheck`] or [`AgentError::NotTtl`].
     pub async fn update_ttl(
         &self,
         id: &CheckId,
@@ -234,10 +238,11 @@ impl Agent {
         self.send_action(AgentAction::UpdateTtl { id: id.clone(), status, output }).await
     }
 
-    /// `Some(reason)` enters maintenance, `None` leaves it. An empty reason gets Consul's default.
+    /// Enables maintenance mode for a service if `reason` is `Some`, and disables it otherwise. An
+    /// empty reason is replaced by Consul's default.
     ///
     /// # Errors
-    /// [`AgentError::UnknownService`], [`AgentError::Storage`].
+    /// Returns [`AgentError::UnknownService`] or [`AgentError::Storage`].
     pub async fn set_service_maintenance(
         &self,
         id: &ServiceId,
@@ -246,53 +251,56 @@ impl Agent {
         self.send_action(AgentAction::ServiceMaintenance(id.clone(), reason)).await
     }
 
-    /// `Some(reason)` enters maintenance, `None` leaves it. An empty reason gets Consul's default.
+    /// Enables maintenance mode for the node if `reason` is `Some`, and disables it otherwise. An
+    /// empty reason is replaced by Consul's default.
     ///
     /// # Errors
-    /// [`AgentError::Storage`].
+    /// Returns [`AgentError::Storage`] if the change cannot be persisted.
     pub async fn set_node_maintenance(&self, reason: Option<String>) -> Result<(), AgentError> {
         self.send_action(AgentAction::NodeMaintenance(reason)).await
     }
 
-    /// Takes a user event, wherever it was fired. If this agent is among those that it is for, the event is kept, or
-    /// starts the remote job that it announces. To be called on a Tokio runtime.
+    /// Handles a local or remote user event. If its filters match this agent, stores the event or
+    /// starts the remote job that it announces. Must be called on a Tokio runtime.
     pub fn handle_event(&self, event: UserEvent) {
         if let EventOutcome::RemoteJob(event) = self.events.receive(event, &self.local()) {
             self.remote_jobs.start(&event);
         }
     }
 
-    /// The user events that came and were for this agent, the oldest of those that are kept first.
+    /// Returns the retained user events, oldest first.
     #[must_use]
     pub fn events(&self) -> Vec<Arc<UserEvent>> {
         self.events.list()
     }
 
-    /// Lamport's time of user events: later than every one that was seen.
+    /// Returns the Lamport time for user events, which is greater than that of every event seen so
+    /// far.
     #[must_use]
     pub fn event_lamport_time(&self) -> u64 {
         self.events.lamport_time()
     }
 
-    /// How many user events were kept up to now; changes with each.
+    /// Subscribes to the number of user events stored so far.
     #[must_use]
     pub fn watch_event_count(&self) -> watch::Receiver<u64> {
         self.events.count()
     }
 
-    /// Takes what files state now. Applies only what differs; checks that stay keep their state. Nothing
-    /// is applied where anything is refused.
+    /// Applies reloaded configuration files. Only differences are applied, and checks that remain
+    /// keep their state.
     ///
     /// # Errors
-    /// [`AgentError`].
+    /// Returns an error, and applies nothing, if any definition is rejected.
     pub async fn reload(&self, files: FileDefinitions) -> Result<(), AgentError> {
         self.send_action(AgentAction::Reload(Box::new(files))).await
     }
 
-    /// Takes this node with all that is on it out of the catalog, and tells the catalog nothing more.
+    /// Deregisters this node with its services and checks from the catalog, and stops syncing.
     ///
     /// # Errors
-    /// [`AgentError::Storage`], with what the catalog said.
+    /// Returns [`AgentError::Storage`] with the catalog's error message if the deregistration
+    /// fails.
     pub async fn leave(&self) -> Result<(), AgentError> {
         let leave = lock(&self.leave).take();
         let Some(leave) = leave else { return Ok(()) };
@@ -303,13 +311,14 @@ impl Agent {
         reply.await.unwrap_or(Ok(())).map_err(AgentError::Storage)
     }
 
-    /// Waits until all background tasks have ended (after `stop` was cancelled). What checks said is on
-    /// disk then.
+    /// Waits for all background tasks to exit after `stop` was cancelled. Check states are on disk
+    /// when this returns.
     pub async fn wait_until_stopped(&self) {
         self.tasks.wait().await;
     }
 
-    /// Has the task do something, then waits a moment for the catalog to know of it.
+    /// Sends an action to the agent task, then waits up to `CATALOG_WAIT_MAX` for an attempt to
+    /// sync it to the catalog.
     async fn send_action(&self, action: AgentAction) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
         self.requests
@@ -321,7 +330,8 @@ impl Agent {
         };
         let mut progress = self.progress.clone();
         let attempted = progress.wait_for(|progress| generation <= progress.attempted);
-        // It is stated, whatever comes of this: the synchronisation tries again by itself.
+        // A timeout is not an error: the change is applied locally, and the sync task retries on
+        // its own.
         let _ = tokio::time::timeout(CATALOG_WAIT_MAX, attempted).await;
         Ok(())
     }
@@ -331,6 +341,6 @@ fn shutting_down_error() -> AgentError {
     AgentError::Storage("the agent is shutting down".to_owned())
 }
 
-/// How long a caller waits for the catalog. A commit takes milliseconds; beyond this the cluster is in
-/// trouble, and the caller is better off with an answer.
+/// How long a call waits for its change to reach the catalog. A commit takes milliseconds, so a
+/// longer wait means that the cluster is unhealthy, and the caller should not stay blocked.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(2);

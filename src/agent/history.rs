@@ -1,4 +1,6 @@
-//! LocalView × LocalView → the checks whose status changed. The catalog misses these changes while no server is reached.
+//! Builds history entries for local checks whose status changed.
+//!
+//! The catalog misses these changes while no server is reachable.
 
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::output_headline;

@@ -1,25 +1,31 @@
-//! The services and checks of this machine: definitions and probes → LocalView, and LocalView × View → Commands.
+//! Manages the services and checks of the local node, runs the checks, and syncs both to the
+//! catalog.
 //!
 //! ```text
-//!   schedule ─ due ─► probe ─ result ─► task/results.rs ─► LocalView ─► sync/task.rs ─ Commands ─► cluster::Propose
+//!   schedule ─ due ─► probe ─ result ─► task/results.rs ─► LocalView ─► sync/task.rs ─ Commands ─► Proposer
 //!                           calls, files ─► task/action.rs ─┘               ▲
 //!                                                            the catalog's View
 //! ```
-//! Invariants
-//! - One task (`task`) changes the [`LocalView`]; another (`sync::task`) makes the catalog agree with it. Callers reach
-//!   the first through one bounded channel, and readers load a `LocalView` that never changes.
-//! - A call that succeeded is on disk (where there is a data dir) before it returns.
-//! - The agent is right about its own machine: what the catalog has on this node and the agent does not
-//!   state is taken away, except what the leader owns (`serfHealth` and the service `consul`).
-//! - Two runs of one check never overlap, and a probe that hangs delays no other
-//!   ([`SCRIPTS_RUNNING_MAX`] programs and [`NETWORK_PROBES_RUNNING_MAX`] others at a time, each ended by its
-//!   timeout).
 //!
-//! Words: a `Probe` runs and has a `ProbeResult`; after a `StatusThreshold` of equal results, the check takes its status.
-//! `AdoptedTags` are tags that others wrote to the catalog and that the agent now states itself.
+//! Invariants:
+//! - Only one task (`task`) modifies the [`LocalView`]; another (`sync::task`) syncs it to the
+//!   catalog. Callers reach the first through a bounded channel, and readers load an immutable
+//!   `LocalView`.
+//! - A successful registration is persisted before the call returns, if there is a data directory.
+//! - The agent is authoritative for its node. It deregisters catalog entries of this node that are
+//!   not registered locally, except those that the leader owns (`serfHealth` and the service
+//!   `consul`).
+//! - Two runs of one check never overlap, and a hanging probe does not delay others. Up to
+//!   [`SCRIPTS_RUNNING_MAX`] scripts and [`NETWORK_PROBES_RUNNING_MAX`] network probes run
+//!   concurrently, each with a timeout.
 //!
-//! Deliberately absent: Raft, HTTP's JSON, sockets outside `probe`, and processes outside `program`. Everything but
-//! the two tasks (`task`, `sync::task`), `keep`, `probe` and `remote_job` is pure.
+//! Terms: each run of a `Probe` yields a `ProbeResult`. The check takes that status once its
+//! `StatusThreshold` of consecutive results is reached. `AdoptedTags` are tags that another client
+//! wrote to the catalog and that the agent copies into its own definition.
+//!
+//! This crate contains neither Raft nor the JSON of the HTTP API. Only `probe` opens sockets, and
+//! only `program` spawns processes. All modules are free of I/O except `task`, `sync::task`,
+//! `store`, `probe` and `remote_job`.
 
 mod handle;
 
@@ -78,85 +84,84 @@ pub use self::handle::{Agent, LocalViewWatcher};
 pub use self::probe::handler::WatchHandlerRunner;
 pub use self::store::import::{import_state, is_first_start};
 
-/// Where scripts may come from.
+/// The sources from which the agent accepts script checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptPolicy {
-    /// From nowhere: no check may run a program.
+    /// Script checks are disabled.
     Never,
-    /// From the configuration files only (`enable_local_script_checks`).
+    /// Script checks are allowed in configuration files only (`enable_local_script_checks`).
     LocalFiles,
-    /// From files and from the API (`enable_script_checks`).
+    /// Script checks are allowed in configuration files and through the API
+    /// (`enable_script_checks`).
     Everywhere,
 }
 
-/// Who states a definition.
+/// The origin of a service or check definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefinitionSource {
-    /// The configuration files; gone when a reload finds it there no more.
+    /// A configuration file. A reload removes the definition if the files no longer contain it.
     File,
-    /// The API; kept in the data dir.
+    /// The HTTP API. The definition is persisted in the data directory.
     Http,
 }
 
-/// What an agent is told at its start.
+/// The configuration of an agent, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct AgentOptions {
-    /// The name of its node.
     pub node: NodeName,
-    /// What the catalog is told of the machine.
+    /// The node's ID, addresses and metadata, as registered in the catalog.
     pub node_info: NodeAttributes,
     pub datacenter: Datacenter,
-    /// Where HTTP registrations and check states are kept; nowhere without it.
+    /// Directory for API registrations and check states. `None` disables persistence.
     pub data_dir: Option<PathBuf>,
-    /// Which checks may run programs.
     pub script_policy: ScriptPolicy,
-    /// Where Docker listens, in the form of its `DOCKER_HOST`; at its usual socket where it is empty.
+    /// Address of the Docker daemon in `DOCKER_HOST` format. If empty, the default socket is used.
     pub docker_host: String,
-    /// The agent's certificates, which checks use with `enable_agent_tls_for_checks`.
+    /// The agent's certificates, which checks use if `enable_agent_tls_for_checks` is set.
     pub tls: lictor_base::tls::AgentTls,
-    /// Kept output of a check that states no limit of its own, in bytes.
+    /// Maximum size of a check's stored output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
-    /// Whether no output is kept at all (`discard_check_output`).
     pub discard_check_output: bool,
-    /// How many checks may run at one time.
     pub check_concurrency: CheckConcurrency,
-    /// How long a change of output alone may wait before the catalog is told (`check_update_interval`);
-    /// zero for not at all.
+    /// Delay before a check whose output changed, but not its status, is synced to the catalog.
+    /// Zero syncs immediately.
     pub check_update_interval: Duration,
-    /// How long a flapping check must pass before that counts (`check_flap_hold`).
+    /// How long a flapping check must keep passing before it stops being critical
+    /// (`check_flap_hold`).
     pub flap_hold: Duration,
-    /// Whether this agent runs the jobs of `exec` (`disable_remote_exec = false`).
+    /// Whether this agent runs `lictor exec` jobs (`disable_remote_exec = false`).
     pub runs_remote_jobs: bool,
-    /// Spreads first runs and synchronisation; the same seed gives the same spread.
+    /// Random seed for staggering first check runs and for sync jitter. The same seed gives the
+    /// same timing.
     pub seed: u64,
 }
 
-/// How many checks may run at one time: programs, and all others, each of which holds sockets open.
+/// Limits on concurrently running checks: one for scripts, and one for network probes, which hold
+/// sockets open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckConcurrency {
-    /// Checks that run a program.
     pub scripts_max: usize,
     pub sockets_max: usize,
 }
 
 impl CheckConcurrency {
-    /// As many as ever run, however many files the process may open.
+    /// The highest concurrency, used if the process's limit on open files allows it.
     pub const MAX: Self =
         Self { scripts_max: SCRIPTS_RUNNING_MAX, sockets_max: NETWORK_PROBES_RUNNING_MAX };
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct FileDefinitions {
-    /// Services, with their checks.
+    /// Service definitions, including their embedded checks.
     pub services: Vec<ServiceDefinition>,
-    /// Checks that stand on their own.
+    /// Checks that are defined outside a service definition.
     pub checks: Vec<CheckDefinition>,
 }
 
-/// A service as this agent states it, for reading.
+/// A service that is registered with this agent.
 #[derive(Clone, Debug, Eq)]
 pub struct LocalService {
-    /// As it was stated, but for its checks: those stand in [`LocalView::checks`].
+    /// The definition without its checks, which are stored in [`LocalView::checks`].
     pub definition: Arc<ServiceDefinition>,
     pub origin: DefinitionSource,
 }
@@ -169,54 +174,53 @@ impl PartialEq for LocalService {
     }
 }
 
-/// A check as this agent states it, with its last word.
+/// A check that is registered with this agent, with its latest result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalCheck {
-    /// As it was stated.
     pub definition: Arc<CheckDefinition>,
     pub origin: DefinitionSource,
     pub status: HealthStatus,
-    /// What it last printed, cut to its limit.
+    /// The latest output, truncated to the check's size limit.
     pub output: String,
 }
 
-/// All that this agent states, at one moment; immutable once published. Persistent maps: a copy costs
-/// nothing, and what differs between two is found without looking at the rest, however much is stated.
+/// A snapshot of the services and checks registered with this agent, immutable once published.
+///
+/// The maps are persistent data structures: cloning is cheap, and a diff skips unchanged entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalView {
     pub services: OrdMap<ServiceId, LocalService>,
-    /// Checks by id; shared, so that publishing copies no output.
+    /// Checks are wrapped in `Arc` so that publishing a view does not copy their output.
     pub checks: OrdMap<CheckId, Arc<LocalCheck>>,
 }
 
-/// Why a call was refused. Texts are Consul's where it has one.
+/// An error from an agent operation. Messages match Consul's if it has an equivalent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AgentError {
-    /// No service of this id.
     #[error("No service registered with ID \"{0}\"")]
     UnknownService(String),
-    /// No check of this id.
     #[error("Unknown check ID \"{0}\"")]
     UnknownCheck(String),
-    /// A word for a check that finds out by itself.
+    /// A TTL update was sent for a check that is not a TTL check.
     #[error("CheckID \"{0}\" does not have associated TTL")]
     NotTtl(String),
-    /// A check about a service that is not there.
+    /// A check refers to a service that is not registered.
     #[error("ServiceID \"{0}\" does not exist")]
     ServiceMissing(String),
-    /// A check that runs a program, from where none may come (400).
+    /// A configuration file defines a script check, but script checks are disabled (HTTP 400).
     #[error(
         "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or \
          'enable_local_script_checks' to true"
     )]
     ScriptsDisabled,
-    /// The same, from a client. Consul's words.
+    /// An API client registered a script check without `enable_script_checks`. The message is
+    /// Consul's.
     #[error(
         "Scripts are disabled on this agent from remote calls; to enable, configure \
          'enable_script_checks' to true"
     )]
     RemoteScriptsDisabled,
-    /// It could not be kept.
+    /// The change could not be stored.
     #[error("{0}")]
     Storage(String),
 }

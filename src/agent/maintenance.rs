@@ -1,14 +1,14 @@
-//! Maintenance: a check that is critical for as long as it is there.
+//! Builds the checks that implement maintenance mode. They are critical for as long as they exist.
 
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
-/// The check that takes a service out of every answer.
+/// Builds the maintenance check that marks a service as unavailable.
 ///
 /// # Errors
-/// [`NameError`], where the id is so long that no check id can hold it.
+/// Returns [`NameError`] if the service ID is too long to be embedded in a check ID.
 pub(crate) fn service_check(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
@@ -21,7 +21,7 @@ pub(crate) fn service_check(id: &ServiceId, reason: &str) -> Result<CheckDefinit
     })
 }
 
-/// The check that takes the whole node out of every answer.
+/// Builds the maintenance check that marks the whole node as unavailable.
 pub(crate) fn node_check(reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(build_check(node_check_id()?, "Node Maintenance Mode", reason, DEFAULT_NODE_REASON))
 }
@@ -51,10 +51,10 @@ fn build_check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> C
     }
 }
 
-/// Consul's note where no reason was given, which dashboards show.
+/// Consul's default reason for service maintenance, which dashboards display.
 const DEFAULT_SERVICE_REASON: &str = "Maintenance mode is enabled for this service, but no reason was \
     provided. This is a default message.";
 
-/// The same for a node.
+/// Consul's default reason for node maintenance.
 const DEFAULT_NODE_REASON: &str = "Maintenance mode is enabled for this node, but no reason was provided. \
     This is a default message.";

@@ -1,7 +1,7 @@
-//! Words of a command line → a running program, what it prints, and how it ended.
+//! Spawns a child process, and reads its output and exit status.
 //!
-//! The program leads a process group of its own. Unless it ended by itself, the whole group is killed when the
-//! [`RunningProgram`] is dropped, so that what the program forked does not outlive it.
+//! The child leads its own process group. Unless it has already exited, dropping the
+//! [`RunningProgram`] kills the whole group, so that its descendants do not outlive it.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -12,37 +12,36 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::{Child, ChildStdin, Command};
 
-/// A program that runs, or that has ended and may have left output.
+/// A child process that is running, or has exited and may have unread output.
 pub(crate) struct RunningProgram {
-    /// The program, which leads its group.
     child: Child,
-    /// The group's number, until the leader was collected: afterwards the number may be somebody else's.
+    /// The process group ID. `None` once the child has been reaped, because the ID may then be
+    /// reused.
     group: Option<Pid>,
-    /// What it prints, to either stream.
+    /// The child's combined stdout and stderr.
     pipe: Receiver,
     is_pipe_open: bool,
     status: Option<ExitStatus>,
-    /// Bytes that were read after its end.
+    /// The number of bytes read after the child exited.
     drained: usize,
 }
 
-/// What a program did.
 pub(crate) enum ProgramEvent {
-    /// It printed so many bytes, which are in the buffer.
+    /// The program wrote output. The value is the number of bytes read into the buffer.
     Output(usize),
-    /// It ended, and all that it printed was read.
+    /// The program exited, and all its output has been read.
     Exited(ExitStatus),
 }
 
 impl RunningProgram {
-    /// Starts a program with its arguments. It reads nothing.
+    /// Spawns `program` with `args`, with stdin connected to `/dev/null`.
     pub(crate) fn start(program: &str, args: &[String]) -> io::Result<Self> {
         Self::start_command(Command::new(program).args(args).stdin(Stdio::null()))
     }
 
-    /// Starts a program whose input and environment the caller has chosen.
+    /// Spawns a command whose stdin and environment the caller has configured.
     pub(crate) fn start_command(command: &mut Command) -> io::Result<Self> {
-        // One pipe for both streams, so that lines stand in the order in which they were printed.
+        // Stdout and stderr share one pipe, which preserves the order of their lines.
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
         command.stdout(writer.try_clone()?).stderr(writer);
@@ -55,7 +54,7 @@ impl RunningProgram {
         self.child.stdin.take()
     }
 
-    /// Waits until it prints something, or has ended. Nothing is lost where this is dropped before it returns.
+    /// Waits until the program writes output or exits. This method is cancel safe.
     pub(crate) async fn next_event(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
         let status = loop {
             if let Some(status) = self.status {
@@ -63,7 +62,7 @@ impl RunningProgram {
             }
             tokio::select! {
                 biased;
-                // Output first: what was printed before the end belongs to the run.
+                // Poll the pipe first, so that output written before the exit is not lost.
                 read = self.pipe.read(buffer), if self.is_pipe_open => match read? {
                     0 => self.is_pipe_open = false,
                     count => return Ok(ProgramEvent::Output(count)),
@@ -74,7 +73,8 @@ impl RunningProgram {
                 }
             }
         };
-        // What the program left in the pipe; not what a daemon that it started may print for ever.
+        // Drain the pipe without blocking and up to a limit, because a daemon forked by the program
+        // may keep writing forever.
         if self.is_pipe_open && self.drained < DRAINED_BYTES_MAX {
             match self.pipe.try_read(buffer) {
                 Ok(0) | Err(_) => self.is_pipe_open = false,
@@ -87,10 +87,10 @@ impl RunningProgram {
         Ok(ProgramEvent::Exited(status))
     }
 
-    /// Kills it with its group, and waits until it has ended.
+    /// Kills the process group, and waits for the child to exit.
     pub(crate) async fn kill(&mut self) {
         self.kill_group();
-        // SIGKILL cannot be refused; this only collects what is left of the leader.
+        // SIGKILL cannot be ignored, so this wait only reaps the child.
         if self.child.wait().await.is_ok() {
             self.group = None;
         }
@@ -98,7 +98,7 @@ impl RunningProgram {
 
     fn kill_group(&self) {
         if let Some(group) = self.group {
-            // It fails only if the whole group is gone already.
+            // `killpg` fails only if the whole group has already exited.
             let _ = killpg(group, Signal::SIGKILL);
         }
     }
@@ -110,5 +110,6 @@ impl Drop for RunningProgram {
     }
 }
 
-/// Bytes of a pipe that are looked at: more than any pipe holds (Linux: 1 MiB at most for a user).
+/// Limit on the bytes read after the child exits. It exceeds the capacity of a pipe (at most 1 MiB
+/// for unprivileged users on Linux).
 const DRAINED_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -1,4 +1,5 @@
-//! Checks that were critical for too long → services to deregister (`deregister_critical_service_after`).
+//! Finds services to deregister because a check has been critical for too long
+//! (`deregister_critical_service_after`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +10,11 @@ use lictor_base::model::time::Now;
 
 use crate::LocalView;
 
-/// How often it is looked at, as Consul does.
+/// Interval between scans for services to deregister, as in Consul.
 pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The services that have a check which was critical for longer than it may be. `critical_since` knows
-/// when a check turned critical.
+/// Returns the services with a check that has been critical for at least its `deregister_after`.
+/// `critical_since` returns the time at which a check became critical.
 pub(crate) fn services_to_reap(
     local: &LocalView,
     critical_since: impl Fn(&CheckId) -> Option<Now>,

@@ -1,5 +1,4 @@
-//! What is remembered of each check while it is there, beside its word: thresholds, deadlines, the run
-//! that is under way.
+//! Tracks the runtime state of each check: thresholds, TTL deadlines and the run in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,39 +17,34 @@ use crate::schedule::{CheckSchedule, DueRun, ProbeLane};
 use crate::threshold::StatusThreshold;
 use crate::{CheckConcurrency, LocalCheck, LocalView};
 
-/// The state of all checks.
+/// The scheduling and runtime state of all local checks.
 #[derive(Debug)]
 pub(crate) struct CheckTracker {
-    /// By check.
     checks: BTreeMap<CheckId, TrackedCheck>,
-    /// When those that run by the clock run.
     schedule: CheckSchedule,
-    /// When TTL checks expire.
+    /// The expiry times of TTL checks, earliest first.
     ttl_deadlines: BTreeSet<(Now, CheckId)>,
-    /// What this was brought in line with last.
+    /// The checks as of the last `reconcile`, for computing a diff.
     tracked: OrdMap<CheckId, Arc<LocalCheck>>,
 }
 
-/// The state of one check.
 #[derive(Debug)]
 struct TrackedCheck {
-    /// What it was when this was set up.
+    /// The definition for which this state was created.
     definition: Arc<CheckDefinition>,
-    /// Counts runs in a row.
     threshold: StatusThreshold,
     damper: FlapDamper,
-    /// When a TTL check expires, unless somebody speaks.
+    /// When the TTL check expires unless it is updated. `None` for other checks and after expiry.
     ttl_deadline: Option<Now>,
-    /// Since when it is critical.
+    /// When the check became critical. `None` if it is not critical.
     critical_since: Option<Now>,
-    /// Whether it ever failed.
+    /// Whether the check has failed at least once since it was defined.
     has_failed: bool,
-    /// Ends the run that is under way.
+    /// Cancels the run in progress, if any.
     cancel: Option<CancellationToken>,
 }
 
 impl CheckTracker {
-    /// No checks yet.
     pub(crate) fn new(seed: u64, concurrency: CheckConcurrency) -> Self {
         Self {
             checks: BTreeMap::new(),
@@ -60,8 +54,8 @@ impl CheckTracker {
         }
     }
 
-    /// Brings this in line with what is stated: new and changed checks are scheduled, those that are gone
-    /// are forgotten and their runs ended; the others are left alone.
+    /// Updates the tracker to match `local`. Schedules new and redefined checks, and drops removed
+    /// checks and cancels their runs.
     pub(crate) fn reconcile(&mut self, local: &LocalView, now: Now) {
         let before = std::mem::replace(&mut self.tracked, local.checks.clone());
         for difference in before.diff(&local.checks) {
@@ -105,7 +99,7 @@ impl CheckTracker {
         self.checks.insert(id.clone(), run);
     }
 
-    /// Ends a run that is under way, and forgets what was known of its check.
+    /// Cancels a check's run in progress, and drops its state.
     fn untrack(&mut self, id: &CheckId) {
         let Some(mut run) = self.checks.remove(id) else { return };
         run.cancel_run();
@@ -114,12 +108,12 @@ impl CheckTracker {
         }
     }
 
-    /// Ends all runs that are under way.
+    /// Cancels all runs in progress.
     pub(crate) fn cancel_runs(&mut self) {
         self.checks.values_mut().for_each(TrackedCheck::cancel_run);
     }
 
-    /// The runs to start now, each with what ends it.
+    /// Returns the runs that are due, each with its check definition and a cancellation token.
     pub(crate) fn poll_due(
         &mut self,
         now: Now,
@@ -138,7 +132,8 @@ impl CheckTracker {
         runs
     }
 
-    /// Notes a run's result; the word that counts now, if it does.
+    /// Records that a run has finished. Returns the check's new status, or `None` if the run was
+    /// cancelled or stale, or no threshold was reached.
     pub(crate) fn finish_run(
         &mut self,
         due: &DueRun,
@@ -152,14 +147,14 @@ impl CheckTracker {
         run.threshold.record_result(status?)
     }
 
-    /// Somebody spoke for a TTL check.
+    /// Restarts a TTL check's timer after an update.
     pub(crate) fn renew_ttl(&mut self, id: &CheckId, now: Now) {
         let Some(run) = self.checks.get(id) else { return };
         let full_deadline = ttl_deadline(&run.definition, now);
         self.set_ttl_deadline(id, full_deadline);
     }
 
-    /// Waits for a word about a TTL check until another moment, or no more.
+    /// Sets the expiry time of a TTL check. `None` stops its timer.
     fn set_ttl_deadline(&mut self, id: &CheckId, deadline: Option<Now>) {
         let Some(run) = self.checks.get_mut(id) else { return };
         if let Some(before) = std::mem::replace(&mut run.ttl_deadline, deadline) {
@@ -168,25 +163,26 @@ impl CheckTracker {
         self.ttl_deadlines.extend(deadline.map(|deadline| (deadline, id.clone())));
     }
 
-    /// Goes on with a TTL check that an earlier process was spoken to about: its word counts for what is
-    /// left of its time, at most for a whole TTL; with nothing left to wait for where it expired before.
+    /// Resumes a TTL check after a restart. Its last status stays valid for `remaining`, but at
+    /// most for a full TTL. `None` means that the check had already expired.
     pub(crate) fn resume_ttl(&mut self, id: &CheckId, remaining: Option<Duration>, now: Now) {
         let Some(full_deadline) = self.checks.get(id).and_then(|run| run.ttl_deadline) else {
             return;
         };
-        // The clock may have been set back, or the TTL made shorter.
+        // Cap the deadline at a full TTL, in case the clock was set back or the TTL was shortened.
         self.set_ttl_deadline(
             id,
             remaining.map(|remaining| now.after(remaining).min(full_deadline)),
         );
     }
 
-    /// When TTL checks expire that did not yet, the next one first.
+    /// Returns the deadlines of the unexpired TTL checks, earliest first.
     pub(crate) fn ttl_deadlines(&self) -> impl Iterator<Item = &(Now, CheckId)> {
         self.ttl_deadlines.iter()
     }
 
-    /// The TTL checks that nobody spoke for in time; each once.
+    /// Returns the TTL checks whose deadline has passed, and clears those deadlines so that each
+    /// check expires once.
     pub(crate) fn take_expired(&mut self, now: Now) -> Vec<CheckId> {
         let mut expired = Vec::new();
         while self.ttl_deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
@@ -205,7 +201,8 @@ impl CheckTracker {
         }
     }
 
-    /// Notes a result; whether the check flaps, and stays critical although the result is good.
+    /// Records a result, and returns `true` if the check is flapping and must stay critical despite
+    /// a non-critical result.
     pub(crate) fn should_hold(
         &mut self,
         id: &CheckId,
@@ -216,13 +213,14 @@ impl CheckTracker {
         let Some(run) = self.checks.get_mut(id) else { return false };
         let is_held = run.damper.should_hold(status, hold, now);
         if is_held {
-            // The service works: `deregister_critical_service_after` counts from here.
+            // The service is actually healthy, so restart the `deregister_critical_service_after`
+            // timer.
             run.critical_since = Some(now);
         }
         is_held
     }
 
-    /// Notes that a check fails; whether it does so for the first time since it was stated.
+    /// Records a failure, and returns whether it is the check's first since it was defined.
     pub(crate) fn record_failure(&mut self, id: &CheckId) -> bool {
         let run = self.checks.get_mut(id);
         run.is_some_and(|run| !std::mem::replace(&mut run.has_failed, true))
@@ -232,7 +230,7 @@ impl CheckTracker {
         self.checks.get(id).and_then(|run| run.critical_since)
     }
 
-    /// When something is to be done next.
+    /// Returns the time of the next TTL expiry or scheduled run.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         let deadline = self.ttl_deadlines.first().map(|(deadline, _)| *deadline);
         [deadline, self.schedule.next_deadline()].into_iter().flatten().min()
@@ -254,7 +252,7 @@ impl TrackedCheck {
     }
 }
 
-/// When a check expires, if it is one that waits to be told.
+/// Returns when a TTL check that is updated at `now` expires, or `None` for other kinds of check.
 fn ttl_deadline(definition: &CheckDefinition, now: Now) -> Option<Now> {
     definition.probe.ttl().map(|ttl| now.after(ttl))
 }

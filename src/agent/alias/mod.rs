@@ -1,8 +1,8 @@
-//! Alias checks: each says what the checks of another service or node say.
+//! Evaluates alias checks, which mirror the health of another service or node.
 //!
-//! An alias of an alias follows through to the checks behind it, each seen once. So two aliases that
-//! follow each other, or one that is a check of what it follows, cannot keep each other critical for ever,
-//! as Consul 1.8's do.
+//! Nested aliases are resolved to the underlying checks, and each check is visited once. Unlike in
+//! Consul 1.8, a cycle (two aliases that point at each other, or an alias that belongs to its own
+//! target) therefore cannot stay critical forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,24 +18,24 @@ use crate::{LocalCheck, LocalView};
 /// The status and output of an alias check.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AliasState {
-    /// The worst of what it follows.
+    /// The worst status among the aliased checks.
     pub(crate) status: HealthStatus,
     pub(crate) output: String,
 }
 
-/// Which checks are aliases, and which ones they could follow: kept up to date, so that a heartbeat does not
-/// have to look at every check of the machine.
+/// An index of alias checks and their possible targets, so that a TTL update need not scan every
+/// local check.
 #[derive(Debug, Default)]
 pub(crate) struct AliasIndex {
-    /// The checks that this was brought in line with.
+    /// The checks as of the last `update`, for computing a diff.
     indexed: OrdMap<CheckId, Arc<LocalCheck>>,
     aliases: BTreeSet<CheckId>,
-    /// Every check by what it is about.
+    /// Check IDs grouped by service. The key `None` holds node-level checks.
     checks_by_service: BTreeMap<Option<ServiceId>, BTreeSet<CheckId>>,
 }
 
 impl AliasIndex {
-    /// Takes notice of what changed since the last time.
+    /// Updates the index with the checks that changed since the previous call.
     pub(crate) fn update(&mut self, local: &LocalView) {
         let before = std::mem::replace(&mut self.indexed, local.checks.clone());
         for difference in before.diff(&local.checks) {
@@ -72,7 +72,8 @@ impl AliasIndex {
     }
 }
 
-/// Brings every alias check up to date; whether any of them changed. `node` is this agent's.
+/// Re-evaluates every alias check, and returns whether any changed. `node` is the local node's
+/// name.
 pub(crate) fn update_aliases(
     local: &mut LocalView,
     index: &mut AliasIndex,
@@ -95,7 +96,7 @@ pub(crate) fn update_aliases(
     is_changed
 }
 
-/// The other nodes that this agent's aliases follow.
+/// Returns the remote nodes that local alias checks refer to.
 pub(crate) fn aliased_nodes(
     local: &LocalView,
     index: &mut AliasIndex,
@@ -107,7 +108,7 @@ pub(crate) fn aliased_nodes(
     nodes.filter(|aliased| aliased != node).collect()
 }
 
-/// What one alias check says.
+/// Computes the status and output of the alias check `id`.
 fn evaluate_alias(
     local: &LocalView,
     index: &AliasIndex,
@@ -118,7 +119,7 @@ fn evaluate_alias(
     let mut resolver =
         AliasResolver { local, index, view, node, visited: BTreeSet::new(), targets: Vec::new() };
     let mut pending = vec![id.clone()];
-    // Each check is expanded once, so this ends after at most as many steps as there are checks.
+    // Each check is expanded at most once, so the loop terminates even if aliases form a cycle.
     while let Some(id) = pending.pop() {
         if !resolver.visited.insert(id.clone()) {
             continue;
@@ -137,23 +138,21 @@ fn evaluate_alias(
     worst_state(resolver.targets)
 }
 
-/// A walk from one alias to the checks behind it.
+/// The state of a traversal from one alias check to the underlying checks.
 struct AliasResolver<'a> {
-    /// What this agent states.
     local: &'a LocalView,
-    /// The same by what it is about.
     index: &'a AliasIndex,
-    /// What the catalog knows of other nodes.
+    /// The catalog, for aliases that refer to other nodes.
     view: &'a View,
     node: &'a NodeName,
-    /// Checks of this agent that were looked at.
     visited: BTreeSet<CheckId>,
-    /// What was found: status, name and output of checks that are no aliases.
+    /// Status, name and output of each non-alias check found so far.
     targets: Vec<(HealthStatus, String, String)>,
 }
 
 impl AliasResolver<'_> {
-    /// This agent's checks that an alias follows; those of another node go right into `found`.
+    /// Returns the IDs of the local checks that an alias refers to. Checks of a remote node are
+    /// added directly to `self.targets` instead.
     fn expand_alias(
         &mut self,
         node: Option<&NodeName>,
@@ -188,7 +187,7 @@ impl AliasResolver<'_> {
     }
 }
 
-/// The worst of what was found, in Consul's words.
+/// Returns the worst status among `targets`, with the output that Consul would report.
 fn worst_state(targets: Vec<(HealthStatus, String, String)>) -> AliasState {
     let is_empty = targets.is_empty();
     let worst = targets.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));

@@ -8,7 +8,8 @@ use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_che
 use crate::local::{self, ExistingChecks};
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
-/// States services and checks of the node, gives some checks words, and shows what the aliases say.
+/// Registers the services and checks, sets the given statuses, and compares the resulting alias
+/// checks with `expected`.
 fn check(
     services: Vec<ServiceDefinition>,
     checks: Vec<CheckDefinition>,

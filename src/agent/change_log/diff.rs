@@ -1,4 +1,4 @@
-//! LocalView × LocalView → which definitions came, changed and went.
+//! Computes which definitions were added, updated or removed between two `LocalView`s.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,32 @@ use crate::LocalView;
 use crate::change_log::DefinitionId;
 
 pub(super) enum DefinitionChange<'a> {
-    /// A service is there, with so many checks.
-    ServiceAdded { service: &'a ServiceDefinition, checks: usize },
-    /// These parts of a service are others.
-    ServiceUpdated { service: &'a ServiceDefinition, fields: Vec<&'static str> },
-    /// A service is gone, with its checks.
+    /// A service was added. `checks` is the number of checks added with it.
+    ServiceAdded {
+        service: &'a ServiceDefinition,
+        checks: usize,
+    },
+    /// A service was updated. `fields` names the fields that changed.
+    ServiceUpdated {
+        service: &'a ServiceDefinition,
+        fields: Vec<&'static str>,
+    },
+    /// A service was removed together with its checks.
     ServiceRemoved(&'a ServiceId),
-    /// A check is there.
     CheckAdded(&'a CheckDefinition),
-    /// A check is another one.
     CheckUpdated(&'a CheckDefinition),
-    /// A check is gone.
     CheckRemoved(&'a CheckDefinition),
 }
 
-/// All differences. Checks that come or go with their service are no differences of their own.
+/// Returns the definition changes between two views. Checks that were added or removed together
+/// with their service are not listed separately.
 pub(super) fn diff_definitions<'a>(
     before: &'a LocalView,
     after: &'a LocalView,
 ) -> Vec<(DefinitionId, DefinitionChange<'a>)> {
     let is_new = |id: &ServiceId| !before.services.contains_key(id);
     let is_removed = |id: &ServiceId| !after.services.contains_key(id);
-    // Checks of services that are new.
+    // The number of checks of each newly added service.
     let mut check_counts: BTreeMap<&ServiceId, usize> = BTreeMap::new();
     let mut checks = Vec::new();
     for difference in before.checks.diff(&after.checks) {
@@ -83,7 +87,7 @@ pub(super) fn diff_definitions<'a>(
     changes
 }
 
-/// The parts of a service that differ, as its definition calls them.
+/// Returns the names of the fields that differ between two service definitions.
 fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<&'static str> {
     let fields = [
         ("name", before.name != after.name),

@@ -1,8 +1,8 @@
-//! What changed in what this agent states → lines of the log: definitions by whoever changed them, and checks that say
-//! something else.
+//! Logs changes to the local service and check definitions, and changes of check status.
 //!
-//! Messages are Consul's where it has one, since people search for them. What changes again and again is summed up
-//! ([`RepeatSuppressor`]): the line then says how many changes there were, and how it stands now.
+//! Messages match Consul's if it has an equivalent, because operators search for them. Frequent
+//! changes are summarized by [`RepeatSuppressor`] in one line with the number of changes and the
+//! current state.
 
 mod diff;
 
@@ -19,35 +19,32 @@ use crate::change_log::diff::{DefinitionChange, diff_definitions};
 pub use crate::change_log::status::CheckStatusChange;
 use crate::{LocalCheck, LocalView};
 
-/// What of it was told.
+/// Logs definition and status changes, and rate-limits those that repeat.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLog {
     definitions: RepeatSuppressor<DefinitionId>,
-    /// Changes of what checks say.
     statuses: RepeatSuppressor<CheckId>,
 }
 
-/// The id of a service or of a check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DefinitionId {
     Service(ServiceId),
     Check(CheckId),
 }
 
-/// Who changed the definitions.
+/// The cause of a definition change, logged in the `by` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeSource {
     File,
-    /// A client of this agent.
     Api,
-    /// Others, who may change a service's tags in the catalog.
+    /// Another client changed a service's tags in the catalog (`enable_tag_override`).
     Catalog,
-    /// The agent, where a check was critical for too long.
+    /// The agent deregistered a service whose check was critical for too long.
     Reaper,
 }
 
 impl ChangeLog {
-    /// Tells what differs between two views.
+    /// Logs the definitions that differ between two views.
     pub(crate) fn log_definition_changes(
         &mut self,
         before: &LocalView,
@@ -62,7 +59,7 @@ impl ChangeLog {
         }
     }
 
-    /// Tells that a check says something else, or something bad for the first time.
+    /// Logs a check's change of status, or its first failure.
     pub(crate) fn log_status_change(
         &mut self,
         id: &CheckId,
@@ -75,7 +72,7 @@ impl ChangeLog {
         }
     }
 
-    /// Tells that nobody spoke for a TTL check in time.
+    /// Logs that a TTL check was not updated in time.
     pub(crate) fn log_ttl_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
         if self.statuses.record(id, now) {
             let (service, output) =
@@ -85,7 +82,7 @@ impl ChangeLog {
         }
     }
 
-    /// When to call [`ChangeLog::flush_summaries`] next, if ever.
+    /// Returns when [`ChangeLog::flush_summaries`] should next be called, if at all.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.definitions.next_deadline(), self.statuses.next_deadline()]
             .into_iter()
@@ -93,7 +90,7 @@ impl ChangeLog {
             .min()
     }
 
-    /// Sums up what was not told, with how it stands now.
+    /// Logs the summaries of suppressed changes that are due, each with the current state.
     pub(crate) fn flush_summaries(&mut self, local: &LocalView, now: Now) {
         for RepeatSummary { subject, count, span } in self.statuses.poll(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
@@ -101,7 +98,7 @@ impl ChangeLog {
                 (Some(check), _) => {
                     CheckStatusChange::from_local(check).with_repeats(count, span).log();
                 }
-                // Its end was told.
+                // The check no longer exists, and its removal was logged separately.
                 (None, Some(_)) => {}
                 (None, None) => {
                     tracing::warn!(changes = count, during = %GoDuration(span), "Many checks change");

@@ -1,4 +1,4 @@
-//! What a check says → a line of the log, wherever the check is.
+//! Logs the status change of a local or remote check.
 
 use std::time::Duration;
 
@@ -9,19 +9,20 @@ use lictor_base::model::time::GoDuration;
 
 use crate::LocalCheck;
 
-/// What a check says, for the log.
+/// The fields of the log line for a check's change of status.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckStatusChange<'a> {
     id: &'a str,
-    /// The service that it is about.
+    /// The service ID, or `None` for a node-level check.
     service: Option<&'a str>,
-    /// Its node, where that is not this machine's.
+    /// The node name, or `None` for a local check.
     node: Option<&'a str>,
     status: HealthStatus,
     output: &'a str,
-    /// What it said before, if that is known.
+    /// The previous status, if known.
     previous: Option<HealthStatus>,
-    /// How many changes the line stands for, and the time that they took; nothing for one.
+    /// The number of changes that the line summarizes and the period they span. `None` for a single
+    /// change.
     with_repeats: Option<(u32, Duration)>,
 }
 
@@ -33,7 +34,7 @@ impl<'a> CheckStatusChange<'a> {
         Self { id, service, node: None, status, output, previous: None, with_repeats: None }
     }
 
-    /// What a check of another node says.
+    /// Creates the log entry for a check on another node.
     #[must_use]
     pub fn from_remote(check: &'a Check) -> Self {
         let service = check.service.as_ref().map(|service| service.id.as_str());
@@ -42,13 +43,13 @@ impl<'a> CheckStatusChange<'a> {
         Self { id, service, node, status, output, previous: None, with_repeats: None }
     }
 
-    /// The same with what it said before, if that is known.
+    /// Sets the previous status, if known.
     #[must_use]
     pub fn with_previous(self, previous: Option<HealthStatus>) -> Self {
         Self { previous, ..self }
     }
 
-    /// The same for several changes that are told in one line, and the time that they took.
+    /// Marks the entry as a summary of `count` changes over the period `span`.
     pub(crate) fn with_repeats(self, count: u32, span: Duration) -> Self {
         Self { with_repeats: Some((count, span)), ..self }
     }
@@ -60,7 +61,7 @@ impl<'a> CheckStatusChange<'a> {
         let during = self.with_repeats.map(|(_, span)| GoDuration(span).to_string());
         let output =
             Some(output_headline(strip_url(self.output))).filter(|output| !output.is_empty());
-        // The macros need a message and a level that are known when the program is built.
+        // The `tracing` macros require the level and the message to be compile-time constants.
         macro_rules! line {
             ($level:ident, $message:literal) => {
                 tracing::$level!(
@@ -84,7 +85,7 @@ impl<'a> CheckStatusChange<'a> {
     }
 }
 
-/// What an HTTP check found, without its URL, which may hold a secret.
+/// Strips the URL from the output of an HTTP check, because it may contain a secret.
 fn strip_url(output: &str) -> &str {
     let response = output.strip_prefix("HTTP ").and_then(|rest| rest.split_once(": "));
     response.map_or(output, |(_, response)| response)

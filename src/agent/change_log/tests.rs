@@ -16,7 +16,7 @@ use crate::fixture::{
     ttl_check,
 };
 
-/// What this thread says in the log from `info` on, without times.
+/// Captures this thread's log lines at level `info` and above, without timestamps.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<String>>);
 
@@ -27,7 +27,7 @@ impl LogCapture {
         (capture, guard)
     }
 
-    /// What came since the last look.
+    /// Asserts that the lines logged since the previous call match `expected`.
     fn check(&self, expected: &Expect) {
         expected.assert_eq(&std::mem::take(&mut *self.0.lock().unwrap()));
     }

@@ -1,8 +1,8 @@
-//! User events × what this agent states → those that are for it; the last of them are kept, and those that announce a
-//! remote job are handed on.
+//! Filters user events for this agent, retains the most recent ones, and identifies remote job
+//! announcements.
 //!
-//! [`UserEventLog`] decides and does no I/O: the API hands in what is fired here, and the pool what others fired.
-//! [`SharedEventLog`] shares it, and wakes who waits.
+//! [`UserEventLog`] holds the logic and does no I/O. The API passes in locally fired events, and
+//! the gossip pool those of other agents. [`SharedEventLog`] adds locking and wakes waiters.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,26 +16,25 @@ use tokio::sync::watch;
 
 use crate::LocalView;
 
-/// The events that an agent got.
+/// The recent user events that this agent has received.
 #[derive(Debug)]
 pub(crate) struct UserEventLog {
     node: NodeName,
-    /// The last events that were for it, at most [`EVENTS_RETAINED_MAX`].
+    /// The most recent events whose filters matched this agent, at most [`EVENTS_RETAINED_MAX`].
     events: VecDeque<Arc<UserEvent>>,
-    /// Lamport's clock: later than every event that was seen.
+    /// Lamport clock, greater than the time of every event seen so far.
     clock: u64,
 }
 
 impl UserEventLog {
-    /// Nothing was seen yet.
     pub(crate) fn new(node: NodeName) -> Self {
         Self { node, events: VecDeque::new(), clock: 1 }
     }
 
-    /// Takes an event, wherever it was fired.
+    /// Processes an event that was fired locally or by another agent.
     pub(crate) fn receive(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
         if event.lamport_time == 0 {
-            // It was fired by an agent without a pool, which gives events their time otherwise.
+            // The gossip pool normally assigns the time, but this event was fired without a pool.
             event.lamport_time = self.clock;
         }
         self.clock = self.clock.max(event.lamport_time.saturating_add(1));
@@ -65,32 +64,31 @@ impl UserEventLog {
     }
 }
 
-/// What became of an event.
+/// The result of processing a user event.
 #[derive(Debug)]
 pub(crate) enum EventOutcome {
-    /// This agent is none of those that it is for.
+    /// The event's node, service or tag filter excludes this agent.
     Filtered,
-    /// Clients find it in the list.
+    /// The event was added to the list that API clients read.
     Stored,
-    /// It announces a job, and clients do not see it.
+    /// The event announces a remote job, and is hidden from API clients.
     RemoteJob(UserEvent),
 }
 
-/// The events that an agent got, for all who want to know.
+/// A thread-safe `UserEventLog` that notifies waiters of new events.
 #[derive(Debug)]
 pub(crate) struct SharedEventLog {
     log: Mutex<UserEventLog>,
-    /// How many came, to wait for more.
+    /// The number of events stored so far. Waiters subscribe to it.
     count: watch::Sender<u64>,
 }
 
 impl SharedEventLog {
-    /// Nothing was seen yet.
     pub(crate) fn new(node: NodeName) -> Self {
         Self { log: Mutex::new(UserEventLog::new(node)), count: watch::Sender::new(0) }
     }
 
-    /// Takes an event, wherever it was fired, and wakes who waits for those that are kept.
+    /// Processes a local or remote event, and wakes waiters if the event is stored.
     pub(crate) fn receive(&self, event: UserEvent, local: &LocalView) -> EventOutcome {
         let outcome = self.lock().receive(event, local);
         if matches!(outcome, EventOutcome::Stored) {
@@ -99,17 +97,17 @@ impl SharedEventLog {
         outcome
     }
 
-    /// The events that are kept, the oldest first.
+    /// Returns the retained events, oldest first.
     pub(crate) fn list(&self) -> Vec<Arc<UserEvent>> {
         self.lock().events.iter().cloned().collect()
     }
 
-    /// Lamport's time: later than every event that was seen.
+    /// Returns the Lamport time, which is greater than that of every event seen so far.
     pub(crate) fn lamport_time(&self) -> u64 {
         self.lock().clock
     }
 
-    /// Changes whenever another event is kept.
+    /// Subscribes to a counter that is incremented for each stored event.
     pub(crate) fn count(&self) -> watch::Receiver<u64> {
         self.count.subscribe()
     }

@@ -13,7 +13,7 @@ fn event(name: &str, (node, service, tag): (&str, &str, &str)) -> UserEvent {
     UserEvent::new(1, name, Vec::new(), EventFilter::new(node, service, tag).unwrap()).unwrap()
 }
 
-/// An agent that states `web` with the tag `v1`, and `db` with `v2`.
+/// Returns a view with the service `web` tagged `v1` and the service `db` tagged `v2`.
 fn local_view() -> LocalView {
     let mut local = LocalView::default();
     for body in [r#"{"Name":"web","Tags":["v1"]}"#, r#"{"Name":"db","Tags":["v2"]}"#] {

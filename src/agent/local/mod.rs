@@ -1,4 +1,6 @@
-//! Definitions and words → [`LocalView`]. Pure: every function takes the view that is to be published next.
+//! Applies definitions and check results to a [`LocalView`].
+//!
+//! The functions do no I/O. Each modifies the view that the caller will publish next.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,38 +18,38 @@ use crate::{
     ScriptPolicy,
 };
 
-/// What becomes of checks that a service had and its new definition does not state.
+/// What to do with a service's existing checks that its new definition omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExistingChecks {
     Keep,
-    /// They go (`?replace-existing-checks`).
+    /// Removes the omitted checks (`?replace-existing-checks`).
     Drop,
 }
 
-/// What a new word changed.
+/// The effect of a new result on a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckChange {
-    /// Nothing, or the check is gone.
+    /// The result equals the previous one, or the check no longer exists.
     Unchanged,
-    /// Only the output.
+    /// Only the output of a passing check changed.
     Output,
-    /// Only the output, of a check that does not pass: why that is.
+    /// Only the output of a warning or critical check changed, that is, the reason for its failure.
     FailureOutput,
     Status,
 }
 
-/// A check of a file that was left out, since its service is not there.
+/// A check from a configuration file that was skipped because its service is not registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OrphanedCheck {
     pub(crate) check: CheckId,
-    /// The id of the service.
+    /// The ID of the missing service.
     pub(crate) service: String,
 }
 
-/// Puts a service in place. Checks that stay keep what they say.
+/// Inserts or replaces a service and its checks. Existing checks keep their status and output.
 ///
 /// # Errors
-/// [`AgentError::ScriptsDisabled`] and [`AgentError::Storage`], where there is no room for more.
+/// Returns an error if the script policy forbids a check, or the limit on definitions is reached.
 pub(crate) fn put_service(
     local: &mut LocalView,
     definition: ServiceDefinition,
@@ -79,14 +81,14 @@ pub(crate) fn put_service(
     Ok(())
 }
 
-/// Tells a service's address once more, as that for each network in its family, unless another is stated: Consul's
-/// agents do, and templates read it there.
+/// Copies the service's IP address into the LAN and WAN tagged addresses of its family, unless they
+/// are already set. Consul does this, and templates rely on it.
 fn add_tagged_addresses(definition: &mut ServiceDefinition) {
     let Some(address) = definition.address.as_ref().map(ToString::to_string) else { return };
     let networks = match address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"],
-        // A host name, or what stands in brackets.
+        // Hostnames and bracketed addresses get no tagged addresses.
         Err(_) => return,
     };
     for network in networks {
@@ -95,7 +97,8 @@ fn add_tagged_addresses(definition: &mut ServiceDefinition) {
     }
 }
 
-/// Gives services the tags that others gave them, but not where they were stated anew since.
+/// Applies tags that were changed in the catalog, except to services that have been re-registered
+/// since.
 pub(crate) fn adopt_tags(local: &mut LocalView, adopted: &[AdoptedTags]) {
     for AdoptedTags { before, after } in adopted {
         let Some(service) = local.services.get_mut(&before.id) else { continue };
@@ -105,11 +108,14 @@ pub(crate) fn adopt_tags(local: &mut LocalView, adopted: &[AdoptedTags]) {
     }
 }
 
-/// Puts a check in place. One that is there already keeps what it says, even where the definition states
-/// a status: clients register again and again, and must not hide a failure each time. So does Consul.
+/// Inserts or replaces a check.
+///
+/// As in Consul, an existing check keeps its status and output even if the definition sets an
+/// initial status. Otherwise a client that re-registers periodically would hide failures.
 ///
 /// # Errors
-/// [`AgentError`], where its service is missing, it may not run programs, or there is no room.
+/// Returns an error if the check's service is missing, the script policy forbids the check, or the
+/// limit on definitions is reached.
 pub(crate) fn put_check(
     local: &mut LocalView,
     definition: CheckDefinition,
@@ -136,10 +142,10 @@ pub(crate) fn put_check(
     Ok(())
 }
 
-/// Takes a service away, with its checks.
+/// Removes a service and its checks.
 ///
 /// # Errors
-/// [`AgentError::UnknownService`].
+/// Returns [`AgentError::UnknownService`] if the service is not registered.
 pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<(), AgentError> {
     if local.services.remove(id).is_none() {
         return Err(AgentError::UnknownService(id.to_string()));
@@ -155,10 +161,10 @@ fn remove_checks(local: &mut LocalView, should_remove: impl Fn(&CheckId, &LocalC
     }
 }
 
-/// Takes a check away.
+/// Removes a check.
 ///
 /// # Errors
-/// [`AgentError::UnknownCheck`].
+/// Returns [`AgentError::UnknownCheck`] if the check is not registered.
 pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), AgentError> {
     match local.checks.remove(id) {
         Some(_) => Ok(()),
@@ -166,7 +172,7 @@ pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), Ag
     }
 }
 
-/// Notes what a check says.
+/// Sets a check's status and output, and returns what changed.
 pub(crate) fn set_check_result(
     local: &mut LocalView,
     id: &CheckId,
@@ -188,12 +194,15 @@ pub(crate) fn set_check_result(
     change
 }
 
-/// Makes what files state so, and takes away what they state no longer. Where the API stated the same id,
-/// the file wins: Consul does the same at its start and at every reload. What could not be stated is
-/// returned, as of [`put_file_checks`].
+/// Applies the definitions from the configuration files, and removes those that the files no longer
+/// contain. Returns the checks that [`put_file_checks`] skipped.
+///
+/// A file definition overrides an API registration with the same ID, as in Consul at startup and on
+/// every reload.
 ///
 /// # Errors
-/// The first definition that is refused; the view is then half-changed and must be dropped.
+/// Returns the error of the first rejected definition. The view is then partially modified and must
+/// be discarded.
 pub(crate) fn apply_file_definitions(
     local: &mut LocalView,
     files: FileDefinitions,
@@ -216,10 +225,10 @@ pub(crate) fn apply_file_definitions(
     put_file_checks(local, files.checks, script_policy)
 }
 
-/// Puts the services of files in place, with the checks that are part of them.
+/// Inserts the services from the configuration files, with their embedded checks.
 ///
 /// # Errors
-/// The first that is refused.
+/// Returns the error of the first rejected service.
 pub(crate) fn put_file_services(
     local: &mut LocalView,
     services: Vec<ServiceDefinition>,
@@ -231,12 +240,14 @@ pub(crate) fn put_file_services(
     Ok(())
 }
 
-/// Puts checks of files in place that stand on their own. One about a service that is not there is left
-/// out: the service may have come over the API, so that whoever takes it away again, with no word of the
-/// files, must not keep the agent from starting or reloading.
+/// Inserts the standalone checks from the configuration files, and returns those skipped because
+/// their service is missing.
+///
+/// A missing service is not an error: it may have been registered through the API, and
+/// deregistering it must not prevent the agent from starting or reloading.
 ///
 /// # Errors
-/// The first that is refused for another reason.
+/// Returns the error of the first check that is rejected for another reason.
 pub(crate) fn put_file_checks(
     local: &mut LocalView,
     checks: Vec<CheckDefinition>,
@@ -248,7 +259,8 @@ pub(crate) fn put_file_checks(
         match put_check(local, check, DefinitionSource::File, script_policy) {
             Ok(()) => {}
             Err(AgentError::ServiceMissing(service)) => {
-                // An older definition of it may have been about another service.
+                // Remove the check's previous file definition, which may have referred to another
+                // service.
                 if local
                     .checks
                     .get(&id)
@@ -264,7 +276,8 @@ pub(crate) fn put_file_checks(
     Ok(orphans)
 }
 
-/// The same Arc where nothing differs, so that later comparisons are of pointers.
+/// Returns the existing `Arc` if the value is unchanged, so that later comparisons can use pointer
+/// equality.
 fn reuse_if_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
     match before {
         Some(before) if **before == after => Arc::clone(before),

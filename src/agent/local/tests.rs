@@ -12,7 +12,7 @@ use super::{
 use crate::fixture::{check_id, format_local, script_check, service, service_id, ttl_check};
 use crate::{AgentError, DefinitionSource, FileDefinitions, LocalView, ScriptPolicy};
 
-/// Whether a script may come from somewhere under a policy.
+/// Asserts whether `script_policy` allows a script check from `origin`.
 fn check(script_policy: ScriptPolicy, origin: DefinitionSource, is_allowed: bool) {
     let put = put_check(&mut LocalView::default(), script_check("s"), origin, script_policy);
     assert_eq!(put.is_ok(), is_allowed, "{script_policy:?} {origin:?}");
@@ -82,7 +82,7 @@ fn file_definitions_override_and_are_removed() {
     assert_eq!(orphans, [OrphanedCheck { check: check_id("own"), service: "no".to_owned() }]);
     assert!(!format_local(&local).contains("own"), "a check that is about another service now");
     apply_file_definitions(&mut local, FileDefinitions::default(), policy).unwrap();
-    // A check of a service that is gone would be refused by the catalog for ever.
+    // The service's checks must be removed too, or the catalog would reject them on every sync.
     expect![""].assert_eq(&format_local(&local));
 }
 

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::probe::resolver::{self, ProbeResolver};
 
-/// A connection, encrypted or not.
+/// A TCP or TLS connection to a check's target.
 pub(super) trait ProbeStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
@@ -24,11 +24,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
 #[derive(Debug, Default)]
 pub(super) struct ProbeConnector {
     pub(super) resolver: ProbeResolver,
-    /// Follows reloads of the agent's certificates.
+    /// The agent's TLS configuration, which reflects certificate reloads.
     pub(super) agent_tls: lictor_base::tls::AgentTls,
 }
 
-/// The step at which a connection failed.
+/// A failure to connect, either in TCP or in the TLS handshake.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectError {
     #[error(transparent)]
@@ -38,7 +38,8 @@ pub(super) enum ConnectError {
 }
 
 impl ProbeConnector {
-    /// Connects to `host:port`. With `tls` it completes a handshake that offers the protocols in `alpn`.
+    /// Connects to `host:port`. If `tls` is set, also performs a TLS handshake that offers the
+    /// protocols in `alpn`.
     pub(super) async fn connect(
         &self,
         address: &str,
@@ -48,7 +49,7 @@ impl ProbeConnector {
         let stream = dial(self.resolver.resolve_address(address).await?).await?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let (host, _) = resolver::split_host_port(address)?;
-        // The zone of a link-local address is not part of a certificate.
+        // Strip the zone ID of a link-local IPv6 address, since certificates do not include it.
         let host = host.split('%').next().unwrap_or(host);
         let name = tls.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned())
@@ -62,7 +63,7 @@ impl ProbeConnector {
 }
 
 impl ConnectError {
-    /// The output of a check of `address`, with Consul's prefix for a failed dial.
+    /// Formats the error as check output, using Consul's prefix for a failed dial.
     pub(super) fn to_check_output(&self, address: &str) -> String {
         match self {
             Self::Dial(error) => format!("dial tcp {address}: {error}"),
@@ -71,7 +72,8 @@ impl ConnectError {
     }
 }
 
-/// Tries the addresses in order, and races the other address family if the first is slow (RFC 6555).
+/// Tries the addresses in order, and races the other address family if the first is slow (RFC
+/// 6555).
 async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (preferred, fallback): (Vec<_>, Vec<_>) =
@@ -83,7 +85,8 @@ async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     } else {
         match timeout(FALLBACK_DELAY, &mut first).await {
             Ok(Ok(stream)) => stream,
-            // The other family often fails only because the machine lacks it, so report the first error.
+            // The fallback often fails only because the host lacks that address family, so report
+            // the first error.
             Ok(Err(error)) => second.await.map_err(|_| error)?,
             Err(_) => select_ok([first, second]).await?.0,
         }

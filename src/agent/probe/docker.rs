@@ -1,8 +1,9 @@
-//! Docker: runs a program in a container; exit 0 passes, 1 warns, anything else is critical.
+//! Runs Docker checks, which execute a program in a container. Exit code 0 is passing, 1 is
+//! warning, and any other is critical.
 //!
-//! Calls of Docker's HTTP API: ask for its version, make an exec, start it and read what it prints, ask how it ended.
-//! The API has no call that ends an exec, so what times out goes on in its container until it ends by itself; until then
-//! the check starts no other one beside it.
+//! A run makes four calls to Docker's HTTP API: get the API version, create an exec, start it and
+//! read its output, and inspect its exit code. The API cannot kill an exec, so one that times out
+//! keeps running in its container. The check starts no new exec until that one has exited.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,15 +27,15 @@ use crate::probe::output::OutputTail;
 use crate::probe::resolver::ProbeResolver;
 use crate::probe::script::timeout_result;
 
-/// The Docker that this machine's checks use.
+/// A client for the Docker daemon's HTTP API.
 #[derive(Debug)]
 pub(super) struct DockerClient {
-    /// Where it is, as the environment said.
+    /// The daemon's address in `DOCKER_HOST` format.
     host: String,
     resolver: ProbeResolver,
-    /// Made when it is first needed.
+    /// The HTTP client and base URL, created on first use.
     client: OnceCell<(Client, Url)>,
-    /// What was started and not seen to end, by who started it.
+    /// The IDs of execs that were started and are not known to have exited.
     running_execs: Mutex<BTreeMap<DockerExec, String>>,
 }
 
@@ -42,21 +43,19 @@ pub(super) struct DockerClient {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DockerExec {
     pub(super) check: CheckId,
-    /// In which container.
     pub(super) container: String,
     pub(super) args: Vec<String>,
 }
 
-/// The address of the Docker daemon.
 enum DockerAddress {
-    /// At a socket in the file system.
     Unix(PathBuf),
-    /// At `host:port`.
+    /// A TCP address as `host:port`.
     Tcp(String),
 }
 
 impl DockerClient {
-    /// The one at `host`, a `DOCKER_HOST`; at its usual socket where that is empty.
+    /// Creates a client for `host`, given in `DOCKER_HOST` format. An empty `host` selects the
+    /// default socket.
     pub(super) fn new(host: &str, resolver: ProbeResolver) -> Self {
         let host = if host.is_empty() { DEFAULT_HOST } else { host };
         Self {
@@ -86,7 +85,7 @@ impl DockerClient {
         }
     }
 
-    /// The exit code of a program; what it printed is in `tail`.
+    /// Runs the program, appends its output to `tail`, and returns its exit code.
     async fn exec(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
         let root = self.api_root().await?;
         self.ensure_previous_exited(job, &root).await?;
@@ -103,7 +102,8 @@ impl DockerClient {
         let start = json!({ "Detach": false, "Tty": false });
         let mut output = self.post(&root, &["exec", &id, "start"], &start).await?;
         let mut decoder = ExecStreamDecoder::default();
-        // Docker may reset the connection after the last piece; how the program ended is asked anyway.
+        // Ignore read errors: Docker may reset the connection after the last chunk, and the exit
+        // code is fetched separately.
         while let Ok(Some(chunk)) = output.chunk().await {
             decoder.push(&chunk, tail);
         }
@@ -113,10 +113,10 @@ impl DockerClient {
         Ok(code)
     }
 
-    /// Refuses to start a program beside one that an earlier run of the same check left behind.
+    /// Returns an error if the exec from an earlier run of the same check is still running.
     async fn ensure_previous_exited(&self, job: &DockerExec, root: &Url) -> Result<(), String> {
         let Some(id) = self.replace_exec_id(job, None) else { return Ok(()) };
-        // Where Docker knows it no more, or does not answer, it is no reason to wait.
+        // If Docker no longer knows the exec or does not respond, assume that the exec has exited.
         let Ok(response) = self.inspect_exec(root, &id).await else { return Ok(()) };
         let state: ExecState = self.read_json(response).await?;
         if !state.running {
@@ -126,18 +126,19 @@ impl DockerClient {
         Err("the program of an earlier run has not ended yet".to_owned())
     }
 
-    /// Remembers what was started for a job, or that nothing is any more; what was until now.
+    /// Sets or clears the ID of the job's running exec, and returns the previous ID.
     fn replace_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
         let mut all = lock(&self.running_execs);
         let Some(id) = started else { return all.remove(job) };
-        // Checks that are gone leave theirs behind.
+        // Bound the map, because entries of deregistered checks are never removed otherwise.
         if AGENT_DEFINITIONS_MAX <= all.len() {
             all.pop_first();
         }
         all.insert(job.clone(), id)
     }
 
-    /// Where the calls of this Docker's API begin: `/v1.47`. One without versions has them at the top.
+    /// Returns the base URL of the API with the daemon's version prefix, such as `/v1.47`. If the
+    /// daemon reports no version, there is no prefix.
     async fn api_root(&self) -> Result<Url, String> {
         let (client, base) = self.client().await?;
         let response = self.send(client.get(join_url(base, &["_ping"]))).await?;
@@ -167,7 +168,7 @@ impl DockerClient {
         self.client.get_or_try_init(async || build_client(&self.host, &self.resolver)).await
     }
 
-    /// Sends a call; what Docker does not like is a fault, in Docker's words.
+    /// Sends a request. A non-2xx response becomes an error that contains Docker's message.
     async fn send(&self, request: RequestBuilder) -> Result<Response, String> {
         let response = request.send().await.map_err(|error| self.describe_error(&error))?;
         let code = response.status();
@@ -178,7 +179,7 @@ impl DockerClient {
         Err(format_api_error(code, &body.message))
     }
 
-    /// Reads a whole answer.
+    /// Reads the response body, up to a size limit, and parses it as JSON.
     async fn read_json<T: DeserializeOwned>(&self, mut response: Response) -> Result<T, String> {
         let mut bytes = Vec::new();
         while let Some(chunk) =
@@ -197,10 +198,10 @@ impl DockerClient {
     }
 }
 
-/// A URL with more segments in its path.
+/// Returns `root` with the segments of `path` appended.
 fn join_url(root: &Url, path: &[&str]) -> Url {
     let mut url = root.clone();
-    // Only such URLs as `mailto:` have no segments.
+    // This fails only for URLs without a hierarchical path, such as `mailto:`.
     if let Ok(mut segments) = url.path_segments_mut() {
         segments.extend(path);
     }
@@ -223,16 +224,17 @@ fn format_api_error(code: StatusCode, message: &str) -> String {
 }
 
 fn build_client(host: &str, resolver: &ProbeResolver) -> Result<(Client, Url), String> {
-    // reqwest needs a default provider. Every caller installs the same one, so losing the race is harmless.
+    // reqwest needs a default provider. Every caller installs the same one, so losing the race is
+    // harmless.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()
         .pool_max_idle_per_host(0)
         .no_proxy()
         .dns_resolver(resolver.clone())
-        // No TLS is spoken here, so no root certificates need to be read.
+        // The Docker client does not use TLS, so skip loading root certificates.
         .tls_certs_only([]);
     let (builder, root) = match parse_docker_host(host)? {
-        // The name is only what stands in the Host line.
+        // With a Unix socket, the hostname is used only for the `Host` header.
         DockerAddress::Unix(path) => (builder.unix_socket(path), "http://docker/".to_owned()),
         DockerAddress::Tcp(address) => (builder, format!("http://{address}/")),
     };
@@ -250,12 +252,13 @@ fn parse_docker_host(host: &str) -> Result<DockerAddress, String> {
     )
 }
 
-/// Takes the stream of an exec apart: before each piece stand eight bytes, the last four of them its length.
+/// Decodes the multiplexed output stream of a Docker exec. Each frame starts with an 8-byte header
+/// whose last 4 bytes are the payload length.
 #[derive(Debug, Default)]
 struct ExecStreamDecoder {
-    /// The head of the piece that comes, as far as it is here.
+    /// The bytes of the next frame header received so far.
     header: Vec<u8>,
-    /// How much of the current piece is to come.
+    /// Payload bytes of the current frame that have not been received yet.
     remaining: usize,
 }
 
@@ -284,41 +287,38 @@ impl ExecStreamDecoder {
     }
 }
 
-/// The answer to an exec that was made.
+/// Docker's response to the creation of an exec.
 #[derive(Deserialize)]
 struct CreatedExec {
-    /// What it is called from now on.
     #[serde(rename = "Id")]
     id: String,
 }
 
-/// Docker's answer about an exec: whether it runs, and its exit code.
+/// Docker's response to the inspection of an exec.
 #[derive(Deserialize)]
 struct ExecState {
-    /// How it ended; absent before.
+    /// `None` until the program has exited.
     #[serde(rename = "ExitCode")]
     exit_code: Option<i64>,
-    /// Whether it did not.
     #[serde(rename = "Running", default)]
     running: bool,
 }
 
 impl ExecState {
-    /// How it ended, if it did.
+    /// Returns the exit code, or `None` if the program is still running.
     fn final_exit_code(&self) -> Option<i64> {
         self.exit_code.filter(|_| !self.running)
     }
 }
 
-/// Docker's answer to a call that failed.
+/// The body of an error response from Docker.
 #[derive(Default, Deserialize)]
 struct DockerErrorJson {
     #[serde(default)]
     message: String,
 }
 
-/// Where Docker listens unless it was told otherwise.
+/// The Docker daemon's default address.
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 
-/// Length of what stands before each piece of output.
 const FRAME_HEADER_BYTES: usize = 8;

@@ -1,7 +1,8 @@
-//! gRPC: passing if the health service (`grpc.health.v1.Health/Check`) says SERVING.
+//! Runs gRPC checks, which pass if `grpc.health.v1.Health/Check` returns `SERVING`.
 //!
-//! The two messages have one field each, so they are read and written here (protobuf's wire format: a
-//! varint of `field << 3 | type` before each value). Texts are those of Go's gRPC, which Consul shows.
+//! The request and the response have one field each, so this module encodes and decodes them by
+//! hand. In protobuf's wire format, each value is preceded by the varint `field << 3 | type`. Error
+//! messages match those of Go's gRPC client, which Consul reports.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::probe::http2::{Http2Target, describe_error, with_connection};
 use crate::probe::url::NormalizedUrl;
 use crate::probe::{ProbeResult, truncate_output};
 
-/// Asks once. `service` is empty for the server as a whole.
+/// Runs the check once. An empty `service` queries the health of the whole server.
 pub(super) async fn run(
     target: &Http2Target<'_>,
     service: &str,
@@ -44,7 +45,7 @@ pub(super) async fn run(
     result
 }
 
-/// The state that the health service tells.
+/// Calls the health service, and returns the numeric serving status.
 async fn query_health(
     target: &Http2Target<'_>,
     service: &str,
@@ -65,7 +66,7 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
         .header("te", "trailers")
         .header("content-type", "application/grpc")
         .header("user-agent", "Consul Health Check")
-        // At most eight digits; whoever waits longer than a day is not told.
+        // gRPC allows at most eight digits, so timeouts above roughly one day are capped.
         .header("grpc-timeout", format!("{}m", time_limit.as_millis().min(99_999_999)))
         .body(())
         .map_err(|error| {
@@ -74,9 +75,8 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
 }
 
 struct GrpcResponse {
-    /// The code of HTTP.
     http_status: u16,
-    /// What stands in the head or after the body: `grpc-status`, `grpc-message`.
+    /// The trailers, or the headers if there are none. They carry `grpc-status` and `grpc-message`.
     trailers: HeaderMap,
     body: Bytes,
 }
@@ -113,7 +113,7 @@ async fn read_body(body: &mut RecvStream) -> Result<Bytes, String> {
     Ok(bytes.freeze())
 }
 
-/// GrpcResponse → state, or an error as Go's client shows it.
+/// Returns the serving status in a response, or an error formatted like those of Go's gRPC client.
 fn parse_response(response: &GrpcResponse) -> Result<usize, String> {
     let trailer = |name| response.trailers.get(name).and_then(|value| value.to_str().ok());
     let code = trailer("grpc-status").and_then(|code| code.parse().ok());
@@ -142,11 +142,11 @@ fn format_rpc_error(code: usize, message: &str) -> String {
     }
 }
 
-/// A service's name → `HealthCheckRequest`, behind the five bytes that stand before each message.
+/// Encodes a `HealthCheckRequest` for `service`, with gRPC's 5-byte message prefix.
 fn encode_request(service: &str) -> Bytes {
     let mut message = Vec::new();
     if !service.is_empty() {
-        // Field 1, of the type whose length is stated.
+        // Protobuf tag for field 1, wire type 2 (length-delimited).
         message.push(1 << 3 | 2);
         let mut length = service.len();
         while 0x80 <= length {
@@ -164,23 +164,24 @@ fn low_bits(number: usize) -> u8 {
     u8::try_from(number & 0x7f).unwrap_or_default()
 }
 
-/// A framed `HealthCheckResponse` → its state; `None` where it is none.
+/// Decodes the serving status from a framed `HealthCheckResponse`. Returns `None` if the message is
+/// malformed.
 fn decode_serving_status(framed: &[u8]) -> Option<usize> {
     let (head, mut message) = framed.split_at_checked(5)?;
-    // Nobody may compress here: we did not say that we could read it.
+    // The compression flag must be 0, because the request advertised no compression.
     let (0, length) = (*head.first()?, u32::from_be_bytes(head.get(1..)?.try_into().ok()?)) else {
         return None;
     };
     if usize::try_from(length).ok()? != message.len() {
         return None;
     }
-    // A field that is not sent has its first value: UNKNOWN.
+    // An absent protobuf field has the default value 0, which is `UNKNOWN`.
     let mut state = 0;
     while !message.is_empty() {
         let tag = read_varint(&mut message)?;
         match (tag >> 3, tag & 7) {
             (1, 0) => state = usize::try_from(read_varint(&mut message)?).ok()?,
-            // Fields that a newer version may have are skipped, by their type.
+            // Skip unknown fields according to their wire type, for forward compatibility.
             (_, 0) => {
                 read_varint(&mut message)?;
             }
@@ -209,13 +210,13 @@ fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// The state that passes.
+/// The only serving status for which the check passes.
 const SERVING: usize = 1;
 
-/// The states of `HealthCheckResponse.ServingStatus`, by their number.
+/// Names of the `HealthCheckResponse.ServingStatus` values, indexed by number.
 const SERVING_STATUS_NAMES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 
-/// The codes of gRPC, by their number, as Go calls them.
+/// Go's names for the gRPC status codes, indexed by code.
 const STATUS_CODE_NAMES: [&str; 17] = [
     "OK",
     "Canceled",

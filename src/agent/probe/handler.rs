@@ -1,4 +1,4 @@
-//! Runs the handlers of watches, as checks run their programs and requests.
+//! Runs watch handlers, reusing the code of script and HTTP checks.
 
 use std::io;
 use std::process::Stdio;
@@ -17,15 +17,15 @@ use crate::probe::output::OutputTail;
 use crate::probe::script;
 use crate::program::RunningProgram;
 
-/// What the handlers of all watches share.
+/// Runs the script and HTTP handlers of all watches.
 #[derive(Default)]
 pub struct WatchHandlerRunner(ProbeConnector);
 
 impl WatchHandlerRunner {
-    /// Hands JSON to the handler of a watch, and returns what that printed or answered.
+    /// Passes the JSON `body` to a watch's handler, and returns the handler's output or response.
     ///
     /// # Errors
-    /// A text for the log, where it failed or took too long.
+    /// Returns a message for the log if the handler fails or times out.
     pub async fn run(
         &self,
         watch: &WatchDefinition,
@@ -58,7 +58,7 @@ impl WatchHandlerRunner {
                     output_bytes_max: LOG_FIELD_CHARS_MAX,
                 };
                 let result = http::run(&request, &self.0).await;
-                // The URL of a webhook is often its secret.
+                // Remove the URL from the output, because a webhook URL often contains a secret.
                 let output = result.output.replace(&format!(" {url}"), "");
                 if result.status == HealthStatus::Passing { Ok(output) } else { Err(output) }
             }
@@ -80,13 +80,14 @@ async fn run_program(args: &[String], index: u64, input: &str) -> Result<String,
     let stdin = running.take_stdin();
     let feed = async {
         if let Some(mut stdin) = stdin {
-            // It need not read all of it, or any.
+            // Ignore write errors, since the handler is not required to read its input.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
         std::future::pending().await
     };
     let status = tokio::select! {
-        // Feeding never ends; it comes first so that a talkative program cannot starve it.
+        // `feed` never completes. It is polled first so that a program with a lot of output cannot
+        // starve it.
         biased;
         never = feed => never,
         status = script::collect_output(&mut running, &mut tail) => status.map_err(to_message)?,

@@ -1,7 +1,8 @@
-//! HTTP: 2xx passes, 429 (Too Many Requests, RFC 6585 §4) warns, anything else is critical.
+//! Runs HTTP checks. A 2xx status is passing, 429 (Too Many Requests, RFC 6585 §4) is warning, and
+//! any other is critical.
 //!
-//! Each request has its own connection, without a proxy. The check uses hyper directly, because reqwest cannot send a
-//! TLS server name other than the URL's host.
+//! Each request has its own connection, without a proxy. The check uses hyper directly, because
+//! reqwest cannot send a TLS server name other than the URL's host.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -29,20 +30,21 @@ use crate::probe::output::OutputTail;
 /// The request of an HTTP check.
 pub(super) struct HttpProbe<'a> {
     pub(super) url: &'a str,
-    /// How; GET where it is empty.
+    /// The HTTP method. An empty string means GET.
     pub(super) method: &'a str,
     pub(super) header: &'a BTreeMap<String, Vec<String>>,
     pub(super) body: &'a str,
-    /// Applies to every `https` URL, including the targets of redirects.
+    /// TLS settings for every `https` URL, including redirect targets.
     pub(super) tls: ProbeTls,
     pub(super) follows_redirects: bool,
-    /// How long it may take, body included.
+    /// Timeout for the whole request, including reading the response body.
     pub(super) timeout: Duration,
-    /// How much of the body is kept.
+    /// Maximum number of response body bytes kept in the check's output.
     pub(super) output_bytes_max: usize,
 }
 
-/// Asks once. The code decides, whatever becomes of the body.
+/// Runs the check once. The HTTP status code alone determines the result, even if reading the body
+/// fails.
 pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> ProbeResult {
     let method = if request.method.is_empty() { "GET" } else { request.method };
     let url = request.url;
@@ -51,7 +53,7 @@ pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> 
         Ok(Ok((response, mut connection))) => {
             let code = response.status();
             let mut tail = OutputTail::new(request.output_bytes_max);
-            // What has arrived is shown, also of a body that does not end.
+            // If reading the body times out, the output contains the part received so far.
             let reading =
                 drive_connection(&mut connection, read_body(response.into_body(), &mut tail));
             let _ = timeout_at(deadline, reading).await;
@@ -112,9 +114,10 @@ async fn fetch(
 
 type HttpConnection = Fuse<Connection<TokioIo<Box<dyn ProbeStream>>, String>>;
 
-/// Polls the connection while `work` runs. No task owns the connection, so it closes when the probe is dropped.
+/// Polls the connection while `work` runs. No task owns the connection, so it closes when the probe
+/// is dropped.
 async fn drive_connection<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
-    // hyper reports the errors of a connection to its request or body too.
+    // Ignore the connection's result: hyper also reports its errors through the request or body.
     let polling = async {
         let _ = connection.await;
         pending().await
@@ -126,7 +129,7 @@ async fn drive_connection<T>(connection: &mut HttpConnection, work: impl Future<
     }
 }
 
-/// Reads as much of a body as counts; the rest is never fetched.
+/// Reads the body into `tail`, and stops once `CHECK_BODY_READ_BYTES_MAX` bytes have been read.
 async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
     while tail.total() < CHECK_BODY_READ_BYTES_MAX {
         let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await else {
@@ -138,7 +141,7 @@ async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
     }
 }
 
-/// The last cause of a fault: what the system said, without the URL over and over.
+/// Returns the message of the innermost source of `error`. The outer errors only repeat the URL.
 pub(super) fn root_cause(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {

@@ -1,8 +1,8 @@
-//! HTTP/2 for the probes that need more of it than an HTTP client shows: `host:port` → a connection, and
-//! H2PING, which passes if a PING (RFC 9113 §6.7) comes back.
+//! Opens HTTP/2 connections for gRPC checks, and runs H2PING checks, which pass if a PING (RFC 9113 §6.7)
+//! is acknowledged.
 //!
-//! A connection is driven by whoever talks over it and is never given to a task, so that it ends with the
-//! probe.
+//! The probe drives its connection itself instead of spawning a task, so the connection closes when
+//! the probe is dropped.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use tokio::time::timeout;
 use crate::probe::ProbeResult;
 use crate::probe::connect::{ProbeConnector, ProbeStream};
 
-/// The server that an HTTP/2 or gRPC check talks to.
+/// The server that an H2PING or gRPC check connects to.
 pub(super) struct Http2Target<'a> {
-    /// `host:port`.
+    /// The server's address as `host:port`.
     pub(super) address: &'a str,
-    /// Encrypted, if so.
+    /// TLS settings, or `None` for plaintext HTTP/2.
     pub(super) tls: Option<&'a ProbeTls>,
     pub(super) connector: &'a ProbeConnector,
 }
 
-/// Sends a PING and waits for it to come back.
+/// Sends an HTTP/2 PING and waits for its acknowledgement.
 pub(super) async fn ping(target: &Http2Target<'_>, time_limit: Duration) -> ProbeResult {
     let address = target.address;
     match timeout(
@@ -57,7 +57,7 @@ async fn send_ping(pings: &mut PingPong) -> Result<(), String> {
     pings.ping(Ping::opaque()).await.map(|_| ()).map_err(|error| describe_error(&error))
 }
 
-/// Connects, has `say` talk over the connection, and closes it in order.
+/// Connects to `target`, runs `exchange` on the connection, and closes it gracefully.
 pub(super) async fn with_connection<T>(
     target: &Http2Target<'_>,
     exchange: impl AsyncFnOnce(SendRequest<Bytes>, PingPong) -> Result<T, String>,
@@ -68,14 +68,16 @@ pub(super) async fn with_connection<T>(
     let mut exchanging = pin!(exchange(sender, pings));
     tokio::select! {
         biased;
-        // The answer first: it counts even if the connection broke with it.
+        // Poll the exchange first, so that its result is used even if the connection failed at the
+        // same time.
         result = &mut exchanging => {
-            // With nobody left to talk, this says goodbye (GOAWAY) and closes: no server has to log a
-            // broken peer. A fault here is no news.
+            // With all handles dropped, polling the connection sends GOAWAY and closes it, so the
+            // server logs no broken connection. Errors are irrelevant here.
             let _ = timeout(CLOSE_WAIT_MAX, connection).await;
             result
         }
-        // An answer and the end may have come in one piece; both are read then before anybody is woken.
+        // The response and the EOF may arrive in the same read, so poll the exchange once more
+        // before reporting an error.
         closed = &mut connection => exchanging.now_or_never().unwrap_or_else(|| {
             Err(match closed {
                 Ok(()) => "the connection was closed".to_owned(),
@@ -101,7 +103,7 @@ async fn handshake(
         .map_err(|error| describe_error(&error))
 }
 
-/// What went wrong with a connection.
+/// Formats an HTTP/2 error, preferring the underlying I/O error if there is one.
 pub(super) fn describe_error(error: &h2::Error) -> String {
     match error.get_io() {
         Some(error) => error.to_string(),
@@ -109,5 +111,5 @@ pub(super) fn describe_error(error: &h2::Error) -> String {
     }
 }
 
-/// How long a connection may take to close. It waits for nothing but the system's send buffer.
+/// Timeout for closing a connection gracefully, which waits only for the OS send buffer.
 const CLOSE_WAIT_MAX: Duration = Duration::from_millis(100);

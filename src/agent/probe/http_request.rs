@@ -9,7 +9,7 @@ use reqwest::Url;
 use crate::probe::http::HttpProbe;
 use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 
-/// The next request that a check sends.
+/// The next request that an HTTP check will send. Each redirect modifies it.
 pub(super) struct ProbeRequest {
     method: Method,
     url: Url,
@@ -24,7 +24,7 @@ impl ProbeRequest {
         let url = Url::parse(&target.url).map_err(|error| error.to_string())?;
         let mut headers = headers(probe)?;
         if probe.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
-            // RFC 9110 §8.6: some servers answer 411 without it.
+            // RFC 9110 §8.6: some servers respond with 411 if `Content-Length` is missing.
             headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
         if let Some(host) = target.host_header {
@@ -67,7 +67,8 @@ impl ProbeRequest {
         Ok(message)
     }
 
-    /// Turns this request into the one that a response redirects to. Returns false if it is not a valid redirect.
+    /// Rewrites this request to follow a redirect. Returns `false` if the response is not a valid
+    /// redirect.
     pub(super) fn follow_redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
         let becomes_get = match status {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
@@ -90,7 +91,8 @@ impl ProbeRequest {
         }
         let previous = std::mem::replace(&mut self.url, next);
         self.remove_headers(&["referer"]);
-        // RFC 9110 §10.1.3: without credentials and fragment, and never from HTTPS to HTTP.
+        // RFC 9110 §10.1.3: `Referer` omits credentials and the fragment, and is not sent from
+        // HTTPS to HTTP.
         if (self.is_https() || previous.scheme() == "http")
             && let Ok(referer) = header_value(
                 &(previous.origin().ascii_serialization() + &path_and_query(&previous)),
@@ -108,12 +110,12 @@ impl ProbeRequest {
     }
 }
 
-/// The default headers, overridden by those of the check.
+/// Returns the default request headers, overridden by those of the check.
 fn headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     headers.insert(header::USER_AGENT, HeaderValue::from_static("Consul Health Check"));
     headers.insert(header::ACCEPT, HeaderValue::from_static("text/plain, text/*, */*"));
-    // A check has to find out whether a new connection works, so none is kept.
+    // Disable keep-alive, because each run must verify that a new connection can be established.
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     for (name, values) in probe.header {
         let header = HeaderName::from_bytes(name.as_bytes())
@@ -140,6 +142,6 @@ fn header_value(text: &str) -> Result<HeaderValue, String> {
 const BODY_HEADERS: [&str; 4] =
     ["content-type", "content-length", "content-encoding", "transfer-encoding"];
 
-/// These headers are never sent to another scheme, host or port than the check's own.
+/// Headers that are removed when a redirect changes the scheme, host or port.
 const CREDENTIAL_HEADERS: [&str; 5] =
     ["authorization", "proxy-authorization", "www-authenticate", "cookie", "cookie2"];

@@ -1,8 +1,9 @@
-//! Probe → what it found: the only place of this room with sockets.
+//! Runs health check probes. This is the only module of the crate that opens sockets.
 //!
-//! Every probe ends by its timeout at the latest, holds a bounded amount of what it reads, and when its
-//! future is dropped leaves nothing behind: no connection, no process. Two things nobody can end, and both
-//! are bounded: a look-up of the system (`names`), and a program in a container (`docker`).
+//! Every probe finishes within its timeout and buffers a bounded amount of data. Dropping its
+//! future closes its connections and kills its processes. Two operations cannot be cancelled, so
+//! their number is limited instead: system DNS lookups (`resolver`) and programs in containers
+//! (`docker`).
 
 mod http;
 
@@ -44,7 +45,6 @@ use self::http2::Http2Target;
 pub(crate) use self::output::truncate_output;
 use self::resolver::ProbeResolver;
 
-/// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProbeResult {
     pub(crate) status: HealthStatus,
@@ -57,35 +57,32 @@ impl ProbeResult {
     }
 }
 
-/// A run in progress.
 pub(crate) type ProbeFuture = Pin<Box<dyn Future<Output = Option<ProbeResult>> + Send>>;
 
-/// Whoever can run probes; tests bring one that needs no network.
+/// Runs probes. Tests substitute an implementation that does not use the network.
 pub(crate) trait Prober: Send + Sync + 'static {
-    /// Runs a probe once; `None` for those that do not run by the clock. At most `output_bytes_max` bytes
-    /// of what the target says are kept.
+    /// Runs a probe once, keeping at most `output_bytes_max` bytes of the target's output. Resolves
+    /// to `None` for checks that are not periodic (TTL, alias and maintenance).
     fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture;
 }
 
-/// Runs probes on this machine and its network.
+/// The production `Prober`, which opens real connections and spawns real processes.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkProber {
-    /// What all probes share.
     shared: Arc<ProbeClients>,
 }
 
-/// What all probes share.
+/// Clients and settings shared by all probes.
 #[derive(Debug)]
 struct ProbeClients {
     connector: ProbeConnector,
-    /// For those in containers.
     docker: DockerClient,
-    /// The program that knows about OS services.
+    /// Name or path of the `systemctl` program, used by OS service checks.
     systemctl: String,
 }
 
 impl NetworkProber {
-    /// The network of this machine, and the Docker at `docker_host`; at its usual place where that is empty.
+    /// Creates a prober. If `docker_host` is empty, Docker checks use the default socket.
     pub(crate) fn new(docker_host: &str, agent_tls: lictor_base::tls::AgentTls) -> Self {
         Self::with_connector(
             docker_host,

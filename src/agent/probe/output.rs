@@ -1,14 +1,13 @@
-//! What a target says → what is kept of it.
+//! Truncates check output to a size limit.
 
 use std::collections::VecDeque;
 
-/// The last bytes of what was said, and how many there were in all.
+/// A buffer that retains the last `bytes_max` bytes of output and counts the total.
 #[derive(Debug)]
 pub(super) struct OutputTail {
     bytes: VecDeque<u8>,
-    /// How many are kept.
     bytes_max: usize,
-    /// How many there were.
+    /// The number of bytes pushed, including those discarded.
     total: usize,
 }
 
@@ -26,18 +25,19 @@ impl OutputTail {
         self.bytes.extend(bytes);
     }
 
-    /// How many bytes there were in all.
+    /// Returns the number of bytes pushed, including those discarded.
     pub(super) fn total(&self) -> usize {
         self.total
     }
 
-    /// What is kept, as text.
+    /// Returns the retained bytes as a string, replacing invalid UTF-8.
     pub(super) fn text(&self) -> String {
         let (one, other) = self.bytes.as_slices();
         String::from_utf8_lossy(&[one, other].concat()).into_owned()
     }
 
-    /// What is kept, with Consul's note where something is missing.
+    /// Returns the retained output, prefixed with Consul's truncation notice if bytes were
+    /// discarded.
     pub(super) fn text_with_note(&self) -> String {
         if self.total <= self.bytes_max {
             return self.text();
@@ -46,7 +46,8 @@ impl OutputTail {
     }
 }
 
-/// Keeps the first bytes of a text, with Consul's note where something is missing.
+/// Truncates `text` to at most `bytes_max` bytes, and appends Consul's truncation notice if it was
+/// longer.
 pub(crate) fn truncate_output(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;

@@ -1,8 +1,8 @@
-//! Host → addresses, on threads of their own.
+//! Resolves the hostnames of check targets on dedicated threads.
 //!
-//! The system's look-up blocks, for as long as its servers are silent. On the runtime's pool hundreds of
-//! them would stand before the log's writes; here they stand only before other checks by name. An address
-//! that is written as one, and `localhost`, needs no look-up.
+//! The system resolver blocks while its DNS servers are unresponsive. On Tokio's blocking pool,
+//! hundreds of such lookups would delay log writes; on dedicated threads they delay only other
+//! checks that use a hostname. IP addresses and `localhost` need no lookup.
 
 use std::fmt;
 use std::io;
@@ -14,13 +14,13 @@ use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::{Semaphore, oneshot};
 
-/// Whoever knows the addresses of hosts; may block. Tests bring one that never answers.
+/// A hostname resolver that may block. Tests substitute one that stalls.
 pub(super) trait BlockingResolver: Send + Sync + 'static {
-    /// The addresses of a host, the best first; their ports mean nothing.
+    /// Returns the addresses of `host` in order of preference. Their ports are meaningless.
     fn lookup(&self, host: &str) -> io::Result<Vec<SocketAddr>>;
 }
 
-/// The system: its files, its servers, its order.
+/// Resolves hostnames with the operating system's resolver.
 struct SystemResolver;
 
 impl BlockingResolver for SystemResolver {
@@ -29,11 +29,11 @@ impl BlockingResolver for SystemResolver {
     }
 }
 
-/// Finds addresses for all probes; clones share their threads.
+/// An async hostname resolver for probes. Clones share one limit on lookup threads.
 #[derive(Clone)]
 pub(super) struct ProbeResolver {
     inner: Arc<dyn BlockingResolver>,
-    /// One for each thread that may run.
+    /// Limits the number of concurrent lookup threads.
     thread_permits: Arc<Semaphore>,
 }
 
@@ -45,7 +45,7 @@ impl ProbeResolver {
         }
     }
 
-    /// The addresses of `host:port`, at least one.
+    /// Resolves `host:port` to a non-empty list of socket addresses.
     pub(super) async fn resolve_address(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
@@ -61,17 +61,18 @@ impl ProbeResolver {
         Ok(addresses)
     }
 
-    /// The addresses of a host, without a port.
+    /// Resolves a hostname or IP address. The ports in the result are meaningless.
     async fn resolve_host(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, 0).into()]);
         }
-        // RFC 6761 §6.3: these are never asked about.
+        // RFC 6761 §6.3: `localhost` names resolve to loopback without a DNS query.
         let lower = host.trim_end_matches('.').to_ascii_lowercase();
         if lower == "localhost" || lower.ends_with(".localhost") {
             return Ok(vec![(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()]);
         }
-        // Whoever waits here and times out takes its place in the line with it.
+        // A probe that times out while waiting for a permit leaves the queue, and its lookup never
+        // starts.
         let permit =
             Arc::clone(&self.thread_permits).acquire_owned().await.map_err(io::Error::other)?;
         let (sender, receiver) = oneshot::channel();
@@ -79,7 +80,7 @@ impl ProbeResolver {
         thread::Builder::new().name("look-up".to_owned()).spawn(move || {
             let addresses = inner.lookup(&host);
             drop(permit);
-            // Nobody listens any more where the probe timed out.
+            // The receiver has been dropped if the probe timed out.
             let _ = sender.send(addresses);
         })?;
         receiver.await.map_err(io::Error::other)?
@@ -108,7 +109,8 @@ impl Resolve for ProbeResolver {
     }
 }
 
-/// `host:port` → its two parts; an IPv6 address may have its brackets or not. `:8080` means this machine, as in Go.
+/// Splits `host:port`. Brackets around an IPv6 address are optional. As in Go, an empty host
+/// (`:8080`) means localhost.
 pub(super) fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     let invalid = |message| io::Error::new(io::ErrorKind::InvalidInput, message);
     let (host, port) = address
@@ -119,5 +121,5 @@ pub(super) fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     Ok((if bare.is_empty() { DEFAULT_HOST } else { bare }, port))
 }
 
-/// The host of an address or URL that states none.
+/// The host that is used if an address or URL has an empty host.
 pub(super) const DEFAULT_HOST: &str = "localhost";

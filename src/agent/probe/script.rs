@@ -1,4 +1,4 @@
-//! Script: exit 0 passes, 1 warns, anything else is critical.
+//! Runs script checks. Exit code 0 is passing, 1 is warning, and any other is critical.
 
 use std::io;
 use std::process::ExitStatus;
@@ -12,7 +12,7 @@ use crate::probe::ProbeResult;
 use crate::probe::output::OutputTail;
 use crate::program::{ProgramEvent, RunningProgram};
 
-/// Runs a program once.
+/// Runs a check's program once, and maps its exit status to a result.
 pub(super) async fn run(
     args: &[String],
     time_limit: Duration,
@@ -27,27 +27,25 @@ pub(super) async fn run(
     }
 }
 
-/// What a program that took too long is said to have done.
+/// Builds the critical result for a program that timed out, including its output so far.
 pub(super) fn timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
     let (time_limit, output) = (GoDuration(time_limit), tail.text_with_note());
     ProbeResult::critical(format!("Timed out ({time_limit}) running check\n\n{output}"))
 }
 
-/// The exit status and output of a program.
 pub(super) struct ProgramExit {
     status: ExitStatus,
     pub(super) tail: OutputTail,
 }
 
-/// Why a program did not exit by itself.
 pub(super) enum ProgramError {
-    /// It could not be run.
+    /// The program could not be run.
     Failed(String),
-    /// It took too long, and was killed; what it printed until then.
+    /// The program timed out and was killed. Contains its output so far.
     TimedOut(OutputTail),
 }
 
-/// Runs a program to its end.
+/// Runs a program until it exits, and kills it if it exceeds `time_limit`.
 pub(super) async fn execute(
     args: &[String],
     time_limit: Duration,
@@ -70,7 +68,7 @@ pub(super) async fn execute(
     }
 }
 
-/// Reads what the program prints until it ended.
+/// Reads the program's output into `tail` until the program exits.
 pub(super) async fn collect_output(
     running: &mut RunningProgram,
     tail: &mut OutputTail,

@@ -1,4 +1,7 @@
-//! OS service: what systemd says of a unit. Active passes, on its way there warns, anything else is critical.
+//! Runs OS service checks by querying the state of a systemd unit.
+//!
+//! An active unit is passing, an activating or reloading unit is warning, and any other is
+//! critical.
 
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use lictor_base::model::time::GoDuration;
 use crate::probe::ProbeResult;
 use crate::probe::script::{self, ProgramExit};
 
-/// Asks once. `systemctl` is the program to ask with.
+/// Runs `systemctl is-active` for `unit`. `systemctl` is the name or path of the program.
 pub(super) async fn run(systemctl: &str, unit: &str, time_limit: Duration) -> ProbeResult {
     let args = [systemctl, "is-active", "--", unit].map(str::to_owned);
     let printed = match script::execute(&args, time_limit, OUTPUT_BYTES_MAX).await {
@@ -21,7 +24,7 @@ pub(super) async fn run(systemctl: &str, unit: &str, time_limit: Duration) -> Pr
         }
         Err(script::ProgramError::Failed(error)) => return ProbeResult::critical(error),
     };
-    // The state is the last line; what systemctl has to complain of stands before it.
+    // The unit state is the last line of output. Any warnings from `systemctl` precede it.
     let state = printed.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("silent");
     let output = format!("Service \"{unit}\" is {state}");
     ProbeResult { status: status_from_unit_state(state), output }
@@ -31,10 +34,11 @@ fn status_from_unit_state(state: &str) -> HealthStatus {
     match state {
         "active" => HealthStatus::Passing,
         "activating" | "reloading" | "refreshing" => HealthStatus::Warning,
-        // Inactive, deactivating, failed, or a complaint.
+        // The unit is inactive, deactivating or failed, or `systemctl` printed an error.
         _ => HealthStatus::Critical,
     }
 }
 
-/// How much of what systemctl prints is kept: a word, or a sentence of what is wrong.
+/// Limit on the output retained from `systemctl`, which prints only a state or a short error
+/// message.
 const OUTPUT_BYTES_MAX: usize = 4 * 1024;

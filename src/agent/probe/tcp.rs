@@ -1,4 +1,5 @@
-//! TCP: passing if the target accepts the connection and, with `tcp_use_tls`, completes a TLS handshake.
+//! Runs TCP checks, which pass if the target accepts a connection and, with `tcp_use_tls`,
+//! completes a TLS handshake.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ pub(super) async fn run(
     let protocol = if tls.is_some() { "TCP+TLS" } else { "TCP" };
     match timeout(time_limit, connector.connect(address, tls, &[])).await {
         Ok(Ok(mut stream)) => {
-            // Sends TLS's close_notify, so that the target logs no error. The result does not depend on it.
+            // Sends TLS's close_notify, so that the target logs no error. The result does not
+            // depend on it.
             let _ = stream.shutdown().now_or_never();
             let output = format!("{protocol} connect {address}: Success");
             ProbeResult { status: HealthStatus::Passing, output }

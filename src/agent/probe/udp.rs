@@ -1,4 +1,7 @@
-//! UDP: critical only if the port is refused or unreachable, since silence is what most services answer.
+//! Runs UDP checks.
+//!
+//! Most services do not reply to the probe, so a check is critical only if the port is refused or
+//! unreachable.
 
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use tokio::time::timeout;
 use crate::probe::ProbeResult;
 use crate::probe::resolver::ProbeResolver;
 
-/// Sends a datagram to `host:port` and waits a moment for a refusal.
+/// Sends a datagram to `host:port`, and waits briefly for an ICMP error.
 pub(super) async fn run(
     address: &str,
     time_limit: Duration,
@@ -24,7 +27,8 @@ pub(super) async fn run(
             output: format!("UDP connect {address}: Success"),
         },
         Ok(Err(error)) => ProbeResult::critical(format!("dial udp {address}: {error}")),
-        // Only finding the host's address can take so long: the rest is bounded below the limit.
+        // The wait for an ICMP error is shorter than `time_limit`, so a timeout here is due to slow
+        // name resolution.
         Err(_) => {
             let time_limit = GoDuration(time_limit);
             ProbeResult::critical(format!(
@@ -44,15 +48,16 @@ async fn send_probe(
     let socket = UdpSocket::bind(wildcard_bind_address(target)).await?;
     socket.connect(target).await?;
     socket.send(PAYLOAD).await?;
-    // On a connected socket, a port unreachable (RFC 1122 §4.1.3.3) comes back as an error of the next call.
+    // On a connected socket, an ICMP port unreachable (RFC 1122 §4.1.3.3) is reported as an error
+    // of the next call.
     match timeout(wait.mul_f32(0.9), socket.recv(&mut [0; 1])).await {
         Ok(Err(error)) => Err(error),
         Ok(Ok(_)) | Err(_) => Ok(()),
     }
 }
 
-/// What is sent: short, and readable in somebody's log.
+/// The probe datagram. It is short and recognizable in the target's log.
 const PAYLOAD: &[u8] = b"health check\n";
 
-/// How long a refusal may take: longer than any round trip on Earth.
+/// How long to wait for an ICMP error. This exceeds any terrestrial round-trip time.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);

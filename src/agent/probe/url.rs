@@ -1,6 +1,7 @@
-//! The URL of a check as programs put it together → one that every HTTP client takes.
+//! Normalizes the URL of a check so that a standard URL parser accepts it.
 //!
-//! Programs write a host between `http://` and `:80` whatever it is: `[10.0.0.1]`, `fe80::1%eth0`, nothing at all.
+//! Clients often build URLs by concatenation, which produces hosts such as `[10.0.0.1]`,
+//! `fe80::1%eth0` or an empty string.
 
 use std::borrow::Cow;
 use std::net::Ipv6Addr;
@@ -9,10 +10,11 @@ use data_encoding::HEXLOWER;
 
 use crate::probe::resolver::DEFAULT_HOST;
 
-/// Where an HTTP request goes.
+/// A check URL with its host rewritten into standard form.
 pub(super) struct NormalizedUrl<'a> {
     pub(super) url: Cow<'a, str>,
-    /// What the `Host` line says, where the host of the URL only stands for another one.
+    /// The value for the `Host` header, if the host in `url` is a placeholder for a zoned IPv6
+    /// address.
     pub(super) host_header: Option<String>,
 }
 
@@ -25,7 +27,7 @@ impl<'a> NormalizedUrl<'a> {
         let (host, port) = split_authority(host_port);
         let (host, host_header) = match host.split_once('%') {
             Some((ip, zone)) => {
-                // RFC 6874 writes `%25` in the place of `%`.
+                // RFC 6874 percent-encodes the zone separator `%` as `%25`.
                 let zone = zone.strip_prefix("25").filter(|zone| !zone.is_empty()).unwrap_or(zone);
                 (encode_zoned_host(ip, zone), Some(format!("[{ip}]{port}")))
             }
@@ -40,8 +42,9 @@ impl<'a> NormalizedUrl<'a> {
     }
 }
 
-/// The host without brackets, and the port with its colon. The last part of an IPv6 address without brackets is a port
-/// wherever that leaves an address.
+/// Splits an authority into the host without brackets and the port with its colon. In an IPv6
+/// address without brackets, the last group is treated as the port if the rest is still a valid
+/// address.
 fn split_authority(host_port: &str) -> (&str, &str) {
     if let Some((host, port)) = host_port.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         return (host, port);
@@ -52,12 +55,14 @@ fn split_authority(host_port: &str) -> (&str, &str) {
     if is_bare_ipv6 { (host_port, "") } else { (host, port) }
 }
 
-/// URLs have no zones (WHATWG): a name takes the place of a link-local address, until [`decode_zoned_host`] reads it.
+/// Encodes a link-local IPv6 address and its zone as a placeholder hostname, because WHATWG URLs do
+/// not support zones. [`decode_zoned_host`] is the inverse.
 fn encode_zoned_host(ip: &str, zone: &str) -> String {
     format!("{}.{}{ZONED_HOST_SUFFIX}", ip.replace(':', "-"), HEXLOWER.encode(zone.as_bytes()))
 }
 
-/// The host that a name stands for.
+/// Decodes a placeholder from `encode_zoned_host` into `ip%zone`. Other names are returned
+/// unchanged.
 pub(super) fn decode_zoned_host(name: &str) -> Cow<'_, str> {
     let decode = || {
         let (ip, zone) = name.strip_suffix(ZONED_HOST_SUFFIX)?.split_once('.')?;
@@ -67,7 +72,8 @@ pub(super) fn decode_zoned_host(name: &str) -> Cow<'_, str> {
     decode().map_or(Cow::Borrowed(name), Cow::Owned)
 }
 
-/// RFC 6761 §6.4: no host has such a name.
+/// Suffix of placeholder hostnames. RFC 6761 §6.4 reserves `.invalid`, so no real host has such a
+/// name.
 const ZONED_HOST_SUFFIX: &str = ".zone.invalid";
 
 #[cfg(test)]

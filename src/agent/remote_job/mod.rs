@@ -1,14 +1,16 @@
-//! Remote jobs: the event of a `lictor exec` or `consul exec` → a program on this machine, and keys that say what
-//! became of it.
+//! Runs the jobs that `lictor exec` and `consul exec` announce in user events, and writes their
+//! results to the KV store.
 //!
 //! ```text
-//!   event ─► RemoteJobs::start ─ report.rs: acknowledges ─► program.rs: runs ─ report.rs: output, exit code ─► keys
+//!   event ─► RemoteJobRunner::start ─ report.rs: acknowledges ─► program.rs: runs ─ report.rs: output, exit code ─► keys
 //! ```
-//! Invariants
-//! - Nothing runs unless the configuration allows it (`disable_remote_exec = false`).
-//! - An agent runs a job at most once, whoever repeats its event.
-//! - A program does not outlive its caller: the caller's session locks the keys, a running job writes one every few
-//!   seconds, and where that is refused, the program is killed with all that it started.
+//!
+//! Invariants:
+//! - No job runs unless `disable_remote_exec = false` is configured.
+//! - An agent runs a job at most once, even if its event is repeated.
+//! - A program does not outlive the client that started it. The client's session locks the result
+//!   keys, and a running job writes one every few seconds. If that write is rejected, the program's
+//!   process group is killed.
 
 mod program;
 
@@ -27,19 +29,19 @@ use tokio_util::task::TaskTracker;
 use crate::AgentOptions;
 use crate::remote_job::report::{JobReportError, JobReporter};
 
-/// Runs the jobs that are announced to this agent. Clones share their limit.
+/// Runs the remote jobs announced to this agent. Clones share one concurrency limit.
 #[derive(Clone)]
 pub(crate) struct RemoteJobRunner {
     options: Arc<AgentOptions>,
     proposer: Arc<dyn Proposer>,
-    /// One permit for each job that may run beside the others.
+    /// Limits the number of concurrently running jobs.
     permits: Arc<Semaphore>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl RemoteJobRunner {
-    /// No job runs yet. All of them run on `tasks`, and end with `stop`.
+    /// Creates a runner that spawns jobs on `tasks` and aborts them when `stop` is cancelled.
     pub(crate) fn new(
         options: Arc<AgentOptions>,
         proposer: Arc<dyn Proposer>,
@@ -50,7 +52,7 @@ impl RemoteJobRunner {
         Self { options, proposer, permits, stop, tasks }
     }
 
-    /// Starts the job that an event announces. To be called on a Tokio runtime.
+    /// Starts the job that `event` announces. Must be called on a Tokio runtime.
     pub(crate) fn start(&self, event: &UserEvent) {
         if !self.options.runs_remote_jobs {
             tracing::info!(
@@ -74,13 +76,13 @@ impl RemoteJobRunner {
         };
         let jobs = self.clone();
         self.tasks.spawn(async move {
-            // The program is killed where the stop comes first.
+            // Cancellation drops the future, which kills the program.
             jobs.stop.run_until_cancelled(jobs.run(&call)).await;
             drop(permit);
         });
     }
 
-    /// Runs a job to its end.
+    /// Accepts a job, runs it, and reports its exit code.
     async fn run(&self, call: &RemoteJobEvent) {
         let mut reporter = JobReporter::new(&*self.proposer, &self.options.node, call);
         let result = async {

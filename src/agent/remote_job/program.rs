@@ -1,4 +1,4 @@
-//! A job → its program, whose output is reported in pieces as it comes.
+//! Runs the program of a remote job, and reports its output in chunks as it arrives.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::program::{ProgramEvent, RunningProgram};
 use crate::remote_job::report::{JobReportError, JobReporter};
 
-/// Runs a job's program to its end, and returns its exit code.
+/// Runs a job's program to completion, and returns its exit code.
 pub(super) async fn run(
     job: &RemoteJob,
     session: SessionId,
@@ -38,7 +38,8 @@ pub(super) async fn run(
     let mut due = Instant::now() + heartbeat;
     loop {
         tokio::select! {
-            // The time first: a program that prints without end must not hide that its caller is gone.
+            // Poll the timer first, so that endless output cannot starve the write that detects an
+            // ended session.
             biased;
             () = sleep_until(due) => {}
             event = program.next_event(&mut buffer) => match event {
@@ -69,16 +70,16 @@ pub(super) async fn run(
     }
 }
 
-/// What a program printed and nobody was told yet.
+/// Program output that has not been written to the KV store yet.
 #[derive(Default)]
 struct PendingOutput {
     chunk: Vec<u8>,
-    /// Bytes that were printed, this piece included.
+    /// The total number of bytes that the program has printed, including `chunk`.
     total: usize,
 }
 
 impl PendingOutput {
-    /// Adds what was printed, up to the limit of the whole job.
+    /// Buffers output, and discards any beyond the job's total output limit.
     fn push(&mut self, bytes: &[u8]) {
         let remaining = REMOTE_JOB_OUTPUT_BYTES_MAX.saturating_sub(self.total);
         let was_within_limit = self.total <= REMOTE_JOB_OUTPUT_BYTES_MAX;
@@ -94,16 +95,17 @@ impl PendingOutput {
     }
 }
 
-/// A script on disk, for as long as it runs.
+/// A temporary script file that is deleted on drop.
 struct ScriptFile(PathBuf);
 
 impl ScriptFile {
     fn write(script: &[u8], session: SessionId) -> io::Result<Self> {
-        // Agents that share a machine may run the same job.
+        // Include the PID, because several agents on one host may run the same job.
         let name = format!("lictor-exec-{session}-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
         let mut options = OpenOptions::new();
-        // Others may write to the folder too: a file that is there already is not ours.
+        // Use `create_new`, because the temporary directory is shared and an existing file could
+        // belong to another user.
         let mut file = options.write(true).create_new(true).mode(0o700).open(&path)?;
         let script_file = Self(path);
         file.write_all(script)?;
@@ -117,12 +119,12 @@ impl ScriptFile {
 
 impl Drop for ScriptFile {
     fn drop(&mut self) {
-        // Nobody is left to hear that somebody else removed it.
+        // Ignore errors: the file may have been removed already, and `drop` cannot report them.
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// Starts the program of a job. The shell is the one of the agent's environment, as in Consul.
+/// Spawns a job's program. As in Consul, commands and scripts run in the agent's `$SHELL`.
 fn start_job(
     job: &RemoteJob,
     session: SessionId,
@@ -142,8 +144,8 @@ fn start_job(
     let file = ScriptFile::write(&script, session);
     let file = file.map_err(|error| format!("the script cannot be run: {error}"))?;
     tracing::info!(%session, bytes = script.len(), "running the script of a remote job");
-    // Through the shell, which runs a script without a `#!` line itself. `exec`, so that a script that a signal ends is
-    // seen to end so with every shell.
+    // Run the script through the shell, which handles scripts without a `#!` line. With `exec`,
+    // every shell reports termination by a signal in the same way.
     let args = ["-c".to_owned(), "exec \"$0\"".to_owned(), file.path().display().to_string()];
     Ok((spawn_program(&shell, &args)?, Some(file)))
 }
@@ -152,20 +154,21 @@ fn spawn_program(program: &str, args: &[String]) -> Result<RunningProgram, Strin
     RunningProgram::start(program, args).map_err(|error| format!("cannot run `{program}`: {error}"))
 }
 
-/// The exit code of a job whose program could not be run (Consul's).
+/// Exit code reported if the program could not be run, as in Consul.
 pub(super) const EXIT_CODE_NOT_RUN: i32 = 255;
 
-/// The exit code of a program that a signal ended (Consul's).
+/// Exit code reported if a signal terminated the program, as in Consul.
 const EXIT_CODE_KILLED: i32 = -1;
 
-/// What stands at the end of an output that is too long.
+/// Appended to a job's output when it exceeds the size limit.
 const TRUNCATION_NOTICE: &[u8] = b"\n(the rest of the output was dropped)\n";
 
-/// How long output may wait for more (Consul's).
+/// How long output is buffered before a partial chunk is written, as in Consul.
 const CHUNK_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// Time between two signs of life, at least: each is a write that all servers store.
+/// Minimum interval between heartbeats. Each is a write that is replicated to all servers.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
 
-/// The same at most: so long a program may outlive the session of its caller.
+/// Maximum interval between heartbeats. It bounds how long a program can outlive the client's
+/// session.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,5 @@
-//! What a job does → keys that its caller reads, each locked by the caller's session.
+//! Reports a remote job's progress in KV keys, each locked by the session of the client that
+//! started the job.
 
 use std::time::Duration;
 
@@ -13,35 +14,34 @@ use lictor_state::catalog::reply::Rejection;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};
 
-/// What the caller of one job is told by this agent.
+/// Writes this agent's acknowledgement, output and exit code for one remote job to the KV store.
 pub(super) struct JobReporter<'a> {
     proposer: &'a dyn Proposer,
     node: &'a NodeName,
     keys: RemoteJobKeys,
     session: SessionId,
-    /// Pieces of output that were written.
+    /// The number of output chunks written so far.
     chunk_count: u32,
 }
 
-/// Why a job is given up.
+/// The reason for aborting a remote job.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JobReportError {
-    /// Its session ended: nobody reads what the program prints.
+    /// The client's session has ended, so the job's output has no reader.
     #[error("its caller is gone")]
     CallerGone,
-    /// The servers refuse a key, for another reason.
+    /// The servers rejected the write for a reason other than an ended session.
     #[error("{0}")]
     Rejected(Rejection),
-    /// No server takes a key.
+    /// The write could not be committed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The prefix of its caller makes no key.
+    /// The key prefix chosen by the client does not form a valid KV key.
     #[error("its keys cannot be used: {0}")]
     Key(#[from] NameError),
 }
 
 impl<'a> JobReporter<'a> {
-    /// Nothing was written yet.
     pub(super) fn new(
         proposer: &'a dyn Proposer,
         node: &'a NodeName,
@@ -51,9 +51,10 @@ impl<'a> JobReporter<'a> {
         Self { proposer, node, keys, session: call.session, chunk_count: 0 }
     }
 
-    /// Reads the job, and says that this agent runs it; `None` where the job is gone, or this agent said so before. One
-    /// transaction does both, so that an agent that is no server reads what its caller wrote, and not what was there
-    /// before.
+    /// Reads the job's definition and writes this agent's acknowledgement. Returns `None` if the
+    /// job no longer exists or was already acknowledged.
+    ///
+    /// Both happen in one transaction, so that a client agent cannot read a stale definition.
     pub(super) async fn accept_job(&self) -> Result<Option<Bytes>, JobReportError> {
         let job = KvKey::new(self.keys.job_key())?;
         let acknowledged = self.key_for(RemoteJobUpdate::Acknowledged)?;
@@ -73,19 +74,19 @@ impl<'a> JobReporter<'a> {
         }))
     }
 
-    /// Passes a piece of output on; an empty one says that the job still runs.
+    /// Writes the next chunk of output. An empty chunk is a heartbeat.
     pub(super) async fn write_output(&mut self, chunk: Bytes) -> Result<(), JobReportError> {
         let key = self.key_for(RemoteJobUpdate::Output(self.chunk_count))?;
         self.chunk_count += 1;
         self.write_key(key, chunk).await
     }
 
-    /// Says how the job ended.
     pub(super) async fn write_exit_code(&self, code: i32) -> Result<(), JobReportError> {
         self.write_key(self.key_for(RemoteJobUpdate::Exited)?, code.to_string().into()).await
     }
 
-    /// Writes a key. A fault of the servers may pass, and a repetition writes the same again.
+    /// Writes a key under the session's lock. Server errors are retried, since they may be
+    /// transient and the write is idempotent.
     async fn write_key(&self, key: KvKey, value: Bytes) -> Result<(), JobReportError> {
         let mut attempts = 1;
         let reply = loop {
@@ -115,8 +116,7 @@ impl<'a> JobReporter<'a> {
     }
 }
 
-/// How often a key is tried. Each try may wait some seconds for a leader.
+/// Maximum number of attempts to write a key. Each attempt may wait several seconds for a leader.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Between two tries.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! Jobs run real programs here, so time is real too; nothing waits for it but the last test.
+//! Tests remote jobs. They run real programs, so the clock is not paused, but only the last test
+//! waits for a timer.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use lictor_state::catalog::reply::Topic;
 use crate::fixture::{AgentHarness, HarnessOptions, node, wait_for_exit};
 use crate::remote_job::report::JobReporter;
 
-/// A caller with its session, and one agent, `n1`.
+/// Simulates a `lictor exec` client, with its session and one agent named `n1`.
 struct ExecClient {
     harness: AgentHarness,
     session: SessionId,
@@ -49,7 +50,7 @@ impl ExecClient {
         Self { harness, session: id }
     }
 
-    /// Writes a job and announces it to the agent.
+    /// Writes a job to the KV store and announces it to the agent.
     fn submit_job(&self, job: &str) {
         let key = KvKey::new(format!("_rexec/{}/job", self.session)).unwrap();
         let value = Bytes::copy_from_slice(job.as_bytes());
@@ -61,7 +62,8 @@ impl ExecClient {
         self.harness.agent.handle_event(event);
     }
 
-    /// What the agent wrote, in the order of the keys, once one of them ends so.
+    /// Waits until the agent has written a key with the suffix `end`, then returns all its keys in
+    /// order.
     async fn wait_for_keys(&self, end: &str) -> Vec<Arc<KvPair>> {
         let prefix = format!("_rexec/{}/n1/", self.session);
         let mut changed =
@@ -77,7 +79,7 @@ impl ExecClient {
     }
 }
 
-/// Runs a job and shows what its caller reads.
+/// Runs a job, and compares the keys that the agent wrote with `expected`.
 async fn check(job: &str, expected: &Expect) {
     let client = ExecClient::start(true).await;
     client.submit_job(job);

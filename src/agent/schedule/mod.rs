@@ -1,10 +1,12 @@
-//! When which check runs. Polled: `poll(now)` says what is due, `next()` when to ask again.
+//! Schedules periodic checks. `poll` returns the runs that are due, and `next_deadline` the time of
+//! the next poll.
 //!
-//! A check's first run falls somewhere in its first interval, by a hash of seed and id, and the later ones
-//! keep that phase: a thousand checks of one interval are spread over all of it and stay so. A check that
-//! still runs when it would be due again is left out that time.
-//! Programs and the others run in lanes of their own, so that hung ones of one kind take no place from the
-//! other. At most [`CheckConcurrency`] run at one time.
+//! A hash of the seed and the check ID places a check's first run within its first interval, and
+//! later runs keep that phase. Checks with the same interval therefore stay spread across it. A run
+//! is skipped if the previous one is still in progress.
+//!
+//! Scripts and network probes run in separate lanes, each limited by [`CheckConcurrency`], so that
+//! hung checks of one kind cannot block the other kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -17,25 +19,25 @@ use lictor_base::model::time::Now;
 
 use crate::CheckConcurrency;
 
-/// The schedule of all checks that run by the clock.
+/// The schedule of all periodic checks.
 #[derive(Debug)]
 pub(crate) struct CheckSchedule {
     seed: u64,
     entries: BTreeMap<CheckId, ScheduleEntry>,
-    /// Those that run a program.
+    /// The queue of checks that spawn a process.
     scripts: LaneQueue,
-    /// Those that talk to somebody.
+    /// The queue of checks that probe over the network.
     sockets: LaneQueue,
-    /// What runs, by the ticket of the run.
+    /// The ID and lane of each check's run in progress.
     running: BTreeMap<CheckId, (RunId, ProbeLane)>,
     last_run_id: RunId,
 }
 
-/// The number of a run.
+/// A sequence number that identifies one run of a check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RunId(u64);
 
-/// What a run takes.
+/// The concurrency limit that a run counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeLane {
     Script,
@@ -43,16 +45,16 @@ pub(crate) enum ProbeLane {
 }
 
 impl ProbeLane {
-    /// What runs of a probe take.
+    /// Returns the lane in which `probe` runs.
     pub(crate) fn from_probe(probe: &Probe) -> Self {
         if probe.starts_process() { Self::Script } else { Self::Socket }
     }
 }
 
-/// The checks of one lane.
+/// The scheduled checks and the concurrency limit of one lane.
 #[derive(Debug)]
 struct LaneQueue {
-    /// By when they are due.
+    /// The checks, ordered by the time of their next run.
     due: BTreeSet<(Now, CheckId)>,
     running: usize,
     running_max: usize,
@@ -67,7 +69,8 @@ impl LaneQueue {
         self.running < self.running_max
     }
 
-    /// When it is to be polled again, if that is known.
+    /// Returns when the next check is due, or `None` if the lane is empty or at its concurrency
+    /// limit.
     fn next_deadline(&self) -> Option<Now> {
         self.due.first().map(|(due, _)| *due).filter(|_| self.has_capacity())
     }
@@ -75,25 +78,24 @@ impl LaneQueue {
 
 #[derive(Clone, Copy, Debug)]
 struct ScheduleEntry {
-    /// From one run to the next.
     interval: Duration,
-    /// When it is due.
+    /// The time of the next run.
     due: Now,
     lane: ProbeLane,
-    /// Runs up to this one were of another definition: their results count no more.
+    /// Runs up to this ID used an older definition of the check, so their results are discarded.
     last_stale_run: RunId,
 }
 
-/// A run that must start now.
+/// A check run that the caller must start now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DueRun {
     pub(crate) id: CheckId,
-    /// To be handed back when it ended.
+    /// Identifies the run when the caller passes it to `finish_run`.
     pub(crate) run_id: RunId,
 }
 
 impl CheckSchedule {
-    /// An empty one that starts at most so many runs at one time.
+    /// Creates an empty schedule with the given concurrency limits.
     pub(crate) fn new(seed: u64, running_max: CheckConcurrency) -> Self {
         Self {
             seed,
@@ -105,7 +107,7 @@ impl CheckSchedule {
         }
     }
 
-    /// Schedules a check that is new or was defined anew. Its first run is within one interval.
+    /// Schedules a new or redefined check. Its first run is due within one interval.
     pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, lane: ProbeLane, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
@@ -117,14 +119,14 @@ impl CheckSchedule {
         );
     }
 
-    /// Forgets a check. A run that is under way still has to be [finished](Self::finish).
+    /// Unschedules a check. The caller must still call `finish_run` for a run in progress.
     pub(crate) fn remove(&mut self, id: &CheckId) {
         if let Some(entry) = self.entries.remove(id) {
             self.queue_mut(entry.lane).due.remove(&(entry.due, id.clone()));
         }
     }
 
-    /// Takes what is due, longest overdue first, as long as there is room for another run.
+    /// Returns the runs that are due, most overdue first, up to each lane's concurrency limit.
     pub(crate) fn poll(&mut self, now: Now) -> Vec<DueRun> {
         let mut runs = Vec::new();
         for lane in [ProbeLane::Script, ProbeLane::Socket] {
@@ -150,7 +152,8 @@ impl CheckSchedule {
         }
     }
 
-    /// Notes that a run ended; whether its result still counts.
+    /// Records that a run has finished. Returns `false` if its result must be discarded because the
+    /// check was removed or redefined.
     pub(crate) fn finish_run(&mut self, run: &DueRun) -> bool {
         let Some((run_id, lane)) = self.running.get(&run.id).copied() else { return false };
         if run_id != run.run_id {
@@ -162,7 +165,8 @@ impl CheckSchedule {
         self.entries.get(&run.id).is_some_and(|entry| entry.last_stale_run < run.run_id)
     }
 
-    /// When to poll again; `None` while that is known only when a run ends.
+    /// Returns when to call `poll` next. `None` means that no run can start until one finishes or a
+    /// check is added.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.scripts.next_deadline(), self.sockets.next_deadline()].into_iter().flatten().min()
     }
@@ -174,9 +178,10 @@ impl CheckSchedule {
         }
     }
 
-    /// Where in its interval a check runs.
+    /// Returns the check's deterministic offset within its interval.
     fn phase_offset(&self, id: &CheckId, interval: Duration) -> Duration {
-        // Not a security hash: FNV and a mixing step, the same on every machine and in every build.
+        // FNV plus a mixing step is not cryptographic, but gives the same result on every host and
+        // in every build.
         let mut hash = FnvHasher(0xcbf2_9ce4_8422_2325 ^ self.seed);
         hash.write(id.folded().as_bytes());
         let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -184,7 +189,7 @@ impl CheckSchedule {
     }
 }
 
-/// The first moment after `now` that is whole intervals after `due`.
+/// Returns the first time after `now` that is a whole number of intervals after `due`.
 fn next_in_phase(due: Now, interval: Duration, now: Now) -> Now {
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
     let late_ms = now.0.saturating_sub(due.0);
@@ -192,7 +197,7 @@ fn next_in_phase(due: Now, interval: Duration, now: Now) -> Now {
     Now(due.0.saturating_add(intervals.saturating_mul(interval_ms)))
 }
 
-/// FNV-1a, 64 bits.
+/// The 64-bit FNV-1a hash.
 struct FnvHasher(u64);
 
 impl Hasher for FnvHasher {

@@ -18,7 +18,8 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Runs a schedule until a moment, each run ending at once; every start.
+/// Polls the schedule up to `until`, finishing each run immediately. Returns the start time and
+/// check ID of every run.
 fn run_until(schedule: &mut CheckSchedule, until: Now) -> Vec<(Now, CheckId)> {
     let mut starts = Vec::new();
     while let Some(now) = schedule.next_deadline().filter(|now| *now < until) {
@@ -48,7 +49,7 @@ fn checks_are_spread_over_their_interval() {
         for (now, _) in &starts {
             *bins.entry(now.0 / 1000).or_default() += 1;
         }
-        // The mean is 33 a second.
+        // On average, 33 checks start per second.
         let fullest = bins.values().max().unwrap();
         assert!(*fullest <= 66, "{fullest} checks start in one second");
         assert!(bins.len() == 60, "some seconds have none");
@@ -131,7 +132,8 @@ fn hung_runs_do_not_block_other_lane() {
         assert!(schedule.next_deadline().is_some(), "{other:?} has room");
         let starts = schedule.poll(Now(20_000));
         assert_eq!(starts.len(), 1, "all the rest is hung");
-        // A run keeps its place until it ends, even where its check is of the other kind now.
+        // A run occupies its original lane until it finishes, even if its check has moved to the
+        // other lane.
         schedule.insert(&check_id("other"), seconds(10), hung, Now(20_000));
         assert!(!schedule.finish_run(&starts[0]));
         assert_eq!(schedule.poll(Now(30_000)), []);

@@ -1,4 +1,5 @@
-//! Bytes ⇄ files, so that a crash leaves the old content or the new, never half of it.
+//! Reads and atomically writes the agent's files, so that a crash leaves either the old or the new
+//! content.
 
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -11,14 +12,15 @@ use lictor_base::model::limits::PERSISTED_FILE_BYTES_MAX;
 
 use crate::AgentError;
 
-/// A file to be written, or removed where there are no bytes.
+/// A pending write of a file, or its removal if `bytes` is `None`.
 #[derive(Debug)]
 pub(crate) struct FileWrite {
     pub(crate) path: PathBuf,
     pub(crate) bytes: Option<Vec<u8>>,
 }
 
-/// Makes a folder if it is missing; its numbered files, by number. What a crash left half-written goes.
+/// Creates `dir` if necessary, and returns its `NUMBER.json` files sorted by number. Deletes
+/// temporary files left by a crash.
 pub(super) fn open_definitions_dir(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(dir).map_err(|error| {
@@ -32,7 +34,7 @@ pub(super) fn open_definitions_dir(dir: &Path) -> Result<Vec<(u64, PathBuf)>, Ag
         match (number, extension) {
             (Some(number), Some("json")) => files.push((number, path)),
             (_, Some("tmp")) => {
-                // It was never moved into place, so nobody was told that it is kept.
+                // The file was never renamed into place, so its write was never acknowledged.
                 let _ = fs::remove_file(&path);
             }
             _ => {}
@@ -42,7 +44,7 @@ pub(super) fn open_definitions_dir(dir: &Path) -> Result<Vec<(u64, PathBuf)>, Ag
     Ok(files)
 }
 
-/// A file's bytes; `None` if there is no such file.
+/// Reads a file, subject to a size limit. Returns `None` if it does not exist.
 pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -61,7 +63,8 @@ pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// Moves a damaged file out of the way; what was done, for the log.
+/// Renames a corrupt file to `*.json.damaged`, and returns a description of the outcome for the
+/// log.
 pub(super) fn quarantine(path: &Path) -> String {
     let aside = path.with_extension("json.damaged");
     match fs::rename(path, &aside) {
@@ -70,7 +73,7 @@ pub(super) fn quarantine(path: &Path) -> String {
     }
 }
 
-/// Carries writes out in order, then syncs the folders once each.
+/// Performs the writes in order, then syncs each affected directory once.
 pub(super) fn apply_writes(writes: &[FileWrite]) -> Result<(), AgentError> {
     let mut dirs: Vec<&Path> = Vec::new();
     for write in writes {
@@ -80,13 +83,14 @@ pub(super) fn apply_writes(writes: &[FileWrite]) -> Result<(), AgentError> {
         }
     }
     for dir in dirs {
-        // A rename is durable only when its folder is (POSIX rename(2) says nothing of disks).
+        // A rename is durable only after its directory has been synced; POSIX `rename(2)` does not
+        // guarantee it.
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(storage_error)?;
     }
     Ok(())
 }
 
-/// What a file does not let us do; which one is in the text.
+/// Converts an I/O error, whose message already includes the path, to an `AgentError`.
 #[expect(clippy::needless_pass_by_value, reason = "it is what `map_err` hands over")]
 pub(super) fn storage_error(error: io::Error) -> AgentError {
     AgentError::Storage(error.to_string())

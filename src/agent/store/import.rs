@@ -1,4 +1,5 @@
-//! What another agent kept → the files that this one starts from.
+//! Imports the registrations and check states that a Consul agent persisted into this agent's data
+//! directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,16 +18,17 @@ use crate::store::{
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
 
-/// Whether no agent has run on this data dir yet.
+/// Returns whether this data directory has never been used by a lictor agent.
 #[must_use]
 pub fn is_first_start(data_dir: &Path) -> bool {
     !data_dir.join(ROOT_DIR).exists()
 }
 
-/// Keeps services and checks as if they had been registered here: all of them, or after a crash none.
+/// Persists the inherited services and checks as if they had been registered through the API. The
+/// import is atomic, even across a crash.
 ///
 /// # Errors
-/// [`AgentError::Storage`], where the data dir cannot be written.
+/// Returns [`AgentError::Storage`] if the data directory cannot be written.
 pub async fn import_state(
     data_dir: &Path,
     options: &AgentOptions,
@@ -43,7 +45,7 @@ pub async fn import_state(
         });
     }
     let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
-    // It is there only if an earlier try was interrupted.
+    // The staging directory exists only if an earlier import was interrupted.
     let _ = fs_err::remove_dir_all(&staging_dir);
     disk::open_definitions_dir(&definitions_dir(&staging_dir))?;
     let mut writes = vec![FileWrite {
@@ -63,8 +65,11 @@ pub async fn import_state(
     fs_err::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(disk::storage_error)
 }
 
-/// Consul keeps no result of the checks that it runs. They would be critical until their first run here, which takes
-/// their services out of DNS and ends their sessions; so they run before the catalog hears of them.
+/// Runs each periodic check once to obtain its initial state, before anything is synced to the
+/// catalog.
+///
+/// Consul does not persist the results of these checks. They would otherwise be critical until
+/// their first run, which would remove their services from DNS and invalidate their sessions.
 async fn run_checks_once(
     options: &AgentOptions,
     files: &FileDefinitions,
@@ -80,7 +85,8 @@ async fn run_checks_once(
     let allowed = all.filter(|(check, origin)| {
         enforce_script_policy(check, *origin, options.script_policy).is_ok()
     });
-    // A file wins over a registration of the same id.
+    // A file definition overrides an API registration with the same ID, because it comes later in
+    // the iterator.
     let checks: BTreeMap<_, _> = allowed.map(|(check, _)| (&check.id, check)).collect();
     let runs = checks.into_values().map(async |check| {
         let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
@@ -96,5 +102,6 @@ async fn run_checks_once(
         .await
 }
 
-/// How long the start waits for those runs: the machine has no agent meanwhile.
+/// How long startup waits for the initial check runs. It is short because the node has no agent in
+/// the meantime.
 const INITIAL_RUN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,12 +1,14 @@
-//! HTTP registrations and check states ⇄ files in `data_dir/agent`.
+//! Persists API registrations and check states in `data_dir/agent`.
 //!
-//! A definition is a file of its own, `definitions/NUMBER.json`; what all checks say is `states.json`.
-//! Each is written beside its place, synced, and moved over it, so that a crash leaves the old one or the
-//! new one. The format has a version; a file of a newer one is left alone, a damaged one is set aside as
-//! `….damaged`, both with a word in the log: neither ends the agent.
-//! Limits: a file has at most [`PERSISTED_FILE_BYTES_MAX`] bytes. Files hold ACL tokens: only the owner may read.
+//! Each definition has its own file, `definitions/NUMBER.json`, and `states.json` holds the states
+//! of all checks. A file is written under a temporary name, synced and renamed, so a crash leaves
+//! either the old or the new content.
 //!
-//! [`PERSISTED_FILE_BYTES_MAX`]: lictor_base::model::limits::KEPT_FILE_BYTES_MAX
+//! The format is versioned. A file with a newer version is ignored, and a corrupt one is renamed to
+//! `*.damaged`. Both cases are logged, and neither stops the agent.
+//!
+//! A file is limited to `PERSISTED_FILE_BYTES_MAX` bytes. Files contain ACL tokens, so only their
+//! owner may read them.
 
 mod disk;
 
@@ -29,45 +31,46 @@ use crate::{AgentError, DefinitionSource, LocalCheck, LocalService, LocalView};
 
 pub(crate) use self::disk::FileWrite;
 
-/// Where things are kept.
+/// Tracks the files that persist API registrations, and plans the writes that update them.
 #[derive(Debug)]
 pub(crate) struct AgentStore {
-    /// `data_dir/agent`; nothing is kept without it.
+    /// The directory `data_dir/agent`. `None` disables persistence.
     root: Option<PathBuf>,
-    /// The file of each definition.
+    /// The number in the file name of each persisted definition.
     file_numbers: OrdMap<PersistedId, u64>,
-    /// The number of the next file.
+    /// The number to assign to the next new file.
     next_number: u64,
-    /// Whether there may be files that nobody states: those that were read, or left by a plan that failed.
+    /// Whether obsolete files may exist. This is the case at startup and after a failed write.
     needs_sweep: bool,
 }
 
-/// The file of each definition, at one time.
+/// A snapshot of the mapping from definitions to files, for rolling back after a failed write.
 #[derive(Debug)]
 pub(crate) struct FileNumbers(OrdMap<PersistedId, u64>);
 
 #[derive(Debug, Default)]
 pub(crate) struct PersistedState {
-    /// Services that came over the API, without their checks.
+    /// Services registered through the API, without their checks.
     pub(crate) services: Vec<ServiceDefinition>,
-    /// Checks that came over the API.
+    /// Checks registered through the API.
     pub(crate) checks: Vec<CheckDefinition>,
-    /// What checks of either origin said last.
+    /// The last state of each check, whether it was defined in a file or through the API.
     pub(crate) states_file: BTreeMap<CheckId, PersistedCheckState>,
 }
 
-/// What a check said.
+/// A check's last result, as stored in `states.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PersistedCheckState {
     pub(crate) status: HealthStatus,
     #[serde(default)]
     pub(crate) output: String,
-    /// Until when that counts, by the wall's clock, if it is a TTL check that has not expired.
+    /// The wall-clock time at which a TTL check expires. `None` for other checks and for expired
+    /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<Now>,
 }
 
-/// Which definition a file holds.
+/// Identifies the service or check that a file contains.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PersistedId {
     Service(ServiceId),
@@ -76,19 +79,18 @@ enum PersistedId {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct VersionedFile<T> {
-    /// [`FORMAT_VERSION`].
+    /// The [`FORMAT_VERSION`] with which the file was written.
     version: u32,
     kept: T,
 }
 
-/// Only the version, to be read before anything else is believed.
+/// The version field of a file, which is parsed first to decide whether the rest can be read.
 #[derive(Debug, Deserialize)]
 struct VersionHeader {
-    /// [`FORMAT_VERSION`], or a newer one.
     version: u32,
 }
 
-/// A definition as a file holds it.
+/// The content of a definition file.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum PersistedDefinition<S, C> {
@@ -96,17 +98,16 @@ enum PersistedDefinition<S, C> {
     Check(C),
 }
 
-/// The folder in the data dir.
+/// The agent's subdirectory of the data directory.
 const ROOT_DIR: &str = "agent";
 
-/// The format of these files.
 const FORMAT_VERSION: u32 = 1;
 
 impl AgentStore {
-    /// Opens the folder, or makes it, and reads what is there.
+    /// Opens the store, creating its directory if necessary, and loads the persisted state.
     ///
     /// # Errors
-    /// [`AgentError::Storage`], where the folder cannot be made or listed.
+    /// Returns [`AgentError::Storage`] if the directory cannot be created or listed.
     pub(crate) fn open(data_dir: Option<&Path>) -> Result<(Self, PersistedState), AgentError> {
         let root = data_dir.map(|data_dir| data_dir.join(ROOT_DIR));
         let mut store =
@@ -132,10 +133,10 @@ impl AgentStore {
         Ok((store, persisted))
     }
 
-    /// What has to be written so that the files hold what `after` states over the API.
+    /// Returns the writes and removals that make the files match the API registrations in `after`.
     ///
     /// # Errors
-    /// [`AgentError::Storage`], where a definition cannot be encoded.
+    /// Returns [`AgentError::Storage`] if a definition cannot be serialized.
     pub(crate) fn plan_writes(
         &mut self,
         before: &LocalView,
@@ -186,13 +187,14 @@ impl AgentStore {
         Ok(writes)
     }
 
-    /// Removes the file of a definition, if it has one.
+    /// Plans the removal of a definition's file, if it has one.
     fn plan_removal(&mut self, dir: &Path, id: &PersistedId) -> Option<FileWrite> {
         let number = self.file_numbers.remove(id)?;
         Some(FileWrite { path: definition_file(dir, number), bytes: None })
     }
 
-    /// Removes the files whose definition is gone, or which a configuration file states now.
+    /// Plans the removal of files whose definition no longer exists or now comes from a
+    /// configuration file.
     fn plan_sweep(&mut self, dir: &Path, after: &LocalView) -> Vec<FileWrite> {
         let is_registered = |id: &PersistedId| {
             let origin = match id {
@@ -206,24 +208,25 @@ impl AgentStore {
         obsolete.iter().filter_map(|id| self.plan_removal(dir, id)).collect()
     }
 
-    /// The file of each definition, to be [restored](Self::restore_file_numbers) if a plan fails.
+    /// Returns a snapshot of the file mapping, to be [restored](Self::restore_file_numbers) if the
+    /// planned writes fail.
     pub(crate) fn file_numbers(&self) -> FileNumbers {
         FileNumbers(self.file_numbers.clone())
     }
 
-    /// Notes that a plan failed half-way: files that it should have removed may still be there, and those
-    /// that it made are nobody's, so that the next plan removes them.
+    /// Restores the file mapping after the planned writes failed partway. Files that should have
+    /// been removed stay tracked, and the next plan removes any newly created ones.
     pub(crate) fn restore_file_numbers(&mut self, numbers: FileNumbers) {
         self.file_numbers.extend(numbers.0);
         self.needs_sweep = true;
     }
 
-    /// Where what checks say is written so that it outlives a restart; nowhere without a data dir.
+    /// Returns the path of `states.json`, or `None` if there is no data directory.
     pub(crate) fn states_path(&self) -> Option<PathBuf> {
         self.root.as_deref().map(states_file)
     }
 
-    /// The file of a definition; a new one where it has none.
+    /// Returns the path of a definition's file, assigning a new file number if it has none.
     fn assign_path(&mut self, dir: &Path, id: PersistedId) -> PathBuf {
         let number = *self.file_numbers.entry(id).or_insert(self.next_number);
         self.next_number = self.next_number.max(number.saturating_add(1));
@@ -231,10 +234,10 @@ impl AgentStore {
     }
 }
 
-/// Carries writes out, off the async threads; each is on disk when this returns.
+/// Performs the writes on a blocking thread. They are durable when this returns.
 ///
 /// # Errors
-/// [`AgentError::Storage`], with the file and what the system said.
+/// Returns [`AgentError::Storage`] with the file name and the OS error.
 pub(crate) async fn apply_writes(writes: Vec<FileWrite>) -> Result<(), AgentError> {
     if writes.is_empty() {
         return Ok(());
@@ -243,10 +246,11 @@ pub(crate) async fn apply_writes(writes: Vec<FileWrite>) -> Result<(), AgentErro
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 
-/// Writes what checks say, off the async threads: it is large where there are many checks.
+/// Serializes and writes the check states on a blocking thread, because the file is large if there
+/// are many checks.
 ///
 /// # Errors
-/// [`AgentError::Storage`], where it cannot be encoded or written.
+/// Returns [`AgentError::Storage`] if the states cannot be serialized or written.
 pub(crate) async fn write_check_states(
     path: PathBuf,
     local: LocalView,
@@ -265,10 +269,10 @@ pub(crate) async fn write_check_states(
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 
-/// Carries writes out at once; for the start, before anything runs.
+/// Performs the writes on the current thread. Used at startup, before any task runs.
 ///
 /// # Errors
-/// [`AgentError::Storage`].
+/// Returns [`AgentError::Storage`] if a write fails.
 pub(crate) fn apply_writes_blocking(writes: &[FileWrite]) -> Result<(), AgentError> {
     disk::apply_writes(writes)
 }
@@ -290,7 +294,8 @@ fn encode_versioned<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
         .map_err(|error| AgentError::Storage(format!("cannot encode what is to be kept: {error}")))
 }
 
-/// Reads one file; nothing, and a word in the log, where it cannot be used.
+/// Reads and parses a versioned file. Returns `None` if the file is missing, or after logging why
+/// it is unusable.
 fn read_versioned<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let bytes = match disk::read_file(path) {
         Ok(bytes) => bytes?,

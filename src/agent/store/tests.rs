@@ -9,7 +9,7 @@ use crate::fixture::{service, ttl_check};
 use crate::local::{self, ExistingChecks};
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
-/// What a folder gives, and the files that are in it afterwards.
+/// Opens the store in `dir`, and compares the loaded state and the remaining files with `expected`.
 fn check(dir: &Path, expected: &Expect) {
     let (_, persisted) = AgentStore::open(Some(dir)).unwrap();
     let mut lines: Vec<String> = Vec::new();
@@ -121,7 +121,7 @@ fn next_plan_cleans_up_after_failed_plan() {
     let mut local = LocalView::default();
     put_service(&mut local, service("web", Vec::new()), DefinitionSource::Http);
     let undo = store.file_numbers();
-    // Written, but the caller was told that it failed.
+    // Simulate a write that reached the disk but was reported as failed.
     apply_writes_blocking(&store.plan_writes(&empty, &local).unwrap()).unwrap();
     store.restore_file_numbers(undo);
     apply_writes_blocking(&store.plan_writes(&empty, &empty).unwrap()).unwrap();

@@ -1,7 +1,7 @@
-//! Outputs that changed without a change of status → when the catalog is told.
+//! Defers the sync of checks whose output changed but whose status did not.
 //!
-//! A check that prints the time would otherwise be a write of the whole cluster every time it runs. Why a check fails is
-//! told at once, and then not again for a while.
+//! Without this, a check that prints the time would cause a Raft write on every run. The output of
+//! a failing check is synced immediately, and then throttled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,16 +11,16 @@ use lictor_base::model::time::Now;
 
 use crate::sync::SyncScope;
 
-/// What waits, and what was told.
+/// Tracks when the changed output of each check may be synced to the catalog.
 #[derive(Debug, Default)]
 pub(super) struct DeferredOutputs {
-    /// Checks whose output differs now, and until when it waits.
+    /// Checks whose output differs from the catalog, with the time at which to sync it.
     pending: CheckDeadlines,
-    /// Checks whose output was told, and until when the next one has to wait.
+    /// Checks whose output was synced recently, with the earliest time for the next sync.
     cooldowns: CheckDeadlines,
 }
 
-/// A moment for each of some checks.
+/// A deadline per check, indexed both by check and by time.
 #[derive(Debug, Default)]
 struct CheckDeadlines {
     by_check: BTreeMap<CheckId, Now>,
@@ -40,7 +40,7 @@ impl CheckDeadlines {
         Some(at)
     }
 
-    /// The checks whose moment has come.
+    /// Returns the checks whose deadline has passed.
     fn due_checks(&self, now: Now) -> BTreeSet<CheckId> {
         let due = self.queue.iter().take_while(|(due, _)| *due <= now);
         due.map(|(_, id)| id.clone()).collect()
@@ -48,14 +48,17 @@ impl CheckDeadlines {
 }
 
 impl DeferredOutputs {
-    /// The checks whose output is to be told now.
+    /// Returns the checks whose output is due to be synced.
     pub(super) fn due_checks(&self, now: Now) -> BTreeSet<CheckId> {
         self.pending.due_checks(now)
     }
 
-    /// Notes which outputs differ, of the checks that were compared, after everything that was due was told.
-    /// A new one waits for half the interval to one and a half, at random, as in Consul: agents that started
-    /// together drift apart. That of a check that fails waits only if one was told within that time.
+    /// Updates the deadlines after a sync. `outputs` holds the checks in `compared` whose output
+    /// still differs.
+    ///
+    /// As in Consul, changed output waits a random 0.5 to 1.5 times `check_update_interval`, so
+    /// that agents that started together drift apart. The output of a failing check waits only if
+    /// it was already synced within that period.
     pub(super) fn record_sync(
         &mut self,
         compared: &SyncScope,
@@ -82,7 +85,7 @@ impl DeferredOutputs {
         }
     }
 
-    /// When the next one is due.
+    /// Returns when the next deferred output is due.
     pub(super) fn next_deadline(&self) -> Option<Now> {
         self.pending.queue.first().map(|(due, _)| *due)
     }

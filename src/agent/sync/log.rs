@@ -1,4 +1,4 @@
-//! Commands that the catalog took → lines of the log, in Consul's words.
+//! Logs the sync commands that the catalog accepted, using Consul's messages.
 
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
@@ -9,29 +9,28 @@ use lictor_state::catalog::command::DeregistrationTarget;
 
 use crate::LocalView;
 
-/// What a synchronised Command was about, for the log.
+/// The subject of a sync command, for logging.
 pub(super) enum SyncedItem {
-    /// What the machine is.
     Node,
     Service(ServiceId),
     Checks(Vec<CheckId>),
-    /// That a service is gone.
     ServiceRemoved(ServiceId),
-    /// That a check is gone.
     CheckRemoved(CheckId),
 }
 
-/// Logs what was synchronised, and sums up what repeats.
+/// Logs successful syncs, and suppresses repeated lines.
 #[derive(Debug, Default)]
 pub(crate) struct SyncLog {
-    /// Services that change again and again; the agent itself sums them up.
+    /// Suppresses lines for services that change frequently. `ChangeLog` logs the summaries.
     services: RepeatSuppressor<ServiceId>,
-    /// What was stated before the last comparison: what the catalog had beyond that is nobody's any more.
+    /// The local view at the previous sync. A deregistered entry that is missing from it was
+    /// removed by anti-entropy, not by a client.
     previous_view: LocalView,
 }
 
 impl SyncedItem {
-    /// What a command is about, before it is handed over.
+    /// Extracts the subject of a command, so that it can be logged after the command has been
+    /// consumed.
     pub(super) fn from_command(command: &Command) -> Option<Self> {
         if let Command::Register(registration) = command {
             let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
@@ -51,14 +50,14 @@ impl SyncedItem {
 }
 
 impl SyncLog {
-    /// Learns what was stated at the comparison before this one.
+    /// Stores the local view as of the previous sync.
     pub(super) fn set_previous_view(&mut self, before: &LocalView) {
         self.previous_view = before.clone();
     }
 
-    /// Tells that the catalog took it.
+    /// Logs that the catalog accepted the command for `item`.
     pub(super) fn log_synced(&mut self, item: &SyncedItem, now: Now) {
-        // What is summed up is told by the agent's own lines.
+        // Discard the summaries, because `ChangeLog` already logs its own.
         let _ = self.services.poll(now);
         match item {
             SyncedItem::Node => tracing::info!("Synced node info"),
@@ -88,7 +87,8 @@ impl SyncLog {
     }
 }
 
-/// What to say of a refusal: which permission and which setting are missing.
+/// Returns the log message for an ACL denial, which names the missing permission and the relevant
+/// token settings.
 pub(crate) fn acl_denial_hint(principal: &Principal) -> &'static str {
     match principal {
         Principal::Agent => {
@@ -101,5 +101,6 @@ pub(crate) fn acl_denial_hint(principal: &Principal) -> &'static str {
     }
 }
 
-/// Who takes away what the catalog has and this agent does not state.
+/// Value of the `by` log field when anti-entropy removes a catalog entry that is not registered
+/// locally.
 const REMOVED_BY_SYNC: &str = "synchronisation";

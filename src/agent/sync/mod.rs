@@ -1,13 +1,16 @@
-//! Anti-entropy: what the agent states, with the results of its checks × what the catalog has on this node → Commands,
-//! which [`task`] sends.
+//! Implements anti-entropy: compares the local services and checks with the node's catalog entry,
+//! and plans the commands that [`task`] proposes.
 //!
-//! The agent is right about its own node, with three exceptions: `serfHealth` and the service `consul` are the leader's
-//! unless the agent states its own, and the tags of a service with `enable_tag_override` are whoever's wrote them last:
-//! stating the service anew is such a word, comparing is none. What others made of them becomes what the agent states.
-//! The Commands of one difference do not depend on each other, but for the first where the node itself is missing or
-//! different, and the last where a service has more to say than fits beside it: [`SyncPlan::node_registration`],
-//! [`SyncPlan::overflow_commands`]. Limits: the checks of one Command have [`SYNC_CHECKS_BYTES_MAX`] together, so that many checks
-//! that turn at once, or print much, are told in several Commands instead of one that is too large.
+//! The agent is authoritative for its node, with three exceptions. The leader owns `serfHealth` and
+//! the service `consul`, unless the agent registers its own. For the tags of a service with
+//! `enable_tag_override`, the last writer wins: re-registering the service counts as a write, but a
+//! sync does not. The agent adopts tags written by other clients into its own definition.
+//!
+//! The commands of a plan are independent of each other, except that
+//! [`SyncPlan::node_registration`] must be applied first and [`SyncPlan::overflow_commands`] last.
+//!
+//! The checks in one command total at most [`SYNC_CHECKS_BYTES_MAX`]. If many checks change at once
+//! or have large output, they are split across several commands.
 
 pub(crate) mod task;
 
@@ -35,54 +38,53 @@ use lictor_state::catalog::state::NodeEntry;
 
 use crate::{LocalCheck, LocalView};
 
-/// What the agent states.
+/// The local state that the catalog should match.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DesiredState<'a> {
-    /// The name of its node.
     pub(crate) node: &'a NodeName,
-    /// What it says of the machine.
     pub(crate) node_info: &'a NodeAttributes,
-    /// Its services and checks.
     pub(crate) local: &'a LocalView,
-    /// Checks whose output is to be told even if nothing else of them changed.
+    /// Checks whose output must be synced now, even if nothing else about them changed.
     pub(crate) outputs_due: &'a BTreeSet<CheckId>,
 }
 
-/// The Commands that make the catalog agree.
+/// The commands that bring the catalog in sync with the local state.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct SyncPlan {
-    /// To be done before the others.
+    /// Registers the node if it is missing or differs. Must be applied before the other commands.
     pub(crate) node_registration: Option<Command>,
-    /// In any order.
+    /// Service and check updates, which may be applied in any order.
     pub(crate) commands: Vec<Command>,
-    /// In any order, once the others are done: checks for which there was no room beside their service.
+    /// Registrations of checks that did not fit into their service's command. Must be applied after
+    /// `commands`, in any order.
     pub(crate) overflow_commands: Vec<Command>,
-    /// Checks of which only the output differs: told later (`check_update_interval`).
+    /// Checks that differ only in their output. Their sync is deferred by `check_update_interval`.
     pub(crate) deferred_outputs: BTreeSet<CheckId>,
-    /// Services whose tags others changed, as they may: the agent states them so from now on.
+    /// Services whose tags were overridden in the catalog, and must be updated locally.
     pub(crate) adopted: Vec<AdoptedTags>,
 }
 
-/// A service whose tags others changed in the catalog, as `enable_tag_override` allows.
+/// A service whose tags another client changed in the catalog, as `enable_tag_override` allows.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AdoptedTags {
-    /// As it is stated.
+    /// The current local definition.
     pub(crate) before: Arc<ServiceDefinition>,
-    /// With the tags that the catalog has.
+    /// The local definition with the catalog's tags.
     pub(crate) after: Arc<ServiceDefinition>,
 }
 
-/// The services and checks that one comparison covers.
+/// The services and checks that one sync compares with the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SyncScope {
     services: BTreeSet<ServiceId>,
     checks: BTreeSet<CheckId>,
-    /// Services that were stated anew: all of that counts, whoever else may change their tags.
+    /// Services that were re-registered locally. Their local tags are synced even if
+    /// `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
 }
 
 impl SyncScope {
-    /// All that either side has.
+    /// Returns a scope with every service and check in the catalog entry or the local view.
     pub(crate) fn full(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
         let entry = entry.into_iter();
         let services = entry.clone().flat_map(|entry| entry.services.keys());
@@ -94,7 +96,8 @@ impl SyncScope {
         }
     }
 
-    /// What changed on either side. Costs as much as that, not as much as there is.
+    /// Returns a scope with the services and checks that changed locally or in the catalog. The
+    /// cost is proportional to the number of changes.
     pub(crate) fn from_changes(
         before: (&NodeEntry, &LocalView),
         after: (&NodeEntry, &LocalView),
@@ -107,17 +110,18 @@ impl SyncScope {
         scope
     }
 
-    /// Notes which services were stated anew between two moments.
+    /// Marks the services that differ between two local views as re-registered.
     pub(crate) fn mark_reregistered(&mut self, before: &LocalView, after: &LocalView) {
         self.reregistered.extend(before.services.diff(&after.services).map(diff_key));
     }
 
-    /// The same of what is still to be told.
+    /// Copies the re-registration marks from `scope` for the services that are in this scope.
     pub(crate) fn inherit_reregistered(&mut self, scope: &Self) {
         self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
     }
 
-    /// What was stated anew has been told: from now on others' tags count again.
+    /// Clears the re-registration marks after a successful sync, so that catalog tags take
+    /// precedence again.
     pub(crate) fn clear_reregistered(&mut self) {
         self.reregistered.clear();
     }
@@ -126,7 +130,7 @@ impl SyncScope {
         Self { checks: checks.clone(), ..Self::default() }
     }
 
-    /// All that is told by these.
+    /// Returns a scope with the services and checks that `commands` register or deregister.
     pub(crate) fn from_commands<'a>(commands: impl IntoIterator<Item = &'a Command>) -> Self {
         let mut scope = Self::default();
         for command in commands {
@@ -166,7 +170,7 @@ fn diff_key<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
     }
 }
 
-/// What the catalog has to be told of all that is in scope.
+/// Plans the commands that sync the services and checks in `scope` to the catalog.
 pub(crate) fn plan_sync(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
@@ -192,7 +196,8 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let service = to_catalog_service(&local.definition, tags, before);
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
-        // The revisions were copied, so whatever else a service gets one day is compared too.
+        // `service` has the catalog's revisions, so the whole struct can be compared, including
+        // fields added in the future.
         let is_same = before.is_some_and(|before| before.is_identical(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
@@ -212,7 +217,8 @@ pub(crate) fn plan_sync(
     diff
 }
 
-/// The checks that the catalog lacks or has differently, by service.
+/// Returns the checks that are missing or different in the catalog, grouped by service. Checks
+/// whose output sync is deferred are added to `outputs` instead.
 fn differing_checks(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
@@ -237,7 +243,8 @@ fn differing_checks(
     checks
 }
 
-/// Checks in the same order, no more in one piece than fit into one Command; a larger one goes alone.
+/// Splits checks, in order, into chunks that each fit into one command. An oversized check gets its
+/// own chunk.
 fn split_into_chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
     let mut chunks: Vec<Vec<CheckRegistration>> = Vec::new();
     let mut remaining = 0;
@@ -257,9 +264,9 @@ fn split_into_chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistratio
     chunks
 }
 
-/// What a check takes in an encoded Command, at most: text is encoded as it is.
+/// Returns an upper bound on the encoded size of a check. Strings are encoded without escaping.
 fn encoded_size_max(check: &CheckRegistration) -> usize {
-    // Only others' registrations state a definition.
+    // `definition` is ignored because the agent never sets it; only external registrations do.
     let CheckRegistration { id, name, status: _, notes, output, service_id, kind, definition: _ } =
         check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
@@ -267,7 +274,7 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
     CHECK_FRAME_BYTES + service_id + texts.iter().map(|text| text.len()).sum::<usize>()
 }
 
-/// What the catalog has on this node and nobody states.
+/// Returns commands that deregister the node's catalog entries that are not registered locally.
 fn deregister_surplus(
     entry: &NodeEntry,
     desired: &DesiredState<'_>,
@@ -279,7 +286,8 @@ fn deregister_surplus(
     let services = services.filter(|service| !service.is_leader_managed());
     let services = services.map(|service| DeregistrationTarget::Service(service.id.clone()));
     let checks = scope.checks.iter().filter_map(|id| entry.checks.get(id)).filter(|check| {
-        // A check of a service that goes, or of the leader's, goes or stays with it.
+        // Skip checks whose service is not registered locally: they are removed with the service,
+        // or stay if the leader owns it.
         let is_removed_with_service = match &check.service {
             Some(service) => !local.services.contains_key(&service.id),
             None => false,
@@ -313,7 +321,7 @@ fn has_same_node_info(node: &Node, node_info: &NodeAttributes) -> bool {
         && node.meta == *meta
 }
 
-/// A definition as the catalog would hold it, with these tags.
+/// Converts a local definition to its catalog form, using `tags` and the revisions of `before`.
 fn to_catalog_service(
     definition: &ServiceDefinition,
     tags: &[Tag],
@@ -349,10 +357,10 @@ fn to_check_state(local: &LocalCheck) -> CheckRegistration {
     }
 }
 
-/// How the catalog's check compares to the agent's.
+/// The result of comparing a check in the catalog with the local one.
 enum CheckComparison {
     Same,
-    /// Only what it printed.
+    /// Only the output differs.
     OutputDiffers,
     Different,
 }
@@ -371,7 +379,7 @@ fn compare_check(before: &Check, after: &CheckRegistration) -> CheckComparison {
     }
 }
 
-/// Field names, status and lengths of an encoded check, at most.
+/// Upper bound on the encoded size of a check's field names, status and length prefixes.
 const CHECK_FRAME_BYTES: usize = 128;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The task that keeps the catalog in agreement: compares, writes, waits for the next reason to.
+//! Runs the anti-entropy task, which syncs the local state to the catalog after every change and
+//! periodically.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -28,51 +29,48 @@ use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
 
-/// The number of a published [`LocalView`].
+/// The sequence number of a published [`LocalView`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Generation(pub(crate) u64);
 
-/// How far the catalog follows what is stated. Both are [`Generation`]s of the published [`LocalView`].
+/// How far the catalog has caught up with the published [`LocalView`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SyncProgress {
-    /// Compared with the catalog, whether or not the catalog took what differed.
+    /// The latest generation for which a sync was attempted, successfully or not.
     pub(crate) attempted: Generation,
-    /// The catalog agreed with it.
+    /// The latest generation that was synced successfully.
     pub(crate) synced: Generation,
 }
 
 impl SyncProgress {
-    /// After the end of the synchronisation: nobody may wait for it any more.
+    /// Published when the sync task exits, to release all waiters.
     pub(crate) const STOPPED: Self =
         Self { attempted: Generation(u64::MAX), synced: Generation(u64::MAX) };
 }
 
-/// What the task works with.
+/// The state of the anti-entropy task.
 pub(crate) struct CatalogSyncer {
-    /// Node, machine and intervals.
     pub(crate) options: Arc<AgentOptions>,
     pub(crate) local: Arc<ArcSwap<LocalView>>,
-    /// Its number; a new one is a reason to compare.
+    /// The generation of the published view. A change triggers a sync.
     pub(crate) generation: watch::Receiver<Generation>,
-    /// How far the catalog follows.
     pub(crate) progress: watch::Sender<SyncProgress>,
-    /// What the catalog has.
     pub(crate) reader: ViewReader,
-    /// To the task that owns what is stated, as long as anybody else calls it.
+    /// Sends requests to the agent task. The sender is weak so that it does not keep the channel
+    /// open.
     pub(crate) requests: mpsc::WeakSender<ActionRequest>,
-    /// The way to write.
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) clock: AgentClock,
-    /// What was compared last, unless the node was missing then.
+    /// The state at the previous sync. `None` if the node was not in the catalog then.
     pub(crate) baseline: Option<Box<SyncBaseline>>,
-    /// What was told of it in the log.
     pub(crate) log: Mutex<SyncLog>,
 }
 
-/// Word to leave, and to whom to say that it is done.
+/// Receives the request to leave the cluster, which carries a channel for the result.
 pub(crate) type LeaveReceiver = oneshot::Receiver<oneshot::Sender<Result<(), String>>>;
 
-/// Runs until `stop`, or until it was told to leave. May be run again after a panic: all is compared anew then.
+/// Syncs until `stop` is cancelled or a leave request arrives. May be called again after a panic,
+/// and then starts with a full sync.
 pub(crate) async fn run(
     syncer: &mut CatalogSyncer,
     leave: &mut LeaveReceiver,
@@ -90,21 +88,22 @@ pub(crate) async fn run(
             [Some(timer.next_deadline()), deferred.next_deadline()].into_iter().flatten().min();
         tokio::select! {
             biased;
-            // The end first, then leaving: neither may wait behind a stream of changes.
+            // Poll shutdown and leave first, so that a stream of changes cannot starve them.
             () = stop.cancelled() => break,
             result = &mut *leave, if is_leave_open => match result {
                 Ok(done) => {
-                    // Nobody listens if the caller gave up.
+                    // The receiver has been dropped if the caller stopped waiting.
                     let _ = done.send(syncer.deregister_node().await);
                     break;
                 }
-                // Every handle was dropped: nobody can ask any more, and what is stated stays true.
+                // All `Agent` handles were dropped, so no leave request can arrive. The
+                // registrations stay in the catalog.
                 Err(_) => {
                     is_leave_open = false;
                     continue;
                 }
             },
-            // A restored backup knows this machine as it once was: all of it is told again.
+            // A restored snapshot contains outdated data for this node, so run a full sync.
             () = restored.changed() => is_restored = true,
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.wait_until(next) => {}
@@ -136,35 +135,36 @@ pub(crate) async fn run(
     }
 }
 
-/// The result of a comparison, with its details.
+/// The result of one sync.
 struct SyncReport {
-    /// Whether the catalog agrees now.
     outcome: SyncOutcome,
-    /// Checks whose output still differs.
+    /// Checks whose output still differs from the catalog.
     deferred_outputs: BTreeSet<CheckId>,
     scope: SyncScope,
 }
 
-/// How much is compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SyncExtent {
-    /// All that there is.
+    /// Compares all services and checks.
     Full,
-    /// What changed on either side.
+    /// Compares only the entries that changed locally or in the catalog.
     Incremental,
 }
 
-/// Both sides as they were compared last.
+/// The local and catalog state at the previous sync, against which an incremental sync computes
+/// changes.
 pub(crate) struct SyncBaseline {
     local: LocalView,
-    /// What the catalog had.
+    /// The node's catalog entry.
     entry: Arc<NodeEntry>,
-    /// What was to be told then: whether that came to anything is seen the next time.
+    /// The entries that the previous sync tried to write. The next sync verifies that the writes
+    /// took effect.
     pending: SyncScope,
 }
 
 impl CatalogSyncer {
-    /// Compares once, and proposes the Commands that make the catalog agree.
+    /// Compares the local state with the catalog, and proposes the commands that remove the
+    /// differences.
     async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
         let (plan, scope) = self.plan(due, extent);
         let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
@@ -179,7 +179,8 @@ impl CatalogSyncer {
         let mut outcome = SyncOutcome::InSync;
         if let Some(command) = node_registration {
             outcome = self.propose_one(command).await;
-            // A token may state services, but not their node: that is there as soon as a server saw the agent.
+            // Continue if only the node update was refused: a token may lack `node:write` but still
+            // register services, and the node exists once a server has seen the agent.
             if outcome == SyncOutcome::NoLeader
                 || (outcome == SyncOutcome::Refused && !self.is_node_registered())
             {
@@ -187,7 +188,8 @@ impl CatalogSyncer {
             }
         }
         let mut result = self.propose_all(commands).await;
-        // Where one of the others was refused, the checks of another service still have to be told.
+        // Propose the overflow commands even if a command was refused, since they may belong to
+        // other services.
         if result != SyncOutcome::NoLeader {
             result = worst_outcome(result, self.propose_all(overflow_commands).await);
         }
@@ -200,7 +202,8 @@ impl CatalogSyncer {
         SyncReport { outcome, deferred_outputs, scope }
     }
 
-    /// Whether the catalog has this machine's node, and not that of another one which has its name.
+    /// Returns whether the catalog's node of this name has this agent's node ID, and so is not a
+    /// conflicting node.
     fn is_node_registered(&self) -> bool {
         let own = &self.options.node_info.id;
         let found = self.baseline.as_ref().map(|before| &before.entry.node.id);
@@ -215,7 +218,8 @@ impl CatalogSyncer {
             .await
     }
 
-    /// Compares what can differ: what changed on either side since the last time, and what differed then.
+    /// Plans a sync. An incremental sync covers the entries that changed on either side since the
+    /// previous sync, and those that differed then.
     fn plan(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
         let entry =
@@ -256,7 +260,7 @@ impl CatalogSyncer {
         (plan, scope)
     }
 
-    /// Has the agent state what others made of its services' tags.
+    /// Asks the agent task to adopt service tags that were overridden in the catalog.
     fn adopt_tags(&mut self, adopted: &[AdoptedTags]) {
         if adopted.is_empty() {
             return;
@@ -266,9 +270,9 @@ impl CatalogSyncer {
         };
         let (done, _) = oneshot::channel();
         let action = AgentAction::AdoptTags(adopted.to_vec());
-        // Where there are too many calls, the next comparison finds the same.
+        // If the channel is full, the next sync finds the same tags and retries.
         if requests.try_send(ActionRequest { action, done }).is_ok() {
-            // It is nothing that was stated anew.
+            // Update the baseline too, so that the adoption is not mistaken for a re-registration.
             local::adopt_tags(&mut compared.local, adopted);
         }
     }
@@ -284,16 +288,18 @@ impl CatalogSyncer {
                     }
                     SyncOutcome::InSync
                 }
-                // Nothing that this room writes compares or locks.
+                // Not expected: only CAS and lock commands return `false`, and sync proposes
+                // neither.
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
                     tracing::warn!(error = %reject, "the catalog refuses what this agent states");
                     SyncOutcome::Refused
                 }
             },
-            // The end comes by itself.
+            // No need to log: the process is shutting down, and this task will be cancelled.
             Err(ProposeError::Stopping) => SyncOutcome::Refused,
-            // What this agent states may be stated twice. A full disk has room again as suddenly as a leader is elected.
+            // Sync commands are idempotent, so they are safe to retry. A full disk, like a missing
+            // leader, may recover at any moment.
             Err(
                 ProposeError::NoLeader
                 | ProposeError::Unknown
@@ -311,8 +317,8 @@ impl CatalogSyncer {
         }
     }
 
-    /// Writes a Command. Where the default token may not state services, the agent's may: so it was before there was a
-    /// choice.
+    /// Proposes a command as `principal`. If `Principal::Services` is denied, retries with the
+    /// agent token for backward compatibility.
     async fn propose_as(
         &self,
         principal: &Principal,
@@ -327,7 +333,8 @@ impl CatalogSyncer {
         }
     }
 
-    /// As whom a Command is written, as Consul chooses: what is about a service or check by the token that it states.
+    /// Selects the principal for a command. As in Consul, a service or check is registered with its
+    /// own token if it has one.
     fn principal_for(&self, command: &Command) -> Principal {
         let registration = match command {
             Command::Register(registration) | Command::Welcome(registration) => registration,
@@ -353,7 +360,7 @@ impl CatalogSyncer {
         }
     }
 
-    /// Takes the node with all that is on it out of the catalog.
+    /// Deregisters the local node, with its services and checks, from the catalog.
     async fn deregister_node(&self) -> Result<(), String> {
         let node = self.options.node.clone();
         let target = DeregistrationTarget::Node;
@@ -377,7 +384,7 @@ fn worst_outcome(one: SyncOutcome, other: SyncOutcome) -> SyncOutcome {
     }
 }
 
-/// What a Command is about, for the log.
+/// Returns the service, check or node that a command registers, for log messages.
 fn describe_command(command: &Command) -> String {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return String::new();
@@ -389,5 +396,5 @@ fn describe_command(command: &Command) -> String {
     }
 }
 
-/// Keeps the jitter of synchronisation apart from that of the schedule.
+/// Mixed into the agent's seed, so that sync jitter is independent of the check schedule.
 const JITTER_SEED: u64 = 0x5ec0_11ec_7ab1_e5ed;

@@ -51,7 +51,7 @@ fn apply_commands(catalog: &mut Catalog, commands: impl IntoIterator<Item = Comm
     assert_eq!(catalog.audit(), Vec::<String>::new());
 }
 
-/// What the catalog is told, in words.
+/// Formats a plan with one line per command, adopted service and deferred output.
 fn format_plan(plan: &SyncPlan) -> String {
     let commands =
         plan.node_registration.iter().chain(&plan.commands).chain(&plan.overflow_commands);
@@ -81,7 +81,8 @@ fn format_command(command: &Command) -> String {
     }
 }
 
-/// Tells a catalog of one local view, then compares it with another; once that is told, nothing is left.
+/// Syncs `before` to an empty catalog, and compares the plan for `after` with `expected`. Also
+/// asserts that applying each plan leaves no differences.
 fn check(before: &LocalView, after: &LocalView, expected: &Expect) {
     let mut catalog = Catalog::default();
     for local in [before, after] {
@@ -323,7 +324,7 @@ fn tag_override_preserves_catalog_tags() {
         register n1 service web ["theirs"]
         adopted: web ["theirs"]"#]]
     .assert_eq(&format_plan(&plan_full_sync(&view, &by_agent)));
-    // Stating the service anew is a word about its tags, and what was adopted before does not come over it.
+    // After a re-registration the local tags win, and an earlier adoption must not overwrite them.
     let entry = view.node("n1");
     let mut scope = SyncScope::full(entry, &moved);
     scope.mark_reregistered(&local, &moved);
@@ -334,7 +335,7 @@ fn tag_override_preserves_catalog_tags() {
     assert_eq!(unmoved, moved);
 }
 
-/// Somebody changes something on either side, often nothing that differs afterwards.
+/// Makes a random change to the local view or the catalog. The change is often a no-op.
 fn mutate_randomly(local: &mut LocalView, catalog: &mut Catalog, rng: &mut fastrand::Rng) {
     let id = rng.choice(["a", "b", "c"]).unwrap();
     let (check_id, node) = (check_id(&format!("{id}1")), node("n1"));
@@ -397,7 +398,7 @@ fn incremental_sync_equals_full_sync() {
                 outputs.clone_from(&full.deferred_outputs);
             }
             let found = plan.as_ref().unwrap_or(&full);
-            // They do not depend on each other, and may come in any order.
+            // The commands are independent, so compare the plans regardless of order.
             let sorted = |plan: &SyncPlan| {
                 let rendered = format_plan(plan);
                 rendered.lines().map(str::to_owned).collect::<BTreeSet<_>>()
@@ -405,7 +406,7 @@ fn incremental_sync_equals_full_sync() {
             assert_eq!(sorted(found), sorted(&full), "{seed} {step}");
             let pending = SyncScope::from_commands(&full.commands);
             before = entry.map(|entry| (Arc::clone(entry), local.clone(), pending));
-            // Some writes fail, and some come to nothing.
+            // Drop a quarter of the commands to simulate failed writes.
             let others = full.commands.into_iter().filter(|_| rng.u8(..4) != 0);
             apply_commands(&mut catalog, full.node_registration.into_iter().chain(others));
         }

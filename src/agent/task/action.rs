@@ -1,4 +1,5 @@
-//! Calls → the next LocalView: on disk first, then here, then for everybody to see.
+//! Handles requests to the agent task. A changed definition is first persisted, then applied, then
+//! published.
 
 use std::time::Duration;
 
@@ -15,17 +16,18 @@ use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphans
 use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
 impl AgentTask {
-    /// Does what was asked for; the generation that the catalog has to hear of, if any.
+    /// Executes an action, and returns the generation that must be synced to the catalog, if any.
     pub(super) async fn handle_action(
         &mut self,
         action: AgentAction,
     ) -> Result<Option<Generation>, AgentError> {
-        // Heartbeats are the most frequent call by far, and change no definition.
+        // Fast path: TTL updates are by far the most frequent request, and change no definition.
         if let AgentAction::UpdateTtl { id, status, output } = action {
             return self.update_ttl(&id, status, output);
         }
         if let AgentAction::AdoptTags(adopted) = action {
-            // Kept on disk is what was stated here: after a restart others' tags are found anew.
+            // Adopted tags are not persisted. After a restart, the sync task finds them in the
+            // catalog again.
             let before = self.local.clone();
             local::adopt_tags(&mut self.local, &adopted);
             let now = self.clock.now();
@@ -41,7 +43,7 @@ impl AgentTask {
         self.commit(after, source).await
     }
 
-    /// Takes a service away that has a check which was critical for too long.
+    /// Deregisters a service whose check has been critical for too long.
     pub(super) async fn reap_service(
         &mut self,
         id: &ServiceId,
@@ -50,7 +52,7 @@ impl AgentTask {
         self.commit(after, ChangeSource::Reaper).await
     }
 
-    /// What would be stated after a change of definitions.
+    /// Returns a copy of the current view with `action` applied.
     fn view_after(&self, action: AgentAction) -> Result<LocalView, AgentError> {
         let script_policy = self.options.script_policy;
         let mut after = self.local.clone();
@@ -89,14 +91,15 @@ impl AgentTask {
         Ok(after)
     }
 
-    /// Makes a new view the one that counts.
+    /// Persists the view `after`, makes it the current view, and publishes it.
     async fn commit(
         &mut self,
         after: LocalView,
         source: ChangeSource,
     ) -> Result<Option<Generation>, AgentError> {
         if after == self.local {
-            // The catalog may still be on its way to what was stated before.
+            // Nothing changed, but return the current generation, since its sync may still be in
+            // progress.
             return Ok(Some(*self.generation.borrow()));
         }
         let undo = self.store.file_numbers();
@@ -125,12 +128,12 @@ impl AgentTask {
         let ttl = ttl.ok_or_else(|| AgentError::NotTtl(id.to_string()))?;
         let output = truncate_output(output, self.output_bytes_max(&check.definition));
         self.tracker.renew_ttl(id, self.clock.now());
-        // Even if nothing but the moment changes: after a crash the word has to count for what is left of
-        // its time. A write serves all heartbeats of a good part of it.
+        // Persist the new expiry time even if the status is unchanged, so that the remaining TTL
+        // survives a crash. The delay lets one write cover many updates.
         self.schedule_states_write((ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX));
         let change = self.record_result(id, status, output);
         let generation = self.publish_change(change);
-        // A heartbeat that only changes its text waits for nobody.
+        // The caller waits for the catalog only if the status changed.
         Ok(generation.filter(|_| change == CheckChange::Status))
     }
 
@@ -149,7 +152,7 @@ impl AgentTask {
         self.apply_maintenance(after, &check_id, check)
     }
 
-    /// Puts a maintenance check in place, or takes it away where there is none to put.
+    /// Inserts the maintenance check, or removes the check `id` if `check` is `None`.
     fn apply_maintenance(
         &self,
         after: &mut LocalView,
@@ -169,10 +172,11 @@ impl AgentTask {
     }
 }
 
-/// The id of a maintenance check is longer than that of its service.
+/// Builds the error for a service ID that exceeds the length limit once the maintenance check's
+/// prefix is added.
 fn id_too_long_error(error: &NameError) -> AgentError {
     AgentError::Storage(format!("no check can stand for the maintenance: {error}"))
 }
 
-/// How long the moment of a heartbeat may wait before it is on disk.
+/// Maximum delay before the new expiry time of an updated TTL check is persisted.
 const TTL_WRITE_DELAY_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! The one task that owns what is stated: calls, results of probes and time → the next LocalView.
+//! Runs the task that owns the `LocalView`, and updates it in response to requests, probe results
+//! and timers.
 
 mod action;
 
@@ -39,34 +40,35 @@ use crate::task::results::PublishTo;
 use crate::tracker::CheckTracker;
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions, LocalView};
 
-/// An [`AgentAction`] that a caller waits for.
+/// An [`AgentAction`] with a channel for its result.
 pub(crate) struct ActionRequest {
     pub(crate) action: AgentAction,
-    /// Told what came of it; with the generation to wait for, if the catalog has to be told.
+    /// Receives the result. It contains the generation to wait for if the change must be synced to
+    /// the catalog.
     pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentError>>,
 }
 
-/// What can be asked for.
+/// An operation that callers can request from the agent task.
 pub(crate) enum AgentAction {
     RegisterService(Box<ServiceDefinition>, ExistingChecks),
-    /// States it no longer.
     DeregisterService(ServiceId),
     RegisterCheck(Box<CheckDefinition>),
-    /// States it no longer.
     DeregisterCheck(CheckId),
-    /// Speaks for a TTL check.
+    /// Sets the status and output of a TTL check, and restarts its TTL.
     UpdateTtl {
         id: CheckId,
         status: HealthStatus,
         output: String,
     },
-    /// Puts a service into maintenance for a reason, or takes it out.
+    /// Enables maintenance mode for a service with the given reason, or disables it if the reason
+    /// is `None`.
     ServiceMaintenance(ServiceId, Option<String>),
-    /// Puts the node into maintenance for a reason, or takes it out.
+    /// Enables maintenance mode for the node with the given reason, or disables it if the reason is
+    /// `None`.
     NodeMaintenance(Option<String>),
-    /// Takes what files state now.
+    /// Applies the definitions from reloaded configuration files.
     Reload(Box<FileDefinitions>),
-    /// States services with the tags that others gave them.
+    /// Updates local services with tags that were overridden in the catalog.
     AdoptTags(Vec<AdoptedTags>),
 }
 
@@ -74,42 +76,40 @@ pub(crate) struct AgentTask {
     prober: Arc<dyn Prober>,
     options: Arc<AgentOptions>,
     local: LocalView,
-    /// The same for readers.
+    /// The latest snapshot of `local`, shared with readers.
     published: Arc<ArcSwap<LocalView>>,
-    /// The number of the last one that the catalog has to hear of.
+    /// The generation of the latest view that must be synced to the catalog.
     generation: watch::Sender<Generation>,
     tracker: CheckTracker,
-    /// Which checks are aliases, and of what.
     alias_index: alias::AliasIndex,
-    /// What was told of all that in the log.
     log: ChangeLog,
     pub(crate) history: ChangeHistory,
     store: AgentStore,
-    /// When the states have to be written, if they changed.
+    /// When to persist the check states. `None` if no write is scheduled.
     states_due: Option<Now>,
-    /// The write of them that is under way.
+    /// The most recently started background write of the check states.
     states_write: Option<JoinHandle<Result<(), AgentError>>>,
-    /// When checks that were critical for too long are looked for.
+    /// When to next scan for services that have been critical for too long.
     reap_due: Now,
-    /// The catalog, for aliases.
+    /// Reads the catalog, for alias checks that refer to other nodes.
     reader: ViewReader,
-    /// Other nodes that aliases follow, and what wakes when one of them changes.
+    /// The remote nodes that alias checks refer to, and a waiter that wakes when one of them
+    /// changes.
     aliased_nodes: (BTreeSet<NodeName>, Option<TopicWaiter>),
     clock: AgentClock,
     tasks: TaskTracker,
-    /// Whether it ran before, and a panic ended that.
+    /// Set when `run` is first called, so that a later call knows that it follows a panic.
     is_interrupted: bool,
 }
 
-/// A run of a probe that has ended.
 struct FinishedRun {
     due: DueRun,
-    /// What it found; nothing if it was ended before.
+    /// The probe's result, or `None` if the run was cancelled.
     result: Option<ProbeResult>,
 }
 
 impl AgentTask {
-    /// Reads what is kept and takes what files state.
+    /// Creates the task from the persisted state and the definitions in the configuration files.
     #[expect(clippy::too_many_arguments, reason = "called once, by the handle that owns the ends")]
     pub(crate) fn open(
         prober: Arc<dyn Prober>,
@@ -124,7 +124,8 @@ impl AgentTask {
         let (mut store, persisted) = AgentStore::open(options.data_dir.as_deref())?;
         let states = persisted.states_file.clone();
         let view = restore_local_view(files, persisted, &options, &reader.load())?;
-        // What could not be restored, or what a file states now, is kept no longer.
+        // Delete persisted definitions that could not be restored or that a configuration file now
+        // overrides.
         store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
         let now = clock.now();
         let mut task = Self {
@@ -148,14 +149,14 @@ impl AgentTask {
             is_interrupted: false,
         };
         task.tracker.reconcile(&task.local, now);
-        // Before anybody hears of a word that counts no more.
+        // Resume TTL checks before the first publish, so that readers never see an expired status.
         task.resume_ttl_checks(&states);
         task.update_aliases();
         task.publish(PublishTo::Catalog);
         Ok(task)
     }
 
-    /// Runs until `stop`. May be run again after a panic.
+    /// Runs the event loop until `stop` is cancelled. May be called again after a panic.
     pub(crate) async fn run(
         &mut self,
         requests: &mut mpsc::Receiver<ActionRequest>,
@@ -164,7 +165,7 @@ impl AgentTask {
         if std::mem::replace(&mut self.is_interrupted, true) {
             self.recover_from_panic();
         }
-        // As many as can run, so that no probe ever waits to hand in what it found.
+        // The channel has a slot for every concurrent probe, so sending a result never blocks.
         let (sender, mut finished) = mpsc::channel(PROBES_RUNNING_MAX);
         let mut batch = Vec::new();
         let mut is_open = true;
@@ -173,14 +174,15 @@ impl AgentTask {
             let next = self.next_deadline();
             tokio::select! {
                 biased;
-                // Results before calls: there are only as many as the schedule allows, while calls come
-                // as fast as clients please. Time last: it waits for nobody.
+                // Poll results before requests, because the schedule bounds their rate while
+                // clients can send requests without limit. The timer can be last, because timeouts
+                // are handled after every branch.
                 () = stop.cancelled() => break,
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_results(&mut batch),
                 request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, done }) => {
                         let result = self.handle_action_catching_panic(action).await;
-                        // Nobody listens if the caller gave up.
+                        // The receiver has been dropped if the caller stopped waiting.
                         let _ = done.send(result);
                     }
                     None => is_open = false,
@@ -192,7 +194,7 @@ impl AgentTask {
         }
     }
 
-    /// When something is to be done next, if nothing happens.
+    /// Returns the earliest deadline among the task's timers.
     fn next_deadline(&self) -> Option<Now> {
         let fixed = [
             Some(self.reap_due),
@@ -215,13 +217,14 @@ impl AgentTask {
                     () = cancel.cancelled() => None,
                     result = running => result,
                 };
-                // The task ends first only when everything ends.
+                // Sending fails only if the agent task has exited, which happens at shutdown.
                 let _ = sender.send(FinishedRun { due, result }).await;
             });
         }
     }
 
-    /// Does what the time demands.
+    /// Handles the timers that are due: TTL expiry, service reaping, state persistence and log
+    /// summaries.
     async fn handle_timeouts(&mut self) {
         let now = self.clock.now();
         let change = self.expire_ttl_checks(now);
@@ -256,7 +259,8 @@ impl AgentTask {
         }
     }
 
-    /// Starts to write what checks say, unless it is being written already.
+    /// Starts persisting the check states in the background, or postpones that if a write is still
+    /// in progress.
     fn start_states_write(&mut self, now: Now) {
         if self.states_write.as_ref().is_some_and(|write| !write.is_finished()) {
             self.states_due = Some(now.after(STATES_WRITE_DELAY));
@@ -274,10 +278,10 @@ impl AgentTask {
         }));
     }
 
-    /// Writes what checks say, at the end.
+    /// Persists the check states at shutdown.
     pub(crate) async fn write_final_states(&mut self) {
         if let Some(write) = self.states_write.take() {
-            // It said itself what went wrong.
+            // The background write logs its own errors.
             let _ = write.await;
         }
         let Some(path) = self.store.states_path() else { return };
@@ -289,13 +293,14 @@ impl AgentTask {
     }
 
     fn output_bytes_max(&self, definition: &CheckDefinition) -> usize {
-        // As in Consul, a check may ask for less than the agent allows, never for more.
+        // As in Consul, a check may lower the agent's output limit but not raise it.
         let allowed = self.options.check_output_bytes_max.min(CHECK_OUTPUT_STORED_BYTES_MAX);
         definition.output_bytes_max.map_or(allowed, |generation| generation.min(allowed))
     }
 }
 
-/// What files state and what was kept, as far as it is still allowed, with what checks said.
+/// Builds the initial view from the configuration files, the persisted registrations that are still
+/// allowed, and the last check states.
 fn restore_local_view(
     files: FileDefinitions,
     persisted: PersistedState,
@@ -303,8 +308,9 @@ fn restore_local_view(
     catalog: &View,
 ) -> Result<LocalView, AgentError> {
     let mut view = LocalView::default();
-    // Services before checks, whoever stated them: a check of a file may be about a service of the API.
-    // Files first each time, so that what was kept never takes their room.
+    // Insert all services before checks, because a check from a file may refer to a service
+    // registered through the API. Insert file definitions first, so that persisted ones cannot
+    // displace them.
     local::put_file_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
     warn_about_orphans(&local::put_file_checks(&mut view, files.checks, options.script_policy)?);
@@ -312,8 +318,9 @@ fn restore_local_view(
     for (id, state) in persisted.states_file {
         local::set_check_result(&mut view, &id, state.status, state.output);
     }
-    // A server's own catalog was told before the caller was, the file is written up to a second later: after
-    // a crash the catalog knows better.
+    // Prefer the catalog's status. On a server the catalog is updated before an API call returns,
+    // while the state file is written up to a second later, so after a crash the catalog is more
+    // recent.
     let Some(entry) = catalog.node(options.node.folded()) else { return Ok(view) };
     for (id, catalog_check) in &entry.checks {
         if view.checks.get(id).is_some_and(|check| check.status != catalog_check.status) {
@@ -369,7 +376,7 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
     }
 }
 
-/// Says which checks of files are left out.
+/// Logs a warning for each configured check that was skipped because its service is missing.
 fn warn_about_orphans(orphans: &[OrphanedCheck]) {
     for OrphanedCheck { check, service } in orphans {
         tracing::warn!(
@@ -379,7 +386,7 @@ fn warn_about_orphans(orphans: &[OrphanedCheck]) {
     }
 }
 
-/// Waits for a followed node to change; for ever if there is none.
+/// Waits until an aliased node changes, or forever if `waiter` is `None`.
 async fn wait_for_change(waiter: &mut Option<TopicWaiter>) {
     match waiter {
         Some(waiter) => waiter.changed().await,
@@ -387,7 +394,7 @@ async fn wait_for_change(waiter: &mut Option<TopicWaiter>) {
     }
 }
 
-/// How long a change of status may wait before it is on disk: one write then serves many changes.
+/// Delay before a status change is persisted, so that one write covers many changes.
 const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! Panics of one call or one check → its error alone; after any other, the task begins anew with what is stated.
+//! Recovers from panics in the agent task.
+//!
+//! A panic in a request or a probe fails only that request or check. After any other panic, the
+//! task restarts from the current `LocalView`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +17,7 @@ use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY};
 use crate::tracker::CheckTracker;
 
 impl AgentTask {
-    /// Does what was asked for. A bug that one call finds costs this call alone.
+    /// Executes an action. If it panics, only this request fails.
     pub(super) async fn handle_action_catching_panic(
         &mut self,
         action: AgentAction,
@@ -33,8 +36,8 @@ impl AgentTask {
         }
     }
 
-    /// Brings all that follows from what is stated in line with it: a panic may have come between the two. Every check is
-    /// scheduled anew, and runs that are under way end.
+    /// Rebuilds all state derived from the `LocalView`, which a panic may have left inconsistent.
+    /// Cancels running probes and reschedules every check.
     pub(super) fn recover_from_panic(&mut self) {
         self.tracker.cancel_runs();
         self.tracker = CheckTracker::new(self.options.seed, self.options.check_concurrency);
@@ -47,7 +50,7 @@ impl AgentTask {
     }
 }
 
-/// What a probe finds. A bug that one target finds is the result of that check, which has to run again.
+/// Awaits a probe, and converts a panic into a critical result so that the check stays scheduled.
 pub(super) async fn catch_probe_panic(
     check: CheckId,
     running: impl Future<Output = Option<ProbeResult>>,
@@ -63,5 +66,5 @@ pub(super) async fn catch_probe_panic(
     })
 }
 
-/// What those are told who are not to read the reason.
+/// Generic error message for API clients and check output. The details are only logged.
 const INTERNAL_ERROR_MESSAGE: &str = "the agent met a bug; its log says which";

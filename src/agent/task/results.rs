@@ -1,4 +1,5 @@
-//! Results of checks → the next LocalView, and whether the catalog needs it too.
+//! Applies check results to the `LocalView`, publishes it, and decides whether to trigger a catalog
+//! sync.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +17,12 @@ use crate::sync::task::Generation;
 use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
 use crate::{alias, history};
 
-/// Who needs a new LocalView.
+/// The consumers to notify of a new `LocalView`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PublishTo {
-    /// Readers in this process only.
+    /// Updates the view for local readers without triggering a sync.
     Readers,
-    /// The catalog as well.
+    /// Updates the view for local readers and triggers a catalog sync.
     Catalog,
 }
 
@@ -37,7 +38,7 @@ impl AgentTask {
         self.publish_change(change);
     }
 
-    /// Notes what a check says.
+    /// Applies a check result, and logs a change of status.
     pub(super) fn record_result(
         &mut self,
         id: &CheckId,
@@ -46,7 +47,8 @@ impl AgentTask {
     ) -> CheckChange {
         let before = self.local.checks.get(id).map(|check| check.status);
         let change = self.apply_result(id, status, output);
-        // A check is critical before it ever ran: that it fails indeed is news too.
+        // A new check starts as critical, so its first real failure is no status change, but must
+        // be logged too.
         let is_first = status != HealthStatus::Passing && self.tracker.record_failure(id);
         if (is_first || change == CheckChange::Status)
             && let Some(check) = self.local.checks.get(id)
@@ -72,7 +74,7 @@ impl AgentTask {
         change
     }
 
-    /// Turns TTL checks critical that nobody spoke for in time.
+    /// Marks TTL checks as critical if they were not updated in time.
     pub(super) fn expire_ttl_checks(&mut self, now: Now) -> CheckChange {
         let mut change = CheckChange::Unchanged;
         for id in self.tracker.take_expired(now) {
@@ -89,41 +91,43 @@ impl AgentTask {
         change
     }
 
-    /// Goes on with the TTL checks of an earlier process. One that expired while no agent ran is critical
-    /// from the start: whoever should have spoken for it may be long gone.
+    /// Resumes TTL checks after a restart. A check that expired while the agent was down starts as
+    /// critical, because the application that updates it may have exited.
     pub(super) fn resume_ttl_checks(&mut self, states: &BTreeMap<CheckId, PersistedCheckState>) {
         let (now, wall) = (self.clock.now(), AgentClock::wall_time());
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
                 Some(until) => self.tracker.resume_ttl(id, Some(until.since(wall)), now),
-                // It expired before the stop, and does not do so twice.
+                // The check expired before the shutdown, and must not expire a second time.
                 None if (state.status, check.status)
                     == (HealthStatus::Critical, HealthStatus::Critical) =>
                 {
                     self.tracker.resume_ttl(id, None, now);
                 }
-                // From before such moments were kept, or the catalog knew better: nobody knows how old it is.
+                // The age of the status is unknown (the file has an older format, or the status
+                // came from the catalog), so allow a full TTL.
                 None => {}
             }
         }
         self.expire_ttl_checks(now);
     }
 
-    /// Until when the words of TTL checks count, by the wall's clock: what outlives this process.
+    /// Returns the wall-clock expiry time of each unexpired TTL check, for persisting.
     pub(super) fn ttl_expiry_times(&self) -> BTreeMap<CheckId, Now> {
         let (now, wall) = (self.clock.now(), AgentClock::wall_time());
         let deadlines = self.tracker.ttl_deadlines();
         deadlines.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
     }
 
-    /// Has what checks say written soon.
+    /// Schedules a write of the check states within `delay`.
     pub(super) fn schedule_states_write(&mut self, delay: Duration) {
         let due = self.clock.now().after(delay);
         self.states_due = Some(self.states_due.map_or(due, |before| before.min(due)));
     }
 
-    /// Publishes what was said.
+    /// Publishes the view after a check result. Returns the new generation if the change triggers a
+    /// catalog sync.
     pub(super) fn publish_change(&mut self, change: CheckChange) -> Option<Generation> {
         let is_alias_changed = change != CheckChange::Unchanged && self.update_aliases();
         match change {
@@ -139,12 +143,13 @@ impl AgentTask {
         }
     }
 
-    /// Brings aliases up to date; whether one changed.
+    /// Re-evaluates the alias checks, and returns whether any changed.
     pub(super) fn update_aliases(&mut self) -> bool {
         let nodes = alias::aliased_nodes(&self.local, &mut self.alias_index, &self.options.node);
         if nodes != self.aliased_nodes.0 {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
-            // Before the catalog is read, so that no change falls between the two.
+            // Register the waiter before reading the catalog, so that no change is missed in
+            // between.
             let waiter = (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
             self.aliased_nodes = (nodes, waiter);
         }
@@ -161,7 +166,7 @@ impl AgentTask {
         is_changed
     }
 
-    /// Another node that an alias follows changed.
+    /// Re-evaluates the alias checks after a remote node changed in the catalog.
     pub(super) fn handle_aliased_node_change(&mut self) {
         if self.update_aliases() {
             self.publish(PublishTo::Catalog);
@@ -183,7 +188,7 @@ impl AgentTask {
     }
 }
 
-/// What a batch of words changed, all in all.
+/// Returns the more significant of two changes.
 pub(super) fn merge_changes(one: CheckChange, other: CheckChange) -> CheckChange {
     match (one, other) {
         (CheckChange::Status, _) | (_, CheckChange::Status) => CheckChange::Status,

@@ -1,22 +1,22 @@
-//! Results of single runs → the word that counts: `success_before_passing` and its sisters.
+//! Derives a check's status from consecutive probe results (`success_before_passing`,
+//! `failures_before_warning` and `failures_before_critical`).
 
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 
-/// How many runs in a row it takes.
+/// Counts consecutive probe results, and decides when a check's status changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StatusThreshold {
-    /// Good runs in a row that turn it good.
+    /// Consecutive non-critical results required before the check takes their status.
     success: u32,
-    /// Bad runs in a row that turn it warning.
+    /// Consecutive failures required before the check becomes warning.
     warning: u32,
-    /// Bad runs in a row that turn it critical.
+    /// Consecutive failures required before the check becomes critical.
     critical: u32,
-    /// Runs of one kind in a row, until now.
     streak: ResultStreak,
 }
 
-/// What was seen last, and how often in a row.
+/// The kind and length of the current streak of probe results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ResultStreak {
     Empty,
@@ -38,9 +38,11 @@ impl StatusThreshold {
         }
     }
 
-    /// Counts a run; the word that counts now, or `None` while the old one does.
+    /// Records a probe result. Returns the check's new status, or `None` if no threshold has been
+    /// reached.
     ///
-    /// The first run of all decides at once, as Consul's does: the word before it is only a guess.
+    /// As in Consul, the first result takes effect immediately, because the initial status is only
+    /// a guess.
     pub(crate) fn record_result(&mut self, status: HealthStatus) -> Option<HealthStatus> {
         let is_first = self.streak == ResultStreak::Empty;
         match status {

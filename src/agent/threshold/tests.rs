@@ -6,7 +6,8 @@ use lictor_base::model::name::CheckId;
 
 use super::StatusThreshold;
 
-/// Runs as letters (`p`, `w`, `c`) and the word after each (`.` while nothing is said yet).
+/// Feeds in `runs`, one letter per result (`p`assing, `w`arning, `c`ritical), and compares the
+/// status after each with `expected`. `.` means no status yet.
 fn check([success, warning, critical]: [u32; 3], runs: &str, expected: &str) {
     let definition = CheckDefinition {
         id: CheckId::new("c").unwrap(),
@@ -50,7 +51,7 @@ fn without_thresholds_every_run_sets_status() {
 
 #[test]
 fn nth_consecutive_run_changes_status_as_in_consul() {
-    // Measured on Consul 1.8.7: runs 1 and 2 good, 3 to 7 bad, the rest good.
+    // Measured on Consul 1.8.7: runs 1 and 2 pass, runs 3 to 7 fail, and the rest pass.
     check([2, 0, 2], "ppcccccpppp", "pppcccccppp");
     check([2, 0, 3], "pccpccc", "ppppppc");
     check([3, 0, 0], "cppcppp", "ccccccp");

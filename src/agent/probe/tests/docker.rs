@@ -1,4 +1,4 @@
-//! A Docker that speaks the real protocol over a real socket, and says what a test tells it to.
+//! Tests Docker checks against a fake daemon that serves scripted responses over a real socket.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -14,18 +14,18 @@ use tokio::net::{TcpListener, UnixListener};
 use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe_with, timing};
 use crate::probe::{NetworkProber, ProbeResult};
 
-/// What a Docker was asked: first lines and bodies.
+/// The request line and body of each request that the fake daemon received.
 type RecordedRequests = Arc<Mutex<Vec<String>>>;
 
-/// The answers to the calls of an exec.
+/// The fake daemon's responses to the create, start and inspect calls.
 #[derive(Clone)]
 struct DockerResponses {
     create: String,
-    /// What comes, piece by piece.
+    /// The chunks of the exec's output stream.
     start: Vec<Vec<u8>>,
-    /// Whether the connection stays open after that.
+    /// Whether the connection stays open after the last chunk.
     hangs: bool,
-    /// Whether it is cut off instead, before its end.
+    /// Whether the connection closes before the announced `Content-Length` is reached.
     is_truncated: bool,
     inspect: String,
 }
@@ -47,7 +47,7 @@ fn json_response(status: &str, body: &str) -> String {
     )
 }
 
-/// One piece of output, as Docker frames it.
+/// Encodes `text` as one frame of Docker's multiplexed output stream.
 fn frame(stream: u8, text: &str) -> Vec<u8> {
     let length = u32::try_from(text.len()).unwrap().to_be_bytes();
     [&[stream, 0, 0, 0], &length[..], text.as_bytes()].concat()
@@ -81,7 +81,8 @@ async fn serve(
     }
     requests.lock().unwrap().push(format!("{first} {body}").trim_end().to_owned());
     if first.contains("/start ") {
-        // A body that breaks off before its length is a fault for an HTTP client, as a reset is.
+        // Simulate a connection reset: a body shorter than `Content-Length` also causes a read
+        // error in the client.
         let length = if responses.is_truncated { "Content-Length: 1000\r\n" } else { "" };
         let head = format!(
             "HTTP/1.1 200 OK\r\n{length}Content-Type: application/vnd.docker.raw-stream\r\n\r\n"
@@ -100,9 +101,8 @@ async fn serve(
     let _ = stream.write_all(response.as_bytes()).await;
 }
 
-/// A Docker at a socket in a folder of its own.
+/// A fake Docker daemon that listens on a Unix socket in a temporary directory.
 struct FakeDocker {
-    /// Kept until the end.
     dir: TempDir,
     requests: RecordedRequests,
     responses: Arc<Mutex<DockerResponses>>,
@@ -170,7 +170,7 @@ async fn container_exit_codes_map_to_statuses() {
     let both = [frame(1, "out\n"), frame(2, "err\n")].concat();
     let (one, other) = both.split_at(5);
     let cases: [(DockerResponses, Expect); 6] = [
-        // A frame's head may come in two pieces.
+        // A frame header may be split across two chunks.
         (responses(&[one, other], PASSED), expect![[r#"passing "out\nerr\n""#]]),
         (responses(&[&both], r#"{"ExitCode":1}"#), expect![[r#"warning "out\nerr\n""#]]),
         (responses(&[&both], r#"{"ExitCode":126}"#), expect![[r#"critical "out\nerr\n""#]]),
@@ -246,7 +246,7 @@ async fn no_exec_starts_while_previous_one_runs() {
             ]],
         );
     }
-    // Another container is another matter.
+    // The running exec does not block a check in a different container.
     check(&run("db").await, None, &timed_out);
     let ended = json_response("200 OK", PASSED);
     docker.responses.lock().unwrap().inspect = ended;

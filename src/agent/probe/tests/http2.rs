@@ -1,4 +1,4 @@
-//! gRPC and H2PING, against servers that speak HTTP/2.
+//! Tests gRPC and H2PING checks against fake HTTP/2 servers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use tokio_rustls::TlsAcceptor;
 use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe, timing, unused_address};
 use crate::probe::ProbeResult;
 
-/// A server, and who came and left: `closed` when a connection ended in order.
+/// An HTTP/2 test server. `events` receives a line for each request, and `closed` when a connection
+/// closes gracefully.
 struct FakeHttp2Server {
     address: SocketAddr,
     events: mpsc::UnboundedReceiver<String>,
@@ -62,7 +63,7 @@ async fn serve_connection(
     let _ = events.send("closed".to_owned());
 }
 
-/// A health service that says of a service what its name says.
+/// Implements a gRPC health service in which the requested service name selects the response.
 async fn handle_health_request(
     request: Request<h2::RecvStream>,
     mut respond: SendResponse<Bytes>,
@@ -105,7 +106,7 @@ async fn handle_health_request(
         "unknown" => b"\0\0\0\0\0",
         "unheard-of" => b"\0\0\0\0\x02\x08\x03",
         "newer" => b"\0\0\0\0\x02\x08\x07",
-        // Fields of every type before the one that counts.
+        // Unknown fields of every wire type precede the status field.
         "more-fields" => {
             b"\0\0\0\0\x17\x10\xff\x01\x19\0\0\0\0\0\0\0\0\x22\x02hi\x2d\0\0\0\0\x08\x01"
         }
@@ -138,7 +139,7 @@ fn tls_acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// A listener that says something to whoever comes, and hangs up.
+/// Spawns a server that writes `bytes` to each connection and then closes it.
 async fn spawn_raw_server(bytes: &'static [u8]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -274,7 +275,7 @@ async fn grpc_check_calls_health_service_and_closes_cleanly() {
     let long = "x".repeat(300);
     run_probe(grpc_probe(server.address, &long, None), 4096).await;
     let request = server.events.recv().await.unwrap();
-    // The length is a number of two bytes then: 0xac 0x02.
+    // The length 300 is encoded as the two-byte varint 0xac 0x02.
     let message = format!(r"\x00\x00\x00\x01/\n\xac\x02{long}");
     assert!(request.ends_with(&message), "{request}");
 }
@@ -302,7 +303,7 @@ async fn certificates_are_verified_unless_skipped() {
             assert!(skip_verify || result.output.contains("certificate"), "{result:?}");
         }
     }
-    // A name that can be no server's.
+    // A syntactically invalid TLS server name fails the check.
     let named = Some(ProbeTls { skip_verify: true, server_name: Some("a b".to_owned()) });
     check(
         &run_probe(h2ping_probe(server.address, named), 4096).await,
@@ -381,7 +382,8 @@ async fn response_is_accepted_if_connection_closes_with_it() {
         while !request.ends_with(b"up") {
             stream.read_buf(&mut request).await.unwrap();
         }
-        // In one piece: SETTINGS, a head (`:status 200`), a message, trailers, and the end.
+        // Send SETTINGS, the headers (`:status 200`), the message and the trailers in one write,
+        // then close.
         let chunks: [&[u8]; 4] = [
             b"\0\0\0\x04\0\0\0\0\0",
             b"\0\0\x01\x01\x04\0\0\0\x01\x88",
@@ -403,7 +405,7 @@ async fn unacknowledged_ping_times_out() {
     let (closed, is_closed) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        // A server's first word, an empty SETTINGS; it acknowledges nothing after it.
+        // Send the server preface (an empty SETTINGS frame), then never acknowledge anything.
         stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;

@@ -25,10 +25,10 @@ use super::output::OutputTail;
 use super::{NetworkProber, ProbeResult, Prober, truncate_output};
 use crate::fixture::{self, wait_for_exit};
 
-/// Longer than anything here takes that is not meant to time out.
+/// Timeout for probes that are not expected to time out.
 const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is meant to time out does so soon.
+/// Timeout for probes that are expected to time out.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 async fn run_probe(probe: Probe, output_bytes_max: usize) -> ProbeResult {
@@ -48,7 +48,7 @@ fn timing(timeout: Duration) -> ProbeTiming {
     ProbeTiming { interval: Duration::from_secs(60), timeout }
 }
 
-/// Shows a finding without what differs from run to run.
+/// Compares a probe result with `expected`, replacing the ephemeral `address` with `TARGET`.
 fn check(result: &ProbeResult, address: Option<SocketAddr>, expected: &Expect) {
     let output = match address {
         Some(address) => result.output.replace(&address.to_string(), "TARGET"),
@@ -57,7 +57,7 @@ fn check(result: &ProbeResult, address: Option<SocketAddr>, expected: &Expect) {
     expected.assert_eq(&format!("{} {output:?}", result.status));
 }
 
-/// A listener that gives each connection to `serve`, once its request was read.
+/// Spawns a server that reads an HTTP request from each connection, then passes both to `serve`.
 async fn spawn_server<S, F>(serve: S) -> SocketAddr
 where
     S: Fn(TcpStream, String) -> F + Send + 'static,
@@ -69,7 +69,7 @@ where
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = Vec::new();
             let mut buffer = [0; 1024];
-            // A request with a body ends with it.
+            // In these tests only PUT requests have a body, and it is always `hello`.
             let end = |request: &[u8]| {
                 let end: &[u8] = if request.starts_with(b"PUT") { b"hello" } else { b"\r\n\r\n" };
                 request.ends_with(end)
@@ -88,7 +88,7 @@ where
     address
 }
 
-/// A listener that always says the same.
+/// Spawns a server that responds to every request with `bytes`.
 async fn spawn_fixed_server(bytes: &'static [u8]) -> SocketAddr {
     spawn_server(move |mut stream, _| async move {
         let _ = stream.write_all(bytes).await;
@@ -96,7 +96,7 @@ async fn spawn_fixed_server(bytes: &'static [u8]) -> SocketAddr {
     .await
 }
 
-/// An address where nobody listens.
+/// Returns a loopback address that has no listener.
 async fn unused_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
@@ -281,7 +281,7 @@ async fn https_to_plaintext_server_is_critical() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        // It says so without waiting for a request: no TLS client sends one.
+        // Respond immediately, because a TLS client never sends a plaintext HTTP request.
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
             let _ = stream.read(&mut [0; 1024]).await;
@@ -425,7 +425,7 @@ async fn long_script_output_keeps_tail() {
 async fn timeout_kills_script_process_group() {
     let dir = tempfile::tempdir().unwrap();
     let pids = dir.path().join("pids");
-    // A child, a grandchild that ignores signals, and one whose parent is gone.
+    // The script starts a child, a grandchild that ignores signals, and an orphaned process.
     let text = format!(
         "sleep 300 & echo $! >>{0}; (trap '' TERM HUP INT; sleep 300 & echo $! >>{0}; wait) & \
          echo $! >>{0}; (sleep 300 & echo $! >>{0}); echo started; wait",

@@ -1,4 +1,4 @@
-//! The requests that an HTTP check sends while it follows redirects.
+//! Tests the requests that an HTTP check sends while following redirects.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::{LONG_TIMEOUT, run_probe, spawn_server, timing};
 
-/// Redirects `/CODE/LOCATION`, and echoes any other request.
+/// Spawns a server that answers `/CODE/LOCATION` with that redirect, and echoes any other request.
 async fn spawn_redirect_server() -> SocketAddr {
     spawn_server(|mut stream, request| async move {
         let path = request.split(' ').nth(1).unwrap();

@@ -17,17 +17,16 @@ use super::{
 use crate::probe::connect::ProbeConnector;
 use crate::probe::{NetworkProber, ProbeResult};
 
-/// Servers that are silent until they are told to speak.
+/// A resolver whose lookups block until `release` is called.
 #[derive(Clone, Default)]
 struct StalledResolver(Arc<(Mutex<ResolverState>, Condvar)>);
 
 #[derive(Default)]
 struct ResolverState {
     is_released: bool,
-    /// How many wait for an answer.
+    /// The number of lookups that are currently blocked.
     waiting: usize,
     waiting_peak: usize,
-    /// Who was asked about.
     queried_hosts: Vec<String>,
 }
 
@@ -89,7 +88,8 @@ fn probes_by_hostname(host: &str, port: u16) -> [Probe; 5] {
 
 #[test]
 fn stalled_resolver_delays_only_hostname_checks() {
-    // One thread for all that the program does on the runtime's pool, as the log's reads.
+    // Use a single blocking thread, so that a lookup on Tokio's blocking pool would stall all other
+    // blocking work.
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().max_blocking_threads(1).build().unwrap();
     let stalled = StalledResolver::default();
@@ -127,7 +127,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
         ] {
             let rendered = format!("{probe:?}");
             let result = run_probe_with(&prober, probe, 4096).await;
-            // Nobody need listen for UDP there; what counts is that the probe got so far.
+            // The UDP port may have no listener, so that probe only needs to complete.
             if !rendered.starts_with("Udp") {
                 assert_eq!(result.status, HealthStatus::Passing, "{rendered}: {result:?}");
             }
@@ -159,7 +159,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
             &expect![[r#"critical "dial tcp homeless.example:1: the host has no address""#]],
         );
     });
-    // Whoever timed out in the line was never asked about.
+    // Probes that timed out while waiting for a lookup thread never reached the resolver.
     let query_count = stalled.0.0.lock().unwrap().queried_hosts.len();
     assert_eq!(query_count, LOOKUPS_RUNNING_MAX + 3);
 }

@@ -7,7 +7,7 @@ use super::super::connect::ProbeConnector;
 use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe_with, timing};
 use crate::probe::{NetworkProber, ProbeResult};
 
-/// Says of a unit what its name says.
+/// A fake `systemctl` that reports the unit's name as its state.
 const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/systemctl/systemctl");
 
 async fn probe_unit(systemctl: &str, unit: &str, timeout: Duration) -> ProbeResult {
@@ -27,7 +27,7 @@ async fn unit_state_maps_to_status() {
         ("inactive", expect![[r#"critical "Service \"inactive\" is inactive""#]]),
         ("failed", expect![[r#"critical "Service \"failed\" is failed""#]]),
         ("deactivating", expect![[r#"critical "Service \"deactivating\" is deactivating""#]]),
-        // What stands behind `--` is no option.
+        // The unit name follows `--`, so it is not parsed as an option.
         ("--all", expect![[r#"critical "Service \"--all\" is --all""#]]),
         ("silent.service", expect![[r#"critical "Service \"silent.service\" is silent""#]]),
         (

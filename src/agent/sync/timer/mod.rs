@@ -1,25 +1,24 @@
-//! When the catalog is compared with what is stated, if nothing changes: every minute and a bit, and soon
-//! again after a failure.
+//! Schedules full syncs with the catalog: every minute plus jitter, or with exponential backoff
+//! after a failure.
 
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
 
-/// The time of the next full comparison.
+/// Tracks when the next full sync is due.
 #[derive(Debug)]
 pub(super) struct SyncTimer {
     due: Now,
-    /// The next wait for a leader.
+    /// The delay before the next retry if there is still no leader.
     no_leader_backoff: Duration,
-    /// The next wait after a refusal, at least.
+    /// The minimum delay before the next retry if a write is refused.
     refusal_backoff: Duration,
 }
 
-/// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncOutcome {
     InSync,
-    /// Nobody leads: try again within moments, since it takes no more to elect somebody.
+    /// The cluster has no leader. The sync is retried soon, because elections are quick.
     NoLeader,
     /// A write was refused or failed.
     Refused,
@@ -34,12 +33,12 @@ impl SyncTimer {
         }
     }
 
-    /// When the next one is due.
+    /// Returns when the next full sync is due.
     pub(super) fn next_deadline(&self) -> Now {
         self.due
     }
 
-    /// Notes what a comparison came to, in a cluster of so many nodes.
+    /// Schedules the next full sync according to `outcome`. The jitter grows with `node_count`.
     pub(super) fn record_outcome(
         &mut self,
         outcome: SyncOutcome,
@@ -67,8 +66,8 @@ impl SyncTimer {
     }
 }
 
-/// How much wider agents spread in a large cluster, so that the leader sees a steady trickle: 1 up to 128
-/// nodes, one more for each doubling beyond it, as in Consul.
+/// Returns the factor by which jitter grows in a large cluster, to spread the load on the leader.
+/// As in Consul, it is 1 for up to 128 nodes, plus 1 for each doubling beyond that.
 fn jitter_scale(node_count: usize) -> u32 {
     if node_count <= 128 {
         return 1;
@@ -78,16 +77,18 @@ fn jitter_scale(node_count: usize) -> u32 {
     bits - 7 + 1
 }
 
-/// Between two full comparisons, at least.
+/// Minimum interval between two periodic full syncs.
 const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 
-/// After a refused write, at least: where a cluster is new, the agent's token may be there moments later.
+/// Initial backoff after a refused write. It is short because in a new cluster the agent's token
+/// may be created moments later.
 const REFUSAL_BACKOFF_MIN: Duration = Duration::from_millis(250);
 
-/// The same after several.
+/// Maximum backoff after repeatedly refused writes, before jitter.
 const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(15);
 
-/// First look for a leader: an agent that starts with its server is in DNS moments later.
+/// Initial backoff while there is no leader. It is short so that an agent that starts together with
+/// its server appears in DNS quickly.
 const NO_LEADER_BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 const NO_LEADER_BACKOFF_MAX: Duration = Duration::from_secs(2);

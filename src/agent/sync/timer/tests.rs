@@ -4,7 +4,8 @@ use lictor_base::model::time::Now;
 
 use super::{SyncOutcome, SyncTimer, jitter_scale};
 
-/// The shortest and the longest wait in seconds, of many.
+/// Asserts that the delay after repeated `outcome`s ranges from `min_s` to `max_s` seconds over
+/// 1000 samples.
 fn check(outcome: SyncOutcome, nodes: usize, min_s: u64, max_s: u64) {
     let mut rng = fastrand::Rng::with_seed(1);
     let waits: Vec<u64> = (0..1000)

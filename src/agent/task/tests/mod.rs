@@ -36,7 +36,7 @@ fn file_definitions(services: &[(&str, u16)]) -> FileDefinitions {
     FileDefinitions { services: services.collect(), checks: Vec::new() }
 }
 
-/// The status of a check, in the agent.
+/// Returns a check's status in the agent's local view.
 fn check_status(harness: &AgentHarness, id: &str) -> Option<HealthStatus> {
     harness.agent.local().checks.get(&check_id(id)).map(|check| check.status)
 }
@@ -280,7 +280,8 @@ async fn registration_is_rejected_if_persisting_fails() {
         data_dir: Some(dir.path()),
         ..HarnessOptions::default()
     });
-    // A file where a folder must be: no permission that root would ignore.
+    // Replace the directory with a file to make writes fail. Removing permissions would not work
+    // for root.
     fs::remove_dir(dir.path().join("agent/definitions")).unwrap();
     fs::write(dir.path().join("agent/definitions"), "").unwrap();
     let result = harness.agent.register_service(service("web", Vec::new()), false).await;
@@ -396,7 +397,8 @@ async fn service_critical_for_too_long_is_reaped() {
     let elapsed =
         harness.wait_until("reaped", |harness| !harness.format_local().contains("web")).await;
     assert!(elapsed <= seconds(40), "{elapsed:?}");
-    // It was critical before it expired, so only its output changed: why it fails.
+    // Check `d` was already critical when it expired, so only its output changed. Failure output is
+    // synced immediately.
     check(
         &harness.format_catalog(),
         &expect![[r#"
@@ -430,7 +432,7 @@ async fn removed_or_changed_check_cancels_its_run() {
     harness.agent.register_check(interval_check("hang", 1)).await.unwrap();
     harness.wait_until("running", |harness| harness.prober.run_count("hang") == 1).await;
     harness.agent.register_check(interval_check("hang", 2)).await.unwrap();
-    // The old run was ended, so a new one may begin.
+    // Redefining the check cancels the hung run, so a second run can start.
     harness.wait_until("running anew", |harness| harness.prober.run_count("hang") == 2).await;
     harness.agent.deregister_check(&check_id("hang")).await.unwrap();
     advance_time(seconds(10)).await;
@@ -489,7 +491,7 @@ async fn zero_update_interval_syncs_output_at_once() {
     harness.shutdown().await;
 }
 
-/// A check that this agent did not state.
+/// Returns a catalog check that is not registered with the agent.
 fn foreign_check() -> CheckRegistration {
     CheckRegistration {
         id: check_id("foreign"),

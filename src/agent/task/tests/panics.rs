@@ -1,4 +1,4 @@
-//! Panics: what they end goes on.
+//! Tests that probes, the agent task and the sync task recover from panics.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! What outlives a restart: registrations, words, and how long a word for a TTL check still counts.
+//! Tests that registrations, check states and remaining TTLs survive a restart.
 
 use expect_test::{Expect, expect};
 use fs_err as fs;
@@ -45,7 +45,7 @@ async fn restart_restores_registrations_and_check_states() {
             check n Http critical ""
             check service:file File passing "up""#]],
     );
-    // No time passed by the wall's clock, so all of the TTL is left.
+    // Almost no wall-clock time has passed, so the full TTL remains.
     advance_time(seconds(29)).await;
     assert_eq!(check_status(&harness, "c"), Some(HealthStatus::Passing));
     advance_time(seconds(2)).await;
@@ -94,8 +94,8 @@ async fn unchanged_heartbeat_is_persisted_within_ttl() {
     harness.shutdown().await;
 }
 
-/// Starts an agent that finds a state of the TTL check `c`, of 30 s, that counts for so many seconds from
-/// now by the wall's clock; what it says at once, and what 29 s later.
+/// Restarts an agent with a persisted state for the 30-second TTL check `c` that expires in
+/// `remaining_s` seconds. Asserts the check's state immediately and 29 seconds later.
 async fn check_restored_state(
     status: &str,
     remaining_s: Option<i64>,
@@ -128,7 +128,8 @@ async fn restart_does_not_extend_ttl() {
     check_restored_state("passing", Some(-1), &expired, &expired).await;
     check_restored_state("passing", Some(-1_000_000), &expired, &expired).await;
     check_restored_state("passing", Some(10), &up, &expired).await;
-    // A clock that was set back, and a file of an older version: a whole TTL, and no more.
+    // If the clock was set back, or the file has no expiry time, the check gets exactly one full
+    // TTL.
     check_restored_state("passing", Some(1_000_000), &up, &up).await;
     check_restored_state("passing", None, &up, &up).await;
     let down = expect![[r#"check c Http critical "up""#]];
