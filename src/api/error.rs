@@ -1,6 +1,7 @@
-//! Fault → status and text: the one place that knows what a refused request is answered with.
+//! Maps every API error to its HTTP status and message.
 //!
-//! The texts are Consul's wherever clients search for them; they are plain text, without a newline.
+//! Messages that clients match on are identical to Consul's. They are plain text without a trailing
+//! newline.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -12,81 +13,79 @@ use crate::relay::RelayError;
 use crate::request::filter::{FilterError, SchemaMismatchError};
 use lictor_agent::AgentError;
 
-/// Why a request is not answered as it wished.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
-    /// The request is not well formed: 400.
+    /// The request is malformed (400).
     #[error("{0}")]
     Invalid(String),
-    /// The body is no JSON, or says something of the wrong type: 400.
+    /// The body is not JSON, or a field has the wrong type (400).
     #[error("Request decode failed: {0}")]
     Decode(String),
-    /// The caller's token does not allow it: 403.
+    /// The caller's token lacks a permission (403).
     #[error("Permission denied")]
     Denied,
-    /// The same, where the caller may know what it is about: 403.
+    /// A denial that names the missing permission, used if the caller may know it (403).
     #[error("Permission denied: token lacks permission '{permission}'{on}")]
     MissingPermission {
-        /// As `lictor acl why` takes it: `key:write`.
+        /// In the form that `lictor acl why` accepts, e.g. `key:write`.
         permission: &'static str,
-        /// ` on "NAME"`, if it has one.
+        /// ` on "NAME"`, or empty if the resource has no name.
         on: String,
     },
-    /// The caller's token opens nothing: 403.
+    /// The caller's token cannot be resolved (403).
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// There are no tokens: 401, by which clients tell that ACLs are off.
+    /// ACLs are disabled, which clients detect by the status (401).
     #[error("ACL support disabled")]
     AclsDisabled,
-    /// What the path names is not there: 404.
+    /// The resource in the path does not exist (404).
     #[error("{0}")]
     NotFound(String),
-    /// The operator does not want it: 403.
+    /// The agent's configuration forbids the request (403).
     #[error("{0}")]
     Forbidden(&'static str),
-    /// The answer is not to be had in the form that was asked for: 415.
+    /// The requested response format is not available (415).
     #[error("{0}")]
     UnsupportedFormat(&'static str),
-    /// The body is larger than is allowed: 413.
+    /// The body exceeds its size limit (413).
     #[error("{0}")]
     TooLarge(String),
-    /// Others have taken all that there is of it: 503.
+    /// A shared resource is exhausted (503).
     #[error("{0}")]
     Busy(String),
-    /// The body did not arrive in time: 408.
+    /// The body did not arrive in time (408).
     #[error("{0}")]
     BodyTimeout(String),
-    /// Consul answers most rules with 500, and clients rely on it.
+    /// A validation failure that Consul reports as 500. Clients rely on that status.
     #[error("{0}")]
     Refused(String),
-    /// The filter is none, or none for what it shall filter: 500.
+    /// The filter expression is invalid or does not fit the filtered type (500).
     #[error("Failed to create boolean expression evaluator: {0}")]
     Filter(#[from] FilterError),
-    /// Another datacenter was asked for: 500.
+    /// The requested datacenter is unknown or unreachable (500).
     #[error("No path to datacenter")]
     NoPathToDatacenter,
-    /// The write or the barrier came to nothing: 500.
+    /// A write or a read barrier failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// This agent is no server, and has no answer of one.
+    /// The request could not be forwarded to a server.
     #[error(transparent)]
     Relay(#[from] RelayError),
-    /// A rule of the catalog forbids it: 500.
+    /// The catalog rejected the command.
     #[error("{0}")]
     Rejected(Rejection),
-    /// The agent could not do it.
     #[error(transparent)]
     Agent(#[from] AgentError),
-    /// A bug of ours: 500.
+    /// A bug in lictor (500).
     #[error("internal error: {0}")]
     Internal(String),
-    /// The handler of this path panicked, of which the log has been told: 500.
+    /// The handler for this path panicked, which has already been logged (500).
     #[error("internal error: the handler of `{0}` panicked")]
     Panic(&'static str),
 }
 
 impl ApiError {
-    /// A check-and-set or flag number that is none, in the words that clients see from Consul.
+    /// Builds Consul's error for an unparsable check-and-set index or flags value.
     pub(crate) fn invalid_number(text: &str) -> Self {
         let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let reason = if is_number { "value out of range" } else { "invalid syntax" };

@@ -1,4 +1,4 @@
-//! A server of one to ask in-process: catalog, agent and program, without Raft and sockets.
+//! Provides an in-process single-node API for tests, without Raft or sockets.
 
 #![allow(clippy::unwrap_used, clippy::must_use_candidate, reason = "only tests call it")]
 
@@ -45,11 +45,11 @@ use crate::{
 };
 use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 
-/// A leader of its own: applies and publishes, one command after the other.
+/// Acts as the leader: applies and publishes commands one at a time.
 struct FakeProposer {
     state: Mutex<(Catalog, ViewPublisher)>,
     cluster: ClusterStatus,
-    /// Who asked for each write.
+    /// The principal of each write, in order.
     principals: Arc<Mutex<Vec<Principal>>>,
 }
 
@@ -117,11 +117,11 @@ impl Proposer for FakeProposer {
     }
 }
 
-/// A program that does nothing and has nothing to say.
+/// A backend that returns canned results.
 struct StubBackend {
-    /// Who is seen; nobody stands for a bug that a handler may meet: `a_panic_is_a_500` asks for it.
+    /// If empty, `members()` panics, which `a_panic_is_a_500` uses to simulate a handler bug.
     members: Vec<Member>,
-    /// Gets the events that are fired here: there is no pool.
+    /// Receives fired events directly, since there is no gossip pool.
     agent: Agent,
 }
 
@@ -203,14 +203,13 @@ impl AgentBackend for StubBackend {
     }
 }
 
-/// A server to ask.
+/// An in-process API under test.
 pub struct TestApi {
     pub router: Arc<Router>,
-    /// Where to look without asking.
+    /// Reads the catalog directly, bypassing the API.
     pub reader: ViewReader,
-    /// What its operator decided.
     pub rules: Arc<ArcSwap<HttpRules>>,
-    /// Who asked for each write.
+    /// The principal of each write, in order.
     pub principals: Arc<Mutex<Vec<Principal>>>,
     pub stop: CancellationToken,
 }
@@ -219,7 +218,7 @@ pub fn test_api(pretty: bool, leader: Option<u64>) -> TestApi {
     test_api_with_acls(pretty, leader, Arc::new(AclsDisabled), &[])
 }
 
-/// A server to whom tokens mean something, in a cluster of these nodes.
+/// Builds a server with the given token resolver and gossip members.
 pub fn test_api_with_acls(
     pretty: bool,
     leader: Option<u64>,
@@ -230,7 +229,7 @@ pub fn test_api_with_acls(
     test_api_in_cluster(&cluster, tokens, members, |options| options.pretty = pretty)
 }
 
-/// A server that sees its cluster so, and for which an operator decided otherwise.
+/// Builds a server with the given cluster status and customized options.
 pub fn test_api_in_cluster(
     cluster: &ClusterStatus,
     tokens: Arc<dyn TokenResolver>,
@@ -240,7 +239,7 @@ pub fn test_api_in_cluster(
     build_test_api(cluster, tokens, members, (None, configure))
 }
 
-/// An agent that is no server, and passes requests on.
+/// Builds a client agent that forwards requests through `relay`.
 pub fn relaying_test_api(
     relay: Arc<dyn Relay>,
     configure: impl FnOnce(&mut ApiOptions),
@@ -308,7 +307,6 @@ fn build_test_api(
     TestApi { router: Arc::new(router(options, services)), reader, rules, principals, stop }
 }
 
-/// Somebody whom the gossip sees.
 fn alive_member(name: &str) -> Member {
     Member {
         name: NodeName::new(name).unwrap(),
@@ -319,7 +317,8 @@ fn alive_member(name: &str) -> Member {
     }
 }
 
-/// An agent that states nothing, with a catalog of its own, so that its writes do not count as ours.
+/// Starts an agent with no services or checks. It gets a separate catalog so that its writes do not
+/// affect the test.
 fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let (publisher, reader) = view_channel();
     let state = Mutex::new((Catalog::default(), publisher));
@@ -364,13 +363,13 @@ impl TestApi {
         self.send_from([127, 0, 0, 1], request).await
     }
 
-    /// Sends a request that comes from an address.
+    /// Sends a request from the given client address.
     pub async fn send_from(&self, client: [u8; 4], request: Request<Body>) -> Response<Body> {
         self.router.respond(request, HttpCaller { client: client.into(), agent: None }).await
     }
 }
 
-/// The whole response as text; a newline at its end is shown as `⏎`.
+/// Renders status, headers and body as text. A trailing newline is shown as `⏎`.
 pub async fn render_response(response: Response<Body>) -> String {
     let (parts, body) = response.into_parts();
     let mut text = format!("{}\n", parts.status.as_u16());

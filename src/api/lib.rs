@@ -1,33 +1,34 @@
-//! Consul's HTTP API: request → Command or View → JSON. The only room that knows JSON shapes and status
-//! codes.
+//! Implements Consul's HTTP API. Only this crate knows JSON shapes and status codes.
 //!
 //! ```text
-//!   head, body → request/ ──► endpoint/ ──► answer/ → status, headers, body
+//!   head, body → request/ ──► endpoint/ ──► response/ → status, headers, body
 //!                                │  ▲
 //!                                ▼  │ read/ waits for a newer View
 //!                        Command, View
 //! ```
-//! [`routes`] is the one list of paths; [`serve`] is what happens around every endpoint. An agent that is no server passes
-//! most requests on to one ([`relay`]). The web page ([`page`]) is a client of this API.
+//! [`routes`] lists all paths, and [`serve`] wraps every endpoint. A client agent forwards most
+//! requests to a server ([`relay`]). The web UI ([`page`]) is a client of this API.
 //!
 //! Invariants
-//! - Parameters are parsed once, into types (`request::call`); refusals become a status and a text in one place
-//!   (`fault`); field names stand in one place (`json`).
-//! - Reads take one View and are serialised straight from it; nothing is copied but the answer's bytes.
-//! - A blocking query is woken only for what it asked about, and answers only when its own result is newer
-//!   than what the client has seen and another one, or at the end of its wait.
-//! - A stop answers what waits: blocking queries with the data of that moment, as at the end of their wait.
-//! - Every handler asks what the caller's token may do, before anything is proposed, and leaves out of a
-//!   list what it may not see (`request::guard`). `tests/authorisation.rs` refuses a route that does not.
-//! - A bug in a handler is a 500 on that request, not a dropped connection.
-//! - Bodies are held in memory only as far as a budget for all of them goes.
+//! - Parameters are parsed once, into types (`request::call`). Only `error` maps errors to a status
+//!   and a message, and only `json` defines field names.
+//! - A read loads one View and serializes directly from it, copying only the response bytes.
+//! - A blocking query wakes only for its own topics. It returns when its result is both newer than
+//!   the client's index and different, or when its wait expires.
+//! - On shutdown, blocking queries return the current data, as if their wait had expired.
+//! - Every handler checks the caller's permissions before it proposes a command, and omits list
+//!   items that the caller may not see (`request::guard`). `tests/authorisation.rs` fails for a
+//!   route that does not.
+//! - A panic in a handler results in a 500 for that request, not in a dropped connection.
+//! - Buffered bodies share one memory budget.
 //!
-//! Deliberately absent: the service mesh, whose lists are empty.
+//! The service mesh is deliberately not implemented; its endpoints return empty lists.
 //!
-//! Limits: bodies by [`lictor_base::model::limits::HTTP_BODY_BYTES_MAX`] and [`ApiOptions::kv_value_bytes_max`],
-//! nesting by [`lictor_base::model::limits::DOCUMENT_DEPTH_MAX`], time by
-//! [`lictor_base::model::limits::HTTP_BODY_TIMEOUT`], waits by [`ApiOptions::wait_max`]. Heads and
-//! connections are bounded by whoever serves the router.
+//! Limits: body size by [`lictor_base::model::limits::HTTP_BODY_BYTES_MAX`] and
+//! [`ApiOptions::kv_value_bytes_max`], nesting by
+//! [`lictor_base::model::limits::DOCUMENT_DEPTH_MAX`], body read time by
+//! [`lictor_base::model::limits::HTTP_BODY_TIMEOUT`], waits by [`ApiOptions::wait_max`]. The HTTP
+//! server that runs the router must limit request heads and connections.
 
 pub mod login;
 
@@ -99,119 +100,118 @@ pub use self::router::Router;
 pub use self::routes::router;
 pub use self::serve::HttpRules;
 
-/// What the program did about a request, once it is done. The error is a text for people.
+/// The result of an [`AgentBackend`] operation. The error is a human-readable message.
 pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
-/// What the members of a pool say to an order about keys.
+/// Resolves to each pool member's report on a keyring operation.
 pub type KeyringFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
 
-/// Why DNS answers as it does, once what that takes was fetched; nothing where a server makes the answer, and has to
-/// explain it. The error is a text for people.
+/// Resolves to the explanation of a DNS answer, or to `None` if a server produces the answer and
+/// must explain it. The error is a human-readable message.
 pub type ExplainFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Option<DnsExplanation>, String>> + Send + 'a>>;
 
-/// What this agent and the servers remember, and the servers that did not answer.
+/// Resolves to data merged from this agent and the servers, plus the names of the servers that did
+/// not respond.
 pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
 
-/// What the API asks of the running program.
+/// The operations that the API needs from the running agent.
 pub trait AgentBackend: Send + Sync + 'static {
-    /// Reads the configuration again.
+    /// Reloads the configuration.
     fn reload(&self) -> BackendFuture<'_>;
-    /// What the configuration files state, without their secrets.
+    /// Returns the contents of the configuration files, without secrets.
     fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
-    /// Leaves the cluster and ends the program in order. The answer comes once others know.
+    /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
     fn leave(&self) -> BackendFuture<'_>;
-    /// Who is seen by the gossip; this machine at least.
+    /// Returns the members of the LAN gossip pool, always including this node.
     fn members(&self) -> Vec<Member>;
-    /// The servers of all datacenters, as their pool names them.
+    /// Returns the servers of all datacenters, under their WAN pool names.
     fn wan_members(&self) -> Vec<Member>;
-    /// Has all members of a pool list or change the keys of its gossip.
+    /// Lists or changes the gossip keys on all members of a pool.
     fn run_keyring_operation(&self, is_wan: bool, operation: KeyringOperation)
     -> KeyringFuture<'_>;
-    /// Joins the pool of the agent at this address: `host` or `host:port`. The pool may be that of all datacenters.
+    /// Joins the LAN or WAN pool through the agent at `address` (`host` or `host:port`).
     fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
-    /// Has a failed member count as one that left; pruned, it is also forgotten.
+    /// Marks a failed member as left. If `is_pruned`, also removes it from the member list.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
-    /// Makes this server give up the earlier cluster that it waits for.
+    /// Stops this server from waiting for its previous cluster.
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
-    /// Fires a user event for all agents, this one too.
+    /// Fires a user event on all agents, including this one.
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
-    /// `DebugConfig` of `/v1/agent/self`: the configuration as JSON.
+    /// Returns the configuration as JSON, for `DebugConfig` in `/v1/agent/self`.
     fn debug_config(&self) -> serde_json::Value;
-    /// `Stats` of `/v1/agent/self`: section → key → value.
+    /// Returns `Stats` for `/v1/agent/self`, keyed by section and then by name.
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
-    /// What was counted in the last whole interval.
+    /// Returns the metrics collected in `window`.
     fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot;
-    /// Why DNS answers a question as it does, as far as the viewer may see it. `rights` replace this agent's DNS token
-    /// when it explains for a client agent.
+    /// Explains a DNS answer, limited to what `viewer` may see. `permissions` replaces this agent's
+    /// DNS token when a server explains on behalf of a client agent.
     ///
     /// # Errors
-    /// A text for people, where there is no such question.
+    /// Returns a human-readable message if the question is invalid.
     fn explain_dns<'a>(
         &'a self,
         request: &'a ExplainRequest,
         viewer: &'a Authorizer,
         permissions: Option<DnsPermissions>,
     ) -> ExplainFuture<'a>;
-    /// What `dns_config` says at present.
+    /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;
-    /// The last changes of checks, services, nodes and members.
+    /// Returns the recent changes to checks, services, nodes and members.
     fn history(&self) -> FanOutFuture<'_, HistoryLog>;
-    /// The rules that tokens have missed; other servers check the rights of the client too.
+    /// Returns the ACL rules that tokens lacked. The other servers also check the permissions of
+    /// `client`.
     fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
-    /// `/v1/agent/host`: the machine, as JSON.
+    /// Returns host information as JSON, for `/v1/agent/host`.
     fn host_info(&self) -> serde_json::Value;
-    /// Begins to watch the log.
+    /// Subscribes to the log.
     ///
     /// # Errors
-    /// A text for people, where too many watch already.
+    /// Returns a human-readable message if there are too many subscribers.
     fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String>;
-    /// The moment, from the program's clock.
+    /// Returns the current time from the agent's clock.
     fn now(&self) -> Now;
 }
 
 #[derive(Clone, Copy, Debug)]
 pub enum OutlineSource {
-    /// What the agent runs with.
+    /// The configuration in effect.
     Running,
-    /// What a reload would read now.
+    /// The configuration that a reload would read now.
     Files,
 }
 
-/// The log as it grows, for one who watches it.
+/// A live stream of log lines.
 pub struct LogSubscription {
-    /// Lines, each with its end.
+    /// Each line includes its trailing newline.
     pub lines: mpsc::Receiver<Bytes>,
-    /// Watches as long as it is there.
+    /// Dropping this guard ends the subscription.
     pub guard: Box<dyn Send + Sync>,
 }
 
-/// Which time counted numbers are of.
+/// The period that a metrics snapshot covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsWindow {
-    /// The last whole interval of ten seconds: what Consul's JSON shows.
+    /// The last complete ten-second interval, as shown in Consul's JSON format.
     Interval,
-    /// Since the start: what Prometheus reads.
+    /// Totals since startup, as scraped by Prometheus.
     Cumulative,
 }
 
-/// What was counted; rendered as Consul's JSON or as Prometheus text by this room.
+/// Metric values, to be rendered as Consul's JSON or as Prometheus text.
 #[derive(Clone, Debug, Default)]
 pub struct MetricsSnapshot {
-    /// When the interval began, or the moment of the snapshot: `2026-11-23 16:17:10 +0000 UTC`.
+    /// Start of the interval, or the time of the snapshot, e.g. `2026-11-23 16:17:10 +0000 UTC`.
     pub timestamp: String,
-    /// Numbers that only grow.
     pub counters: Vec<Metric>,
-    /// Numbers that go up and down.
     pub gauges: Vec<Metric>,
     pub samples: Vec<MetricSample>,
 }
 
-/// One number by name and labels.
+/// A counter or gauge.
 #[derive(Clone, Debug)]
 pub struct Metric {
     pub name: String,
-    /// Labels, in order.
     pub labels: Vec<(String, String)>,
     pub value: f64,
 }
@@ -219,7 +219,6 @@ pub struct Metric {
 #[derive(Clone, Debug)]
 pub struct MetricSample {
     pub name: String,
-    /// Labels, in order.
     pub labels: Vec<(String, String)>,
     pub count: u64,
     pub sum: f64,
@@ -227,100 +226,93 @@ pub struct MetricSample {
     pub max: f64,
     pub mean: f64,
     pub stddev: f64,
-    /// Quantile, 0 to 1, and its value.
+    /// Pairs of quantile (0 to 1) and value.
     pub quantiles: Vec<(f64, f64)>,
 }
 
-/// What an operator decided about the API, and who this machine is.
+/// The API's configuration and this node's identity.
 #[derive(Clone)]
 pub struct ApiOptions {
     pub node: NodeName,
-    /// Its UUID.
+    /// The node's UUID.
     pub node_id: String,
     pub datacenter: Datacenter,
-    /// The datacenter whose tokens count here too, if that is another one.
+    /// The primary datacenter, whose tokens are also valid here. `None` if this is the primary.
     pub primary_datacenter: Option<Datacenter>,
-    /// Whether it is a server.
     pub is_server: bool,
-    /// All answers indented (`-dev`).
+    /// Whether all JSON responses are indented (`-dev`).
     pub pretty: bool,
-    /// Whether answers say that addresses of other datacenters are translated (`translate_wan_addrs`).
+    /// Whether responses indicate that addresses in other datacenters are translated.
     pub translate_wan_addrs: bool,
-    /// Largest KV value, in bytes.
     pub kv_value_bytes_max: usize,
-    /// Largest body of a transaction, in bytes.
+    /// Maximum size of a transaction's request body.
     pub txn_bytes_max: usize,
-    /// Wait of a blocking query that does not set one.
+    /// Wait time of a blocking query without `?wait`.
     pub wait_default: Duration,
-    /// Longest wait of a blocking query.
+    /// Maximum wait time of a blocking query.
     pub wait_max: Duration,
-    /// Shortest TTL of a session.
     pub session_ttl_min: Duration,
-    /// For how long the leader may be silent while reads of the catalog that do not say how fresh they have to be are
-    /// answered from what is here (`discovery_max_stale`); the leader is asked where nothing was set.
+    /// Catalog reads without a consistency mode are served locally if the last leader contact is at
+    /// most this old (`discovery_max_stale`). If `None`, they always consult the leader.
     pub discovery_stale_max: Option<Duration>,
-    /// Whether this machine says where it is in the network.
+    /// Whether this node publishes its network coordinate.
     pub coordinates_enabled: bool,
-    /// Whether Prometheus is told what was counted.
+    /// Whether metrics are available in Prometheus format.
     pub prometheus_enabled: bool,
-    /// Whether rules that tokens miss are noted here (`acl.log_missing_rules`).
+    /// Whether this agent records the ACL rules that tokens lack (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
-    /// What the DNS names of services end in.
+    /// The DNS domain under which services are published.
     pub domain: String,
     pub ui: UiSettings,
 }
 
-/// The parts of the program that the API speaks with.
+/// Handles to the components that the API depends on.
 pub struct ApiServices {
-    /// Where Views are read.
     pub reader: ViewReader,
     pub proposer: Arc<dyn Proposer>,
-    /// What this machine says is true.
+    /// The local agent, which owns this node's services and checks.
     pub agent: Agent,
-    /// Who knows what a token may do.
     pub tokens: Arc<dyn TokenResolver>,
     pub backend: Arc<dyn AgentBackend>,
-    /// What an operator decided about all endpoints.
+    /// Operator settings that apply to all endpoints.
     pub rules: Arc<ArcSwap<HttpRules>>,
-    /// Ends the waits of blocking queries, which would otherwise outlive a stop by minutes.
+    /// Cancelled on shutdown to end blocking queries, which would otherwise delay it by minutes.
     pub stop: CancellationToken,
-    /// Has a server answer what is not about this agent alone; nothing at a server.
+    /// Forwards requests that are not local to this agent to a server. `None` on a server.
     pub relay: Option<Arc<dyn Relay>>,
-    /// The datacenters, as a server knows them.
+    /// A server's view of all datacenters.
     pub datacenters: Option<Arc<dyn DatacenterDirectory>>,
 }
 
-/// Who makes a request.
+/// The origin of an HTTP request.
 #[derive(Clone)]
 pub struct HttpCaller {
-    /// The client that is connected.
+    /// The IP address of the connected peer.
     pub client: IpAddr,
-    /// The agent that passes the request on for a client of its own, if one does.
+    /// The agent that forwarded the request on behalf of its own client, if any.
     pub agent: Option<Arc<RelayingAgent>>,
 }
 
-/// Marks an answer that goes on until its client hangs up.
+/// Marks a response that streams until the client disconnects.
 #[derive(Clone, Copy)]
 pub struct EndlessStream;
 
-/// What every handler is handed: one pointer, since each request has its own.
+/// State shared by all handlers. It is a single pointer because every request clones it.
 #[derive(Clone)]
 struct Api(Arc<ApiInner>);
 
-/// What the API is made of.
 struct ApiInner {
     options: ApiOptions,
-    /// Whom to speak with.
     services: ApiServices,
-    /// How many snapshots may be under way.
+    /// Limits the number of concurrent snapshot requests.
     snapshot_limiter: SnapshotLimiter,
-    /// Who says who somebody is that logs in.
+    /// Login verifiers of the auth methods.
     verifiers: VerifierCache,
 }
 
 impl Api {
-    /// All datacenters: the server's own first, then the nearest. Its servers stand for themselves where there is no pool
-    /// of all datacenters.
+    /// Returns all datacenters: the local one first, then by distance. Without a WAN pool, returns
+    /// only the local datacenter with its Raft peers.
     fn datacenters(&self) -> Vec<DatacenterServers> {
         let directory = self.services.datacenters.as_ref().map(|directory| directory.list());
         directory
@@ -334,20 +326,20 @@ impl Api {
             })
     }
 
-    /// Proposes a command for the client that made the call, and returns whether it was done. A command that neither
-    /// compares nor locks always is.
+    /// Proposes a command on behalf of the caller. Returns `false` only if a check-and-set or lock
+    /// operation failed.
     ///
     /// # Errors
-    /// [`ApiError`], where nobody could agree on it, or what is there forbids it.
+    /// Returns an error if the command cannot be committed or the catalog rejects it.
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
         let reply = self.services.proposer.propose(&call.principal, command).await?;
         reply.into_result().map_err(ApiError::Rejected)
     }
 
-    /// The same of a command that neither compares nor locks.
+    /// Proposes a command that is neither a check-and-set nor a lock operation.
     ///
     /// # Errors
-    /// As [`Api::propose`].
+    /// See [`Api::propose`].
     async fn propose_unconditional(
         &self,
         call: &ApiCall,

@@ -1,4 +1,4 @@
-//! Unknown path → 404, or a redirect to the same path without double slashes.
+//! Handles unknown paths with a 404, or with a redirect to the same path without double slashes.
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -6,8 +6,9 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::request::unread_body;
 
-/// Sends `//v1//status/…` to `/v1/status/…`: clients put a path behind an address that ends in a slash, and Consul lets
-/// them. A write keeps its method by it.
+/// Responds with 404, but redirects `//v1//status/…` to `/v1/status/…`. Clients append paths to
+/// base URLs that end in a slash, and Consul accepts that. Writes get a 308, which preserves the
+/// method.
 pub(crate) async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
     let collapsed = collapse_slashes(path);
@@ -20,7 +21,7 @@ pub(crate) async fn not_found(request: Request) -> Response {
     redirect(request, status, collapsed).await
 }
 
-/// Sends a request to another path.
+/// Redirects to `path`, preserving the query string.
 pub(crate) async fn redirect(request: Request, status: StatusCode, path: String) -> Response {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = [(header::LOCATION, path + &query)];
@@ -37,7 +38,7 @@ async fn drain_and_respond(request: Request, mut response: Response) -> Response
     response
 }
 
-/// A path without slashes that follow another one, but for those in a key.
+/// Collapses repeated slashes, except inside a KV key.
 pub(crate) fn collapse_slashes(path: &str) -> String {
     let mut collapsed = String::with_capacity(path.len());
     let mut rest = path;

@@ -1,4 +1,4 @@
-//! Joins the routes of all families of endpoints.
+//! Combines the routes of all endpoint modules.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Request → response: what happens around every endpoint. The operator's rules and headers, the time that it takes, a
-//! handler's panic, compression.
+//! Wraps every endpoint with access rules, forwarding, configured headers, timing, panic recovery
+//! and compression.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,18 +35,18 @@ use crate::router::{DynHandler, ResponseFuture, Route};
 use crate::telemetry::CatalogRequestCounter;
 use crate::{Api, ApiServices, HttpCaller};
 
-/// What an operator decided about all endpoints; a reload replaces it.
+/// Operator settings that apply to all endpoints. A configuration reload replaces them.
 #[derive(Clone, Debug)]
 pub struct HttpRules {
-    /// What the paths of refused endpoints begin with.
+    /// Path prefixes of blocked endpoints.
     pub blocked_prefixes: Vec<String>,
-    /// Headers of every answer.
+    /// Headers added to every response.
     pub response_headers: HeaderMap,
-    /// Who may write; everybody where it is empty.
+    /// Networks from which clients may write. If empty, all clients may write.
     pub write_networks: Vec<IpNet>,
-    /// Whether paths may hold control characters.
+    /// Whether paths may contain control characters.
     pub allows_unprintable: bool,
-    /// Whether `?cached` counts.
+    /// Whether `?cached` is honored.
     pub allows_cached: bool,
 }
 
@@ -67,16 +67,17 @@ impl HttpRules {
         if self.blocked_prefixes.is_empty() {
             return false;
         }
-        // Normalized, so that neither percent-encoding nor a repeated slash bypasses the list.
+        // Normalize the path, so that neither percent-encoding nor a repeated slash bypasses the
+        // list.
         let path = collapse_slashes(&decode_lossy(path));
         self.blocked_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
 
-/// Serves a request of a known path, whatever its method.
+/// Serves a request, with any method, whose path matches a route.
 ///
-/// All checks run before the future is made, so that thousands of waiting futures do not hold the request's head and the
-/// buffer that it was read into.
+/// All checks run before the future is created, so that thousands of blocked futures do not keep
+/// their request heads and read buffers alive.
 pub(crate) fn serve_request(
     api: &Api,
     route: &Route,
@@ -96,7 +97,7 @@ pub(crate) fn serve_request(
     let future = match rejection {
         Some(error) => Either::Left(ready(error.into_response())),
         None => {
-            // The agent that passes a request on has counted it.
+            // A forwarded request was already counted by the forwarding agent.
             let is_counted = caller.agent.is_none();
             let timer = is_counted.then(|| route.timers.start(&head.method, route.path));
             let counter =
@@ -125,7 +126,7 @@ pub(crate) fn serve_request(
             cross_site::add_preflight_headers(&head, response.headers_mut());
         }
         if is_relayed {
-            // The server has compressed it, and holds what the client has not read.
+            // The server has already compressed the response, and it buffers any unread data.
             return response;
         }
         budget::charge_response(
@@ -135,7 +136,8 @@ pub(crate) fn serve_request(
     }
 }
 
-/// Calls the endpoint's handler, if the method is allowed and the parameters can be read; or has a server do so.
+/// Checks the method, then either forwards the request or parses it and calls the endpoint's
+/// handler.
 fn dispatch(
     api: &Api,
     route: &Route,
@@ -163,7 +165,7 @@ fn dispatch(
         && head.method == Method::GET
         && head.uri.query().is_some_and(|query| query.contains("index="));
     if is_blocking || tokens.needs_server_lookup() {
-        // Only these need the head for longer.
+        // Clone the head only in these cases, which need it after this function returns.
         let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
         return Box::pin(async move {
             if is_blocking {
@@ -190,19 +192,20 @@ fn dispatch(
     }
 }
 
-/// Reads a call whose token nobody has, as far as this server knows. Another one may have stored it a moment ago.
+/// Parses a call again after a read barrier. Used if the token is unknown, since another server may
+/// have just created it.
 async fn parse_call_after_barrier(
     api: &Api,
     route: &'static str,
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
-    // Without a leader, what is known here is the answer.
+    // Without a leader, fall back to local state.
     let _ = api.services.proposer.read_barrier(ReadConsistency::Lease).await;
     ApiCall::new(api, route, head, caller)
 }
 
-/// Reads a call, once it is known what its token grants.
+/// Looks up the request's token if necessary, then parses the call.
 async fn resolve_token_and_parse_call(
     api: &Api,
     route: &'static str,
@@ -213,7 +216,7 @@ async fn resolve_token_and_parse_call(
         && let Some(lookup) = api.services.tokens.fetch_token(&principal_from_head(head))
     {
         match lookup.await {
-            // At a server, the news may be under way from another one.
+            // On a server, a new token may not have been replicated yet.
             Err(TokenError::Unknown) if api.options.is_server => {
                 let caught_up = parse_call_after_barrier(api, route, head, caller).await;
                 return caught_up.map_err(|_| TokenError::Unknown.into());
@@ -229,7 +232,7 @@ async fn resolve_token_and_parse_call(
     }
 }
 
-/// Answers a blocking query; at once, as soon as its token may do something else from then on.
+/// Serves a blocking query, and returns early if the token's permissions change during the wait.
 async fn serve_blocking_query(
     api: &Api,
     route: &'static str,
@@ -240,7 +243,7 @@ async fn serve_blocking_query(
     let ApiServices { reader, tokens, .. } = &api.services;
     let mut acl_changed_at = None;
     loop {
-        // Before the token is looked at, so that no change is missed between the two.
+        // Register before resolving the token, so that no change between the two is missed.
         let mut acls = reader.register_waiter(vec![Topic::Acl]);
         let mut remote_change = tokens.remote_tokens_changed();
         let mut call = match resolve_token_and_parse_call(api, route, head, caller.clone()).await {
@@ -266,7 +269,7 @@ async fn serve_blocking_query(
             }
         };
         tokio::select! {
-            // An answer that is there was allowed when it was made.
+            // Prefer a finished response: it was authorized when it was built.
             biased;
             response = handler(api.clone(), call, Body::empty()) => return response,
             () = changed => acl_changed_at = Some(reader.load().revision()),
@@ -274,7 +277,8 @@ async fn serve_blocking_query(
     }
 }
 
-/// The way to a server, for what this agent cannot answer by itself.
+/// Returns the relay to the servers if this is a client agent and it cannot serve the request
+/// itself.
 fn server_relay<'a>(api: &'a Api, route: &Route, head: &Parts) -> Option<&'a Arc<dyn Relay>> {
     let servers = api.services.relay.as_ref()?;
     let is_remote_dc = || {
@@ -284,15 +288,15 @@ fn server_relay<'a>(api: &'a Api, route: &Route, head: &Parts) -> Option<&'a Arc
     (!route.is_agent_local() || is_remote_dc()).then_some(servers)
 }
 
-/// The datacenter that a request names.
+/// Returns the value of `?dc`, if the route supports it.
 fn requested_datacenter(route: &Route, head: &Parts) -> Option<String> {
-    // Most requests name none, and need not be read twice.
+    // Most requests have no `dc` parameter, so avoid parsing their query string twice.
     let query =
         head.uri.query().filter(|query| query.contains("dc") && route.accepts_dc_param())?;
     QueryParams::parse(query).ok()?.non_empty("dc").map(str::to_owned)
 }
 
-/// The way to the datacenter that a request names, if it is another one and can be reached.
+/// Returns a relay to the requested datacenter, if it is remote and reachable.
 fn remote_datacenter_relay(
     api: &Api,
     route: &Route,
@@ -304,7 +308,8 @@ fn remote_datacenter_relay(
 }
 
 impl HttpCaller {
-    /// What an operator decided about the request, as far as it was not applied before.
+    /// Returns the rules for this request: the local ones, or for a forwarded request, those that
+    /// the forwarding agent has not applied yet.
     pub(crate) fn rules(&self, api: &Api) -> Arc<HttpRules> {
         match &self.agent {
             Some(agent) => Arc::clone(&agent.rules),
@@ -313,15 +318,15 @@ impl HttpCaller {
     }
 }
 
-/// Keeps other agents from what is about this one alone.
+/// Rejects a forwarded request for an endpoint that only concerns the local agent.
 fn reject_relayed_local_request(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
-    // Events are fired and DNS is explained for other datacenters, too.
+    // Event and DNS endpoints are exempt, because they also serve other datacenters.
     let is_local_only = route.is_agent_local() && !route.accepts_dc_param();
     let is_forbidden = caller.agent.is_some() && is_local_only;
     is_forbidden.then_some(ApiError::Forbidden("Each agent answers this endpoint itself"))
 }
 
-/// The rule that forbids a request.
+/// Returns an error if the endpoint is blocked or the client's network may not write.
 pub(crate) fn reject_by_rules(rules: &HttpRules, client: IpAddr, head: &Parts) -> Option<ApiError> {
     if rules.is_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
@@ -333,7 +338,8 @@ pub(crate) fn reject_by_rules(rules: &HttpRules, client: IpAddr, head: &Parts) -
     (!can_write).then_some(ApiError::Forbidden("Access is restricted"))
 }
 
-/// Refuses to write for a page of another website. The agent that passes a request on has decided that.
+/// Rejects cross-site writes. For a forwarded request, the forwarding agent has already checked
+/// this.
 fn reject_cross_site_write(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
     let is_forbidden =
         !is_read_method(head) && cross_site::is_forbidden(head, &rules.response_headers);
@@ -344,7 +350,7 @@ fn is_read_method(head: &Parts) -> bool {
     [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method)
 }
 
-/// Turns a panic into a 500: one bad request must not cost its connection.
+/// Converts a handler panic into a 500, so that one bad request does not close its connection.
 async fn recover_from_panic(
     path: &'static str,
     started: Result<ResponseFuture, CaughtPanic>,

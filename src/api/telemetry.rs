@@ -1,7 +1,7 @@
-//! Requests, writes and lookups → metrics under Consul's names.
+//! Records metrics for requests, writes and lookups under Consul's names.
 //!
-//! Metrics are kept for the whole life of the program, so that texts of clients become part of them only while there are
-//! few: paths count under their route.
+//! Metrics live as long as the process, so the number of client-supplied strings in them is
+//! bounded, and paths are recorded by route.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -17,22 +17,23 @@ use tokio::time::{Duration, Instant};
 
 use crate::request::call::ApiCall;
 
-/// How long the requests of a path took: `consul.http.GET.v1.kv._`, in milliseconds. Those of methods that nobody uses are
-/// not counted: any text may be one.
+/// Per-method latency histograms of one route, in milliseconds, e.g. `consul.http.GET.v1.kv._`.
+/// Uncommon methods are not recorded, because a method can be any string.
 #[derive(Default)]
 pub(crate) struct RouteTimers([OnceLock<Histogram>; TIMED_METHODS.len()]);
 
-/// A request that is under way; its time counts when this goes. One that is given up counts too.
+/// Records a request's duration when dropped, including for cancelled requests.
 pub(crate) struct RequestTimer {
     histogram: Histogram,
     started: Instant,
 }
 
 impl RouteTimers {
-    /// Begins to measure a request of the path.
+    /// Starts timing a request. Returns `None` if its method is not recorded.
     pub(crate) fn start(&self, method: &Method, path: &str) -> Option<RequestTimer> {
         let (histogram, _) = self.0.iter().zip(&TIMED_METHODS).find(|(_, seen)| *seen == method)?;
-        // Looked up by name once: the facade would make the name and hash it for every request.
+        // Cache the handle, because the `metrics` facade would build and hash the name on every
+        // request.
         let histogram =
             histogram.get_or_init(|| metrics::histogram!(request_metric_name(method, path)));
         Some(RequestTimer { histogram: histogram.clone(), started: Instant::now() })
@@ -45,26 +46,25 @@ impl Drop for RequestTimer {
     }
 }
 
-/// Measures what began at a moment, in milliseconds, under Consul's name for it.
+/// Records the milliseconds since `started` in the histogram `name`.
 pub(crate) fn record_elapsed(name: &'static str, started: Instant) {
     metrics::histogram!(name).record(to_millis(started.elapsed()));
 }
 
-/// Counts a read of the catalog.
 pub(crate) fn count_read() {
     metrics::counter!("consul.client.rpc").increment(1);
     metrics::counter!("consul.rpc.query").increment(1);
 }
 
-/// Counts a user event, of all and of its name.
+/// Counts a user event, both in total and by name.
 pub(crate) fn count_event(name: &str) {
     metrics::counter!("consul.serf.events").increment(1);
     metrics::counter!(format!("consul.serf.events.consul:event:{}", bounded_label(name)))
         .increment(1);
 }
 
-/// Counts a question for a service: `consul.catalog.service.query` and its kin. `table` is `catalog` or `health`; `name`
-/// is what was asked for, `service` what the catalog has of it.
+/// Counts a service lookup in `consul.catalog.service.query` and related metrics. `table` is
+/// `catalog` or `health`, `name` is the requested name, and `service` is its catalog entry, if any.
 pub(crate) fn count_lookup(
     table: &str,
     name: &str,
@@ -78,10 +78,10 @@ pub(crate) fn count_lookup(
         metrics::counter!(format!("consul.{table}.service.{suffix}"), labels).increment(1);
     };
     count("query", vec![label.clone()]);
-    // Consul sorts the tags, and its formats show the last of them.
+    // Consul sorts the tags, and its output formats show only the last one.
     if let Some(tag) = counter.params.all("tag").max() {
         count("query-tag", vec![label.clone()]);
-        // Names and tags are few each, and their pairs would be many.
+        // Bound the (service, tag) pairs too: even a few names and tags make many combinations.
         let is_tracked = bounded_label(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
         let tag = if is_tracked { tag } else { OVERFLOW_LABEL };
         count("query-tags", vec![label.clone(), Label::new("tag", redact(tag).into_owned())]);
@@ -91,15 +91,15 @@ pub(crate) fn count_lookup(
     }
 }
 
-/// A request of the catalog that is under way, as Consul counts those beside their times.
+/// Counts a catalog request and its outcome, which Consul does in addition to timing it.
 pub(crate) struct CatalogRequestCounter {
-    /// What Consul calls it.
+    /// Consul's name for the operation.
     operation: &'static str,
     node: String,
 }
 
 impl CatalogRequestCounter {
-    /// Counts a request that begins, if its path is one of the catalog's.
+    /// Counts the start of a request. Returns `None` unless `path` is a catalog route.
     pub(crate) fn start(node: &NodeName, path: &str) -> Option<Self> {
         let operation = match path {
             "/v1/catalog/register" => "catalog_register",
@@ -117,7 +117,7 @@ impl CatalogRequestCounter {
         Some(counter)
     }
 
-    /// Counts what came of it.
+    /// Counts the request as a success or an error.
     pub(crate) fn finish(self, status: StatusCode) {
         self.increment(if status.is_success() { "api.success" } else { "rpc.error" });
     }
@@ -128,7 +128,8 @@ impl CatalogRequestCounter {
     }
 }
 
-/// A text that a client chose, as part of a metric: itself, as long as there are few of them.
+/// Returns a client-supplied string for use in a metric, or `OVERFLOW_LABEL` if it is too long or
+/// too many distinct values have been seen.
 fn bounded_label(text: &str) -> String {
     static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if NAME_BYTES_MAX < text.len() {
@@ -144,7 +145,8 @@ fn bounded_label(text: &str) -> String {
     redact(text).into_owned()
 }
 
-/// A route's name: Consul writes an underscore for what a path holds behind its last slash.
+/// Builds a route's metric name. As in Consul, `_` replaces the variable part after a trailing
+/// slash.
 fn request_metric_name(method: &Method, path: &str) -> String {
     let parts = path.split('/').skip(1).map(|part| if part.is_empty() { "_" } else { part });
     let parts: Vec<&str> = parts.collect();
@@ -155,9 +157,8 @@ fn to_millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
 }
 
-/// Methods whose times are counted.
 const TIMED_METHODS: [Method; 6] =
     [Method::GET, Method::PUT, Method::DELETE, Method::POST, Method::HEAD, Method::OPTIONS];
 
-/// What stands for texts beyond [`METRIC_LABEL_VALUES_MAX`].
+/// Replaces label values once [`METRIC_LABEL_VALUES_MAX`] distinct ones have been seen.
 const OVERFLOW_LABEL: &str = "others";

@@ -1,4 +1,4 @@
-//! `/v1/catalog/*`: nodes and services as they were registered.
+//! Handles `/v1/catalog/*`, which registers, deregisters and lists nodes and services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,13 +42,13 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/catalog/node-services/", get(list_node_services))
 }
 
-/// Puts a node, a service and checks in place.
+/// Registers a node, and optionally a service and checks.
 async fn catalog_register(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json(body).await?;
     propose_or_forward(&api, &call, registration::parse_registration(&body)?, body).await
 }
 
-/// Takes a node, a service or a check away.
+/// Deregisters a node, a service or a check.
 async fn catalog_deregister(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json(body).await?;
     propose_or_forward(&api, &call, registration::parse_deregistration(&body)?, body).await
@@ -60,7 +60,7 @@ async fn propose_or_forward(
     routed: DatacenterCommand,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    // What the query string says of it, Consul leaves alone here.
+    // Like Consul, use the datacenter from the body and ignore the one in the query string.
     if check_datacenter(&routed.datacenter, &api.options).is_err() {
         return forward_to_datacenter(api, call, &routed.datacenter, Method::PUT, body).await;
     }
@@ -68,7 +68,7 @@ async fn propose_or_forward(
     json(call.pretty, &api.propose(call, routed.command).await?)
 }
 
-/// The datacenters: this one, then the nearest.
+/// Lists the datacenters: the local one first, then the others from nearest to farthest.
 async fn list_datacenters(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let areas = api.datacenters();
     json(call.pretty, &areas.iter().map(|area| area.datacenter.folded()).collect::<Vec<_>>())
@@ -96,13 +96,14 @@ async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     .await
 }
 
-/// All service names with the tags that any of their instances carries. A filter is about the instances.
+/// Lists all service names, each with the union of its instances' tags. `?filter` is evaluated
+/// against the instances.
 async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
-    // A filter may be about the nodes too.
+    // A filter can match on node fields, so a filtered query must also watch the nodes.
     let is_filtered = selection.is_active() || filter.is_active();
     let mut topics = vec![Topic::Services];
     topics.extend(is_filtered.then_some(Topic::Nodes));
@@ -112,7 +113,7 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             let tables = view.tables();
             if is_filtered { tables.services.max(tables.nodes) } else { tables.services }
         },
-        // Names and tags are a small part of services.
+        // The response has only names and tags, so most service changes do not affect it.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -130,7 +131,7 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     .await
 }
 
-/// The instances of a service, whatever their health.
+/// Lists the instances of a service, regardless of their health.
 async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
@@ -142,7 +143,7 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_index(&target.folded),
-        // Checks change a service, and are not shown.
+        // Check updates advance the service's index, but checks are not in the response.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -157,17 +158,17 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
     .await
 }
 
-/// The mesh's instances of a service: none.
+/// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// The services behind a gateway of the mesh: none.
+/// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// The empty list that stands where the mesh's instances of a service would.
+/// Validates a request for a service's mesh instances and responds with an empty list.
 pub(crate) async fn empty_mesh_response(
     api: &Api,
     call: &ApiCall,
@@ -184,7 +185,7 @@ pub(crate) async fn empty_mesh_response(
     respond_json(api, call, options, read_topics, |_| call.serialize_body::<[u8; 0]>(&[])).await
 }
 
-/// A node and its services by id; `null` for an unknown one.
+/// Returns a node and its services keyed by ID, or `null` if the node is unknown.
 async fn get_node(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let datacenter = api.options.datacenter.folded();
     respond_with_node(&api, &call, |node| {
@@ -194,7 +195,7 @@ async fn get_node(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     .await
 }
 
-/// A node and its services in a list.
+/// Returns a node and a list of its services.
 async fn list_node_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let datacenter = api.options.datacenter.folded();
     respond_with_node(&api, &call, |node| {
@@ -203,7 +204,7 @@ async fn list_node_services(api: Api, call: ApiCall) -> Result<Response, ApiErro
     .await
 }
 
-/// Answers with a node and those of its services that stay.
+/// Responds with a node and those of its services that pass the ACL check and `?filter`.
 async fn respond_with_node(
     api: &Api,
     call: &ApiCall,
@@ -215,7 +216,7 @@ async fn respond_with_node(
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.node_revision(&target.folded),
-        // Checks change a node, and are not shown.
+        // Check updates advance the node's index, but checks are not in the response.
         scope: TopicScope::Partial,
     };
     respond_json(api, call, options, read_topics, |view| {
@@ -231,7 +232,8 @@ async fn respond_with_node(
     .await
 }
 
-/// The name of a node that may be called by its UUID: an answer is looked up and waited for by name.
+/// Resolves a node UUID to the node's name, because lookups and blocking queries use names. Any
+/// other string is returned unchanged.
 fn resolve_node_name(api: &Api, text: String) -> String {
     let view = api.services.reader.load();
     let target = view.node_by_id(&text).map(|entry| entry.node.name.as_str().to_owned());

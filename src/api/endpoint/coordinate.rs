@@ -1,4 +1,5 @@
-//! `/v1/coordinate/*`: where nodes are in the network, as they measured it.
+//! Handles `/v1/coordinate/*`, which reads and updates the network coordinates that nodes have
+//! measured.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Method, StatusCode};
@@ -28,13 +29,14 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/coordinate/update", put(update_coordinate))
 }
 
-/// Where the servers of all datacenters are. One that has measured nothing yet is at the origin.
+/// Lists the WAN coordinates of the servers in all datacenters. A server without measurements is
+/// placed at the origin.
 async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (areas, origin) = (api.datacenters(), Coordinate::origin());
     let items = areas.iter().map(|area| {
         let datacenter = area.datacenter.folded();
         let servers = area.servers.iter().map(|(name, coordinate)| {
-            // Its pool calls it `NODE.DATACENTER`.
+            // Member names in the WAN pool have the form `NODE.DATACENTER`.
             let node =
                 name.as_str().strip_suffix(datacenter).and_then(|name| name.strip_suffix('.'));
             let node = node.unwrap_or(name.as_str());
@@ -45,7 +47,6 @@ async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     json(call.pretty, &items.collect::<Vec<_>>())
 }
 
-/// Where all nodes are.
 async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::Coordinates];
@@ -59,7 +60,6 @@ async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiE
     json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
 }
 
-/// Where one node is.
 async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     let options = call.read_options(&api.options)?;
@@ -81,7 +81,6 @@ async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
 }
 
-/// Says where a node is.
 async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
@@ -95,7 +94,7 @@ async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Respon
     Ok(empty())
 }
 
-/// A node's coordinates in the segment that `?segment` names, or in all of them.
+/// Returns a node's coordinates in the segment given by `?segment`, or in all segments.
 fn segment_coordinates<'a>(
     call: &'a ApiCall,
     node: &'a str,

@@ -1,4 +1,5 @@
-//! `/v1/dns/explain`: why DNS answers a question as it does. Consul has no such endpoint.
+//! Handles `/v1/dns/explain`, which explains how a DNS query is answered. Consul has no such
+//! endpoint.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,9 +24,12 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/dns/drain", get(drain::get_drain_report))
 }
 
-/// The five stations of a query for `?name=` and `?type=`, A unless stated. `?transport=` is udp or tcp, `?size=`
-/// the UDP size that the client offers, 0 for none and no EDNS, `?dnssec` that it
-/// wants DNSSEC records, and `?client=` the address that it asks from.
+/// Traces a DNS query through the five stages of answering it. The parameters describe the query:
+/// - `name` and `type` (default A): the question
+/// - `transport`: `udp` or `tcp`
+/// - `size`: the advertised UDP payload size, or 0 for no EDNS
+/// - `dnssec`: whether DNSSEC records are requested
+/// - `client`: the source address
 async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
@@ -44,7 +48,8 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
     }
 }
 
-/// Says of each critical instance how often its check has failed, if this is not the first time.
+/// Appends to each critical instance's reason how often its check failed in the last 24 hours, if
+/// more than once.
 async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
     let critical: Vec<_> = instances.filter(|it| it.verdict == InstanceVerdict::Critical).collect();
@@ -94,7 +99,8 @@ fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
         name: name.to_owned(),
         qtype: params.non_empty("type").unwrap_or("A").to_owned(),
         transport,
-        // RFC 6891 §6.2.3 has no such size: it stands for a query without EDNS.
+        // 0 is not a payload size in RFC 6891 §6.2.3, so it is used here to mean a query without
+        // EDNS.
         udp_size: Some(udp_size).filter(|size| 0 < *size),
         dnssec_ok: call.bool_param("dnssec")?,
         client,

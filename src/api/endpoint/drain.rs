@@ -1,5 +1,7 @@
-//! `/v1/dns/drain`: what it takes until DNS has forgotten an instance of this agent, or all of them. Consul has no such
-//! endpoint.
+//! Handles `/v1/dns/drain`, which reports what is needed to drain one or all of this agent's
+//! instances from DNS.
+//!
+//! Consul has no such endpoint.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ use crate::request::call::ApiCall;
 use crate::request::guard::{PermissionExt as _, deny_unless};
 use crate::response::json;
 
-/// The report for `?service=ID`, or for the whole node.
+/// Returns the drain report for `?service=ID`, or for the whole node.
 pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
@@ -36,7 +38,8 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
             report.ok_or_else(|| ApiError::Refused("The server's answer broke off".to_owned()))?
         }
     };
-    // Each agent has TTLs of its own, and resolvers may ask the servers as well as this one.
+    // TTLs are configured per agent, and resolvers may query this agent or the servers, so report
+    // the longest.
     let ttls = report.services.iter().map(|name| settings.service_ttl.lookup(name).0);
     report.ttl = ttls.fold(report.ttl, u32::max);
     json(call.pretty, &report)
@@ -52,12 +55,13 @@ async fn build_drain_report(
     let id = id.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();
-    // The same rights as for the maintenance itself.
+    // Require the same permissions as for enabling maintenance mode.
     match &id {
         None => call.acl.can_write_node(node).or_deny("node:write", node.as_str())?,
         Some(id) => deny_unless(match view.instance(node, id) {
             Some(instance) => call.acl.can_write_service(&instance.service.name),
-            // Only a caller that could find out by registering the id learns that it is unused.
+            // Reveal that the ID is unused only to callers that could find out anyway by
+            // registering it.
             None => call.acl.has_any_service_write(),
         })?,
     }
@@ -84,7 +88,7 @@ async fn build_drain_report(
     Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), ..report })
 }
 
-/// The longest TTL of the prepared queries that may find one of the services.
+/// Returns the longest TTL among the prepared queries that may return one of the drained services.
 fn prepared_query_ttl_max(view: &View, report: &DrainReport) -> u32 {
     let queries = view.prepared_queries().filter(|query| {
         let name = query.service.service.to_lowercase();

@@ -1,4 +1,4 @@
-//! `/v1/event/*`: user events, fired here, and those that this agent got.
+//! Handles `/v1/event/*`, which fires user events and lists those that this agent has received.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ async fn fire_event(api: Api, call: ApiCall, body: Body) -> Result<Response, Api
     answer
 }
 
-/// The events that this agent got, the last of all or of a name.
+/// Lists the recent events that this agent has received, optionally filtered by `?name`.
 async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let name = call.params.non_empty("name");
@@ -56,12 +56,12 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         events
     };
     let index = |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.index());
-    // Subscribed before the first look, so that no event falls between the two.
+    // Subscribe before the first read, so that no event is missed in between.
     let mut count = agent.watch_event_count();
     let mut events = find();
     if let Some(block) = options.blocking {
         let changed = async {
-            // The index does not grow: any other one is news.
+            // Event indexes are not monotonic, so any different index means a new event.
             while index(&events) == block.index.0 && count.changed().await.is_ok() {
                 events = find();
             }

@@ -1,4 +1,4 @@
-//! `/v1/health/*`: checks, and instances with what decides about them.
+//! Handles `/v1/health/*`, which lists checks, and service instances together with their checks.
 
 use axum::response::Response;
 use lictor_state::catalog::View;
@@ -29,7 +29,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/health/ingress/", get(list_ingress_health))
 }
 
-/// The checks of a node, those of its services included.
+/// Lists a node's checks, including those of its services.
 async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let target = node_from_path(&call, |name| name)?;
@@ -37,7 +37,7 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.node_checks_index(&target.folded),
-        // Services change a node, and are not shown.
+        // Service updates advance the node's index, but services are not in the response.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -49,7 +49,7 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
     .await
 }
 
-/// The checks of a service's instances, without those of their nodes.
+/// Lists the checks of a service's instances, excluding node checks.
 async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
@@ -58,7 +58,7 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_index(&target.folded),
-        // Nodes and their checks change a service, and are not shown.
+        // Nodes and node checks advance the service's index, but are not in the response.
         scope: TopicScope::Partial,
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -75,7 +75,7 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
     .await
 }
 
-/// The instances of a service with their node and checks.
+/// Lists a service's instances, each with its node and checks.
 async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = InstanceSelection::with_health(&call)?;
@@ -100,7 +100,7 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
     .await
 }
 
-/// All checks that say a word.
+/// Lists all checks that have the status given in the path.
 async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let state = call.required_path_suffix("Missing check state")?;
@@ -126,15 +126,15 @@ async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiEr
     .await
 }
 
-/// The mesh's instances of a service: none.
+/// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
 }
 
-/// The instances behind an ingress gateway: none.
+/// Returns an empty list, because lictor has no ingress gateways.
 async fn list_ingress_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
 }
 
-/// The state that every check has.
+/// The wildcard that matches checks of every status.
 const ANY_STATE: &str = "any";

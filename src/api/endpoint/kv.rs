@@ -1,4 +1,4 @@
-//! `/v1/kv/*`: the key/value store and its locks.
+//! Handles `/v1/kv/*`, the key/value store and its locks.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub(crate) fn routes() -> Routes {
     Routes::default().route("/v1/kv/", router::get(get_kv).put(put_kv).delete(delete_kv))
 }
 
-/// One entry, the entries below a prefix (`recurse`), or their keys (`keys`).
+/// Returns one entry, all entries under a prefix (`?recurse`), or only their keys (`?keys`).
 async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix_bytes()?;
     if call.params.has("keys") {
@@ -88,27 +88,28 @@ async fn list_keys(
     prefix: &[u8],
 ) -> Result<Response, ApiError> {
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
-    // Old clients misspell the parameter, and Consul lets them.
+    // Old clients misspell this parameter, and Consul accepts the misspelling.
     let separator =
         call.params.non_empty("separator").or_else(|| call.params.non_empty("seperator"));
     let read_topics = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
         revision_of: |view: &View| view.prefix_revision(prefix),
-        // New values under the same keys change nothing here.
+        // Only keys are listed, so a changed value does not affect the response.
         scope: TopicScope::Partial,
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_keys(view, call, prefix, separator));
     let (view, index) = read_scoped_view(api, options, read_topics, build_body).await?;
     let keys = collect_keys(&view, call, prefix, separator);
-    // The whole store may be empty; a prefix that nothing has is not found.
+    // A prefix without matches is a 404, but listing an empty store is not.
     if keys.is_empty() && !prefix.is_empty() {
         return Ok(not_found(index.headers(call)));
     }
     json_with_headers(call.pretty, StatusCode::OK, index.headers(call), &keys)
 }
 
-/// The keys with a prefix that the caller may see, each up to the first separator behind it.
+/// Returns the keys under `prefix` that the caller may read, each truncated after the first
+/// separator following the prefix.
 fn collect_keys<'v>(
     view: &'v View,
     call: &ApiCall,
@@ -118,7 +119,7 @@ fn collect_keys<'v>(
     let mut keys: Vec<LossyKey<'_>> = Vec::new();
     for entry in view.pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key)) {
         let key = LossyKey(truncate_at_separator(entry.key.as_bytes(), prefix.len(), separator));
-        // Keys come in order, so those that are cut to the same text are neighbours.
+        // Keys are sorted, so duplicates caused by truncation are adjacent.
         if keys.last() != Some(&key) {
             keys.push(key);
         }
@@ -126,7 +127,7 @@ fn collect_keys<'v>(
     keys
 }
 
-/// A key up to the first separator behind the prefix, itself included.
+/// Truncates a key just after the first separator that follows the prefix.
 fn truncate_at_separator<'a>(
     key: &'a [u8],
     prefix_bytes: usize,
@@ -140,7 +141,7 @@ fn truncate_at_separator<'a>(
     key.get(..prefix_bytes + at + separator.len()).unwrap_or(key)
 }
 
-/// Puts a value under a key.
+/// Sets a key's value, optionally with a CAS check or while acquiring or releasing a lock.
 async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let key = parse_key(&call.path_suffix_bytes()?)?;
     call.acl.can_write_key(&key).or_deny("key:write", &key)?;
@@ -155,7 +156,8 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
         match parse_lock_session(text) {
             Ok(session) => Command::KvRelease(KvLock { key, value, flags, session }),
             Err(error) if text.is_empty() => return Err(error),
-            // What can be no session holds no lock: Consul says so, and lock libraries take it for an answer.
+            // A malformed session ID cannot hold the lock. Return `false` like Consul, which lock
+            // libraries treat as a normal result.
             Err(_) => return json(call.pretty, &false),
         }
     } else {
@@ -164,7 +166,7 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
     propose_and_respond(&api, &call, command).await
 }
 
-/// Takes a key away, or all below a prefix (`recurse`).
+/// Deletes a key, or all keys under a prefix (`?recurse`).
 async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     reject_conflicting_params(&call, &["recurse", "cas"])?;
@@ -196,7 +198,6 @@ fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
     KvKey::new(path).map_err(|error| ApiError::Invalid(format!("Invalid key name: {error}")))
 }
 
-/// A number that a parameter states.
 fn numeric_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
     call.params.first(name).map(parse_number).transpose()
 }
@@ -211,7 +212,7 @@ fn reject_conflicting_params(call: &ApiCall, names: &[&str]) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Headers that keep a browser from running a value as a page.
+/// Returns headers that prevent a browser from interpreting a raw value as a web page.
 fn raw_value_headers() -> [(HeaderName, HeaderValue); 3] {
     [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain")),
@@ -220,8 +221,9 @@ fn raw_value_headers() -> [(HeaderName, HeaderValue); 3] {
     ]
 }
 
-/// A tree of fewer bytes of keys and values is answered in one piece.
+/// A recursive read is streamed instead of buffered if its keys and values total at least this many
+/// bytes.
 const BUFFERED_TREE_BYTES_MAX: usize = 256 * 1024;
 
-/// And so is one of fewer entries.
+/// A recursive read is streamed instead of buffered if it has at least this many entries.
 const BUFFERED_TREE_ENTRIES_MAX: usize = 1024;

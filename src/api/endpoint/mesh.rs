@@ -1,9 +1,12 @@
-//! `/v1/connect/*`, `/v1/agent/connect/*`, `/v1/config*`, `/v1/discovery-chain/*`, federation: the service mesh,
-//! which is not here.
+//! Provides stubs for the service mesh endpoints, since lictor has no service mesh.
 //!
-//! A list is empty, so that programs which only look around go on; one thing by its name is not found; all else
-//! is answered as by a Consul without Connect. Nothing is taken that would not be kept. What Consul 1.8.7 has no
-//! path for (peering, namespaces, partitions, exported services) has none here either.
+//! The stubs cover `/v1/connect/*`, `/v1/agent/connect/*`, `/v1/config*`, `/v1/discovery-chain/*`
+//! and federation states. Lists are empty, so that tools that only browse keep working, and lookups
+//! by name return 404. All other requests get the response of a Consul with Connect disabled.
+//! Writes are rejected rather than silently discarded.
+//!
+//! Features that have no endpoints in Consul 1.8.7 (peering, namespaces, partitions, exported
+//! services) have none here either.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,7 @@ use crate::request::call::ApiCall;
 use crate::response::{json, json_with_headers};
 use crate::router::{Routes, get, post, put};
 
-/// The routes, with the methods that they have in Consul.
+/// Returns the mesh routes, with the same HTTP methods as in Consul.
 pub(crate) fn routes() -> Routes {
     let intention = get(intention_not_found).put(connect_disabled).delete(intention_not_found);
     Routes::default()
@@ -40,22 +43,22 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/internal/federation-states/mesh-gateways", get(list_mesh_gateways))
 }
 
-/// What needs a mesh.
+/// Rejects a request that needs the service mesh.
 async fn connect_disabled(_: Api, _: ApiCall) -> Result<Response, ApiError> {
     Err(ApiError::Refused("Connect must be enabled in order to use this endpoint".to_owned()))
 }
 
-/// A list of what is never kept. Who waits for a change waits to the end.
+/// Responds with a list that is always empty. A blocking query waits until its timeout.
 async fn empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_with_constant::<[u8; 0]>(&api, &call, &[]).await
 }
 
-/// The gateways by datacenter.
+/// Responds with an empty map from datacenters to gateways.
 async fn list_mesh_gateways(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_with_constant(&api, &call, &EmptyObject::default()).await
 }
 
-/// The intentions that match each of the names: none.
+/// Responds with `null` (no matching intentions) for each requested name.
 async fn match_intentions(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     let names: BTreeMap<&str, Option<()>> =
         call.params.all("name").map(|name| (name, None)).collect();
@@ -66,7 +69,7 @@ async fn intention_not_found(_: Api, _: ApiCall) -> Result<Response, ApiError> {
     Err(ApiError::NotFound("Intention not found".to_owned()))
 }
 
-/// The configuration entries of a kind, or one of them.
+/// Responds with an empty list for a kind of configuration entry, and with 404 for a single entry.
 async fn get_config_entries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     match path.split_once('/') {
@@ -78,7 +81,7 @@ async fn get_config_entries(api: Api, call: ApiCall) -> Result<Response, ApiErro
     }
 }
 
-/// One configuration entry is gone, as it always was.
+/// Always succeeds, because no configuration entries exist.
 async fn delete_config_entry(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &EmptyObject::default())
 }

@@ -1,4 +1,4 @@
-//! MetricsSnapshot → Consul's JSON, or the text that Prometheus reads (exposition format 0.0.4).
+//! Renders a `MetricsSnapshot` as Consul's JSON or in the Prometheus text exposition format 0.0.4.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,22 +37,19 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &MetricsSnapshotJson::new(&program.metrics(MetricsWindow::Interval)))
 }
 
-/// `/v1/agent/metrics`.
+/// The JSON response of `/v1/agent/metrics`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct MetricsSnapshotJson<'a> {
-    /// When the interval began.
+    /// Start of the interval.
     timestamp: &'a str,
-    /// Numbers that go up and down.
     gauges: Vec<GaugeJson<'a>>,
-    /// A form of Consul's that nothing fills.
+    /// Part of Consul's format; always empty.
     points: [u8; 0],
-    /// Numbers that only grow.
     counters: Vec<SampleJson<'a>>,
     samples: Vec<SampleJson<'a>>,
 }
 
-/// A number that goes up and down.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct GaugeJson<'a> {
@@ -61,13 +58,13 @@ struct GaugeJson<'a> {
     labels: BTreeMap<&'a str, &'a str>,
 }
 
-/// A counter or a distribution.
+/// A counter or a distribution of samples.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SampleJson<'a> {
     name: &'a str,
     count: GoNumber,
-    /// Their sum by second.
+    /// `sum` per second.
     rate: GoNumber,
     sum: GoNumber,
     min: GoNumber,
@@ -132,7 +129,8 @@ fn label_map(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
     labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-/// Renders a snapshot for Prometheus, each family once, ordered by name.
+/// Renders a snapshot in the Prometheus text format. Each metric family appears once, ordered by
+/// name.
 pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
     let mut families: BTreeMap<String, (&'static str, String)> = BTreeMap::new();
     let simple = [("counter", &snapshot.counters), ("gauge", &snapshot.gauges)];
@@ -169,7 +167,6 @@ pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
     text
 }
 
-/// One line of the exposition format.
 fn format_prometheus_line(
     name: &str,
     suffix: &str,
@@ -188,7 +185,8 @@ fn format_prometheus_line(
     format!("{name}{suffix}{braces} {value}\n")
 }
 
-/// A name of letters, digits, underscores and colons that begins with no digit.
+/// Replaces characters that are illegal in a Prometheus name with `_`, and prepends `_` to a
+/// leading digit.
 fn sanitize_metric_name(name: &str) -> String {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
     let sanitized: String = name.chars().map(|c| if is_legal(c) { c } else { '_' }).collect();
@@ -199,7 +197,8 @@ fn sanitize_metric_name(name: &str) -> String {
     }
 }
 
-/// The exposition format has no escapes for other control characters, so they become part of the value as `\u001b`.
+/// Escapes a label value. The format has no escapes for control characters other than newline, so
+/// they become literal text such as `\u001b`.
 fn escape_label_value(value: &str) -> String {
     escape_for_terminal(value.as_bytes(), &['\n'])
         .replace('\\', "\\\\")
@@ -207,9 +206,10 @@ fn escape_label_value(value: &str) -> String {
         .replace('\n', "\\n")
 }
 
-/// The length of an interval, in seconds (go-metrics' default, which Consul's rates are made of).
+/// Length of a metrics interval in seconds. This is the go-metrics default, from which Consul
+/// computes its rates.
 const INTERVAL_S: f64 = 10.0;
 
-/// What Consul says where its users did not switch it on.
+/// Consul's error message for when Prometheus output is not enabled.
 const PROMETHEUS_DISABLED: &str =
     "Prometheus is not enabled since its retention time is not positive";

@@ -1,4 +1,5 @@
-//! Who answers where: a file for each family of paths. Its function `routes` lists them.
+//! Implements the HTTP endpoints, with one module per path prefix. Each module lists its paths in
+//! its `routes` function.
 
 pub(crate) mod status;
 

@@ -1,4 +1,4 @@
-//! `/v1/session/*`: what clients hold locks by.
+//! Handles `/v1/session/*`, which manages the sessions that clients use to hold locks.
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -43,7 +43,8 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
     json(call.pretty, &SessionCreatedJson { id: id.to_string() })
 }
 
-/// Ends a session. One that is not there has ended already.
+/// Destroys a session. An unknown session counts as already destroyed, but is an error for a
+/// restricted token, whose ACL check needs the session's node.
 async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = session_id_from_path(&call)?.1;
     call.check_datacenter(&api.options)?;
@@ -61,7 +62,7 @@ async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> 
     json(call.pretty, &true)
 }
 
-/// Gives a session its whole TTL again.
+/// Resets a session's TTL.
 async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (text, id) = session_id_from_path(&call)?;
     call.check_datacenter(&api.options)?;
@@ -78,7 +79,7 @@ async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &[SessionJson::new(session)])
 }
 
-/// One session, in a list; an empty one for an unknown session.
+/// Returns a list that contains the session, or an empty list if it is unknown.
 async fn get_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (_, id) = session_id_from_path(&call)?;
     let options = call.read_options(&api.options)?;
@@ -88,12 +89,11 @@ async fn get_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     sessions_response(&call, index, view.session(id))
 }
 
-/// The sessions of a node.
 async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.required_path_suffix("Missing node name")?;
     let options = call.read_options(&api.options)?;
     let Ok(node) = NodeName::new(&text) else {
-        // A text that is no legal name is no node's.
+        // An invalid node name cannot have any sessions.
         return empty_sessions_response(&api, &call, options).await;
     };
     let topics = vec![Topic::NodeSessions(node.clone())];
@@ -109,10 +109,10 @@ async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     sessions_response(&call, index, view.sessions())
 }
 
-/// The id that a lock names, for `acquire` and `release`.
-///
+/// Parses the session ID of a lock's `acquire` or `release` operation.
 /// # Errors
-/// [`ApiError::Refused`], in the words that lock libraries search for.
+/// Returns [`ApiError::Refused`] if the ID is missing or malformed, with the messages that lock
+/// libraries match on.
 pub(crate) fn parse_lock_session(text: &str) -> Result<SessionId, ApiError> {
     if text.is_empty() {
         return Err(ApiError::Refused("missing session".to_owned()));
@@ -120,15 +120,15 @@ pub(crate) fn parse_lock_session(text: &str) -> Result<SessionId, ApiError> {
     parse_session_id(text)
 }
 
-/// The id of a session that is there or could be.
-///
+/// Parses a session ID. The session does not have to exist.
 /// # Errors
-/// As [`parse_lock_session`].
+/// Returns [`ApiError::Refused`] if the ID is malformed, like [`parse_lock_session`].
 pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, ApiError> {
     parse_optional_id(text)?.ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
 }
 
-/// What the path names, and the id that it is; nothing where no session can have it.
+/// Returns the session ID in the path, both raw and parsed. The parsed ID is `None` if no session
+/// can have that ID.
 fn session_id_from_path(call: &ApiCall) -> Result<(String, Option<SessionId>), ApiError> {
     let text = call.required_path_suffix("Missing session")?;
     let id = parse_optional_id(&text)?;
@@ -145,7 +145,7 @@ fn parse_optional_id(text: &str) -> Result<Option<SessionId>, ApiError> {
     }
 }
 
-/// The sessions of what cannot have any.
+/// Responds with an empty session list, for an ID or node name that cannot exist.
 async fn empty_sessions_response(
     api: &Api,
     call: &ApiCall,

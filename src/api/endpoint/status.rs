@@ -1,4 +1,4 @@
-//! `/v1/status/*`: who leads, and who votes.
+//! Handles `/v1/status/*`, which reports the Raft leader and peers.
 
 use axum::response::Response;
 
@@ -14,14 +14,14 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/status/peers", get(list_peers))
 }
 
-/// The leader's RPC address; empty without a leader.
+/// Returns the leader's RPC address, or an empty string if there is no leader.
 async fn get_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.read_options(&api.options)?;
     let leader = api.services.proposer.cluster_status().leader_address();
     json(call.pretty, &leader.map(|address| address.to_string()).unwrap_or_default())
 }
 
-/// The RPC addresses of all peers.
+/// Returns the RPC addresses of all Raft peers.
 async fn list_peers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.read_options(&api.options)?;
     let peers = api.services.proposer.cluster_status().peers;

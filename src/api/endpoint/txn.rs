@@ -1,4 +1,5 @@
-//! `/v1/txn`: operations on keys, nodes, services, checks and sessions that are done together or not at all.
+//! Handles `/v1/txn`, which applies operations on keys, nodes, services, checks and sessions
+//! atomically.
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -24,7 +25,6 @@ pub(crate) fn routes() -> Routes {
     Routes::default().route("/v1/txn", put(execute_txn))
 }
 
-/// Does the operations of a body.
 async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let body = read_transaction(body, api.options.txn_bytes_max).await?;
@@ -49,7 +49,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     if must_fail {
-        // This one cannot fail, and what comes to nothing must not cost a look at the whole store.
+        // Skip `KvDeleteTree` operations: they cannot fail, and a transaction that is bound to
+        // abort must not scan the whole store.
         let indexed = op_indexes.into_iter().zip(operations);
         (op_indexes, operations) =
             indexed.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
@@ -71,8 +72,10 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
 }
 
-/// Operations that change nothing, or come to nothing since one of them is impossible, are tried on what is published, as
-/// any read is; they never wait.
+/// Evaluates a transaction against the published view, like any other read, and never blocks.
+///
+/// Used for read-only transactions and for those that are bound to abort because they contain an
+/// impossible operation.
 async fn evaluate_read_only(
     api: &Api,
     call: &ApiCall,
@@ -85,7 +88,7 @@ async fn evaluate_read_only(
     let (view, index) = read_view(api, options, Vec::new(), View::revision).await?;
     let result = view.dry_run_transaction(operations);
     record_elapsed("consul.txn.read", started);
-    // One that was to change something has none.
+    // Only a read-only transaction reports query metadata.
     let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
     match &result {
         Ok(found) => txn_response(api, call, Ok(found), index),
@@ -93,7 +96,7 @@ async fn evaluate_read_only(
     }
 }
 
-/// What became of it; of operations that only looked, under an index.
+/// Builds the response to a transaction. `index` is set only for read-only transactions.
 fn txn_response(
     api: &Api,
     call: &ApiCall,
@@ -120,7 +123,7 @@ fn txn_response(
     json_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
 }
 
-/// Whether the caller may see it.
+/// Returns whether the caller's token may read an operation's result.
 fn is_result_visible(call: &ApiCall, found: &TxnOutcome) -> bool {
     match found {
         TxnOutcome::Key(pair) => call.can_see_key(&pair.key),
@@ -132,7 +135,7 @@ fn is_result_visible(call: &ApiCall, found: &TxnOutcome) -> bool {
     }
 }
 
-/// Failures with their places in the list that the client sent.
+/// Converts failures to JSON, with each operation's index in the client's original list.
 fn failures_to_json(op_indexes: &[usize], failures: &[TxnFailure]) -> Vec<TxnErrorJson> {
     failures.iter().filter_map(|f| failure_to_json(op_indexes, f.index, &f.conflict)).collect()
 }

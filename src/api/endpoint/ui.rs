@@ -1,4 +1,5 @@
-//! `/v1/internal/ui/*`: what a web interface shows on its first pages, each in one answer.
+//! Handles `/v1/internal/ui/*`, which returns the data for each of a web UI's main pages in a
+//! single response.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -32,7 +33,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/internal/ui/gateway-services-nodes/", get(list_gateway_services))
 }
 
-/// How much there is, and what needs attention most. Consul has no such endpoint.
+/// Returns catalog totals and the most urgent problems. Consul has no such endpoint.
 async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let mut overview = OverviewJson::default();
@@ -49,7 +50,7 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     .await
 }
 
-/// All nodes, each with the numbers of its services and checks. Consul has no such endpoint.
+/// Lists all nodes with their service and check counts. Consul has no such endpoint.
 async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
@@ -63,7 +64,7 @@ async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiErr
     .await
 }
 
-/// All nodes, with their services and checks.
+/// Lists all nodes with their services and checks.
 async fn list_node_dumps(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::NODE_DUMP)?;
     let scope = if filter.is_active() { TopicScope::Summary } else { TopicScope::Full };
@@ -76,7 +77,7 @@ async fn list_node_dumps(api: Api, call: ApiCall) -> Result<Response, ApiError> 
     .await
 }
 
-/// One node, with its services and checks.
+/// Returns one node with its services and checks.
 async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = node_from_path(&call, |name| name)?;
     let options = call.read_options(&api.options)?;
@@ -85,7 +86,7 @@ async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         read_view(&api, options, topics, |view| view.node_revision(&target.folded)).await?;
     match target.find_node(&view, &call) {
         Some(entry) => {
-            // What was left out is known only now.
+            // Build the dump before the headers, which report whether ACLs filtered anything out.
             let dump = build_node_dump(&call, entry);
             json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &dump)
         }
@@ -93,11 +94,12 @@ async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     }
 }
 
-/// All services, each with what its instances and their checks add up to.
+/// Lists all services, each with a summary of its instances and their checks.
 async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
-    // What a check says in detail is not shown.
+    // Check output is not in the response, so a change in output alone does not wake a blocking
+    // query.
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let mut summaries = Vec::new();
         for entry in view.services().filter(|entry| call.can_see_service(&entry.name)) {
@@ -116,20 +118,21 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
     .await
 }
 
-/// What a service is connected with: nothing, without a mesh.
+/// Returns an empty topology, because lictor has no service mesh.
 async fn get_service_topology(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     let name = call.required_path_suffix("Missing service name")?;
     deny_unless(ServiceName::new(&name).is_ok_and(|name| call.acl.can_read_service(&name)))?;
     json_list(&call, &TopologyJson::default())
 }
 
-/// The services behind a gateway of the mesh: none.
+/// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.required_path_suffix("Missing gateway name")?;
     empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// Answers with JSON that is made of nodes, services and checks. Consul does not say here how fresh it is.
+/// Performs a read that depends on nodes, services and checks, and responds with the JSON from
+/// `build_body`. Consul does not report freshness for these endpoints.
 async fn respond_from_catalog(
     api: &Api,
     call: &ApiCall,
@@ -148,7 +151,7 @@ async fn respond_from_catalog(
     Ok(json_bytes(index.headers(call), body))
 }
 
-/// What the caller may see of a node.
+/// Builds a node's dump from the services and checks that the caller may read.
 fn build_node_dump<'a>(call: &ApiCall, entry: &'a NodeEntry) -> NodeDumpJson<'a> {
     let services = entry.services.values().filter(|service| call.can_see_service(&service.name));
     let checks = entry.checks.values().filter(|check| call.can_see_check(check));

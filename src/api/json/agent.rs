@@ -1,4 +1,5 @@
-//! What an agent says of itself and of the others: `/v1/agent/self`, `/v1/agent/members`, local health.
+//! Serializes agent information: `/v1/agent/self`, `/v1/agent/members` and the health of local
+//! services.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +13,29 @@ use crate::json::coordinate::CoordinateJson;
 use crate::json::service::AgentServiceJson;
 use crate::json::{AsDisplay, EmptyObject};
 
-/// An agent that the gossip sees. The protocol numbers are those that Consul 1.8 speaks.
+/// A gossip pool member. The protocol versions are those of Consul 1.8.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct MemberJson<'a> {
     name: &'a str,
-    /// Where its gossip is reached.
+    /// The member's gossip address.
     addr: AsDisplay<'a, std::net::IpAddr>,
     port: u16,
-    /// Role, datacenter, version.
+    /// Gossip tags, such as role, datacenter and version.
     tags: &'a BTreeMap<String, String>,
-    /// What is known of its life, as a number.
+    /// The numeric code of the member's status (alive, failed, etc.).
     status: u8,
-    /// Oldest gossip protocol that it understands.
+    /// Oldest supported gossip protocol version.
     protocol_min: u8,
-    /// Newest gossip protocol that it understands.
+    /// Newest supported gossip protocol version.
     protocol_max: u8,
-    /// Gossip protocol that it speaks.
+    /// Gossip protocol version in use.
     protocol_cur: u8,
-    /// Oldest message format that it understands.
+    /// Oldest supported message format version.
     delegate_min: u8,
-    /// Newest message format that it understands.
+    /// Newest supported message format version.
     delegate_max: u8,
-    /// Message format that it speaks.
+    /// Message format version in use.
     delegate_cur: u8,
 }
 
@@ -56,31 +57,31 @@ impl<'a> MemberJson<'a> {
     }
 }
 
-/// `/v1/agent/self`.
+/// The response of `/v1/agent/self`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentSelfJson<'a> {
-    /// What clients look at.
+    /// The part of the configuration that clients rely on.
     pub config: AgentSelfConfigJson<'a>,
     pub debug_config: serde_json::Value,
-    /// Where it is in the network's coordinates; `null` where it does not say so.
+    /// The node's network coordinate, or `null` if coordinates are disabled.
     pub coord: Option<CoordinateJson>,
-    /// What the gossip sees of it.
+    /// This agent's entry in the gossip pool.
     pub member: Option<MemberJson<'a>>,
     pub stats: BTreeMap<String, BTreeMap<String, String>>,
     pub meta: &'a Meta,
-    /// What proxies of the mesh are offered; newer clients look for it.
+    /// Mesh proxy support. Newer clients expect this field.
     #[serde(rename = "xDS")]
     pub xds: XdsJson,
 }
 
-/// What proxies of the mesh are offered: nothing.
+/// Describes xDS support for mesh proxies, of which lictor has none.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct XdsJson {
-    /// The proxies that are served, with their versions.
+    /// Supported proxies and their versions; always empty.
     supported_proxies: EmptyObject,
-    /// The port that they ask; -1 where there is none, as of any listener.
+    /// The xDS port. Always -1, the value for a disabled listener.
     port: i8,
 }
 
@@ -90,19 +91,19 @@ impl Default for XdsJson {
     }
 }
 
-/// `/v1/agent/version`.
+/// The response of `/v1/agent/version`.
 #[derive(Serialize)]
 pub(crate) struct VersionJson {
-    /// Which program it is, where Consul names the commit that it was built from.
+    /// Identifies the program. Consul reports its Git commit here.
     #[serde(rename = "SHA")]
     sha: &'static str,
-    /// When it was built; empty where nobody said.
+    /// Empty if unknown.
     #[serde(rename = "BuildDate")]
     build_date: &'static str,
-    /// The version that clients compare.
+    /// The Consul version that clients compare against.
     #[serde(rename = "HumanVersion")]
     human_version: &'static str,
-    /// What of FIPS 140 it keeps: nothing.
+    /// FIPS 140 compliance; always empty.
     #[serde(rename = "FIPS")]
     fips: &'static str,
 }
@@ -113,30 +114,27 @@ impl VersionJson {
     }
 }
 
-/// `Config` of `/v1/agent/self`.
+/// The `Config` object of `/v1/agent/self`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentSelfConfigJson<'a> {
-    /// Ours.
     pub datacenter: &'a str,
     pub node_name: &'a str,
-    /// This node's UUID.
     #[serde(rename = "NodeID")]
     pub node_id: &'a str,
-    /// What it was built from.
+    /// Identifies the build.
     pub revision: &'static str,
-    /// Whether it is a server.
     pub server: bool,
     pub version: &'static str,
 }
 
-/// The health of a local service: `/v1/agent/health/service/*`.
+/// The health of one local service, as returned by `/v1/agent/health/service/*`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct LocalHealthJson<'a> {
-    /// The worst word, or `maintenance`.
+    /// The worst check status, or `maintenance`.
     pub aggregated_status: &'static str,
     pub service: Option<AgentServiceJson<'a>>,
-    /// What decides about it.
+    /// The service's checks and the node's checks.
     pub checks: Option<Vec<CheckJson<'a>>>,
 }

@@ -1,4 +1,4 @@
-//! Checks: as the catalog holds them, and as the agent that runs them does.
+//! Serializes health checks, both from the catalog and from the local agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,33 +17,29 @@ use lictor_agent::{LocalCheck, LocalView};
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CheckJson<'a> {
-    /// The node that it is about.
     node: &'a str,
-    /// Unique on its node.
+    /// Unique per node.
     #[serde(rename = "CheckID")]
     pub check_id: &'a str,
     name: &'a str,
     status: &'a str,
     notes: &'a str,
-    /// What the last run printed.
+    /// Output of the most recent run.
     output: &'a str,
-    /// The service that it is about; empty for the whole node.
+    /// Empty for a node check.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,
     service_tags: TagsJson<'a>,
-    /// What kind of probe it is.
+    /// The kind of probe, such as `http` or `ttl`.
     r#type: &'a str,
-    /// How it is done, where somebody registered that; empty for an agent's own.
+    /// The probe definition registered in the catalog. Empty for checks that an agent runs.
     definition: CheckDefinitionJson<'a>,
-    /// When it was first registered.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
 impl<'a> CheckJson<'a> {
-    /// Shows a check of the catalog.
     pub(crate) fn new(check: &'a Check) -> Self {
         let service = check.service.as_ref();
         Self {
@@ -63,7 +59,8 @@ impl<'a> CheckJson<'a> {
         }
     }
 
-    /// Shows a check of the agent on `node`; its revisions are the catalog's affair.
+    /// Converts a check of the local agent on `node`. The indexes are 0, because only the catalog
+    /// assigns them.
     pub(crate) fn from_local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
         let definition = &*check.definition;
         let id = definition.id.as_str();
@@ -88,34 +85,31 @@ impl<'a> CheckJson<'a> {
     }
 }
 
-/// How a check is done; what is not stated is left out.
+/// A check's probe definition. Unset fields are omitted.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct CheckDefinitionJson<'a> {
-    /// From one run to the next.
     #[serde(skip_serializing_if = "Option::is_none")]
     interval: Option<String>,
-    /// How long a run may take.
     #[serde(skip_serializing_if = "Option::is_none")]
     timeout: Option<String>,
-    /// How long it may be critical before its service is deregistered.
+    /// How long the check may stay critical before its service is deregistered.
     #[serde(skip_serializing_if = "Option::is_none")]
     deregister_critical_service_after: Option<String>,
-    /// What to ask over HTTP.
+    /// The URL of an HTTP check.
     #[serde(rename = "HTTP", skip_serializing_if = "str::is_empty")]
     http: &'a str,
-    /// Whether any certificate will do.
     #[serde(rename = "TLSSkipVerify", skip_serializing_if = "std::ops::Not::not")]
     tls_skip_verify: bool,
-    /// Header lines to send.
+    /// HTTP request headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     header: Option<&'a BTreeMap<String, Vec<String>>>,
-    /// The method to ask with.
+    /// HTTP request method.
     #[serde(skip_serializing_if = "str::is_empty")]
     method: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     body: &'a str,
-    /// What to connect to.
+    /// The address that a TCP check connects to.
     #[serde(rename = "TCP", skip_serializing_if = "str::is_empty")]
     tcp: &'a str,
 }

@@ -1,4 +1,5 @@
-//! Network coordinates: `/v1/coordinate/*` and `Coord` of `/v1/agent/self`.
+//! Serializes and parses network coordinates, for `/v1/coordinate/*` and the `Coord` field of
+//! `/v1/agent/self`.
 
 use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use lictor_base::model::limits::NAME_BYTES_MAX;
@@ -10,15 +11,15 @@ use crate::error::ApiError;
 use crate::json::GoNumber;
 use crate::json::object::{JsonObject, parse_json};
 
-/// A coordinate; lengths are in seconds.
+/// A network coordinate. Distances are in seconds.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CoordinateJson {
     vec: [GoNumber; COORDINATE_DIMENSIONS],
-    /// How unsure it is.
+    /// The estimated error of the coordinate.
     error: GoNumber,
     adjustment: GoNumber,
-    /// Distance to the network.
+    /// Distance from the node to the core of the network.
     height: GoNumber,
 }
 
@@ -34,38 +35,37 @@ impl CoordinateJson {
     }
 }
 
-/// Where a node is in one network segment.
+/// A node's coordinate in one network segment.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeCoordinateJson<'a> {
     node: &'a str,
-    /// The segment; empty for the one that all are in.
+    /// Empty for the default segment.
     segment: &'a str,
     coord: CoordinateJson,
 }
 
 impl<'a> NodeCoordinateJson<'a> {
-    /// Shows where a node is.
     pub(crate) fn new(node: &'a str, segment: &'a str, coordinate: &Coordinate) -> Self {
         Self { node, segment, coord: CoordinateJson::new(coordinate) }
     }
 }
 
-/// Where the servers of a datacenter are.
+/// The WAN coordinates of one datacenter's servers.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct DatacenterCoordinatesJson<'a> {
     pub datacenter: &'a str,
-    /// Which gossip measured it.
+    /// The gossip pool in which the coordinates were measured.
     #[serde(rename = "AreaID")]
     pub area_id: &'a str,
     pub coordinates: Vec<NodeCoordinateJson<'a>>,
 }
 
-/// Reads `PUT /v1/coordinate/update`: the datacenter that it names, and what is to be noted.
-///
+/// Parses the body of `PUT /v1/coordinate/update` into the target datacenter and the update.
 /// # Errors
-/// [`ApiError`], where it is no JSON, says something of the wrong type, or no coordinate that others compare with.
+/// Returns an [`ApiError`] if the body is not JSON, a field has the wrong type, or the coordinate
+/// is invalid or incompatible.
 pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, CoordinateUpdate), ApiError> {
     let value = parse_json(body)?;
     let root = JsonObject::from_value(&value, "CoordinateUpdateRequest")?;

@@ -1,4 +1,4 @@
-//! User events: `/v1/event/*`.
+//! Serializes user events for `/v1/event/*`.
 
 use lictor_base::model::event::UserEvent;
 use serde::Serialize;
@@ -8,28 +8,25 @@ use crate::json::kv::Base64OrNull;
 
 #[derive(Serialize)]
 pub(crate) struct EventJson<'a> {
-    /// Its UUID.
     #[serde(rename = "ID")]
     id: String,
-    /// What it is called.
     #[serde(rename = "Name")]
     name: &'a str,
-    /// What it carries, in base64; `null` for nothing.
     #[serde(rename = "Payload")]
     payload: Base64OrNull<'a>,
-    /// The nodes that it is for.
+    /// Pattern that selects the target nodes by name.
     #[serde(rename = "NodeFilter")]
     node_filter: &'a str,
-    /// The services that it is for.
+    /// Pattern that selects the target nodes by service.
     #[serde(rename = "ServiceFilter")]
     service_filter: &'a str,
-    /// The tags that it is for.
+    /// Pattern that selects the target nodes by service tag.
     #[serde(rename = "TagFilter")]
     tag_filter: &'a str,
-    /// The version of the message.
+    /// The message format version.
     #[serde(rename = "Version")]
     version: u8,
-    /// When it was fired, in Lamport's time.
+    /// The Lamport time at which the event was fired.
     #[serde(rename = "LTime")]
     lamport_time: u64,
 }

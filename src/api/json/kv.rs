@@ -1,4 +1,4 @@
-//! Entries of the key/value store.
+//! Serializes entries of the key/value store.
 
 use std::fmt::{self, Write as _};
 
@@ -14,19 +14,16 @@ use crate::json::AsDisplay;
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct KvPairJson<'a> {
-    /// How often a lock on it was acquired.
+    /// Number of times the key's lock has been acquired.
     lock_index: u64,
     key: LossyKey<'a>,
-    /// A number that the client chose.
+    /// An opaque number set by the client.
     flags: u64,
-    /// What stands there, in base64 (RFC 4648 §4); `null` for nothing.
     value: Base64OrNull<'a>,
-    /// Who holds its lock.
+    /// The session that holds the key's lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     session: Option<AsDisplay<'a, SessionId>>,
-    /// When it was created.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
@@ -44,7 +41,8 @@ impl<'a> KvPairJson<'a> {
     }
 }
 
-/// A key as text: JSON can hold nothing else, so each byte that is none is a replacement character, as in Go.
+/// Serializes a key as a JSON string. As in Go, each byte of invalid UTF-8 becomes a replacement
+/// character.
 #[derive(PartialEq, Eq)]
 pub(crate) struct LossyKey<'a>(pub &'a [u8]);
 
@@ -69,7 +67,7 @@ impl fmt::Display for LossyKey<'_> {
     }
 }
 
-/// Bytes in base64 (RFC 4648 §4); `null` for none.
+/// Serializes bytes as base64 (RFC 4648 §4), or as `null` if they are empty.
 pub(crate) struct Base64OrNull<'a>(pub &'a [u8]);
 
 impl Serialize for Base64OrNull<'_> {

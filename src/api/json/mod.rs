@@ -1,8 +1,9 @@
-//! Consul's JSON: the only place that knows its field names.
+//! Defines Consul's JSON formats. No other module contains their field names.
 //!
-//! What is written borrows from the View and is serialised straight from it; what is read is a tree, whose
-//! fields are taken one by one, since Go's decoder folds the case of keys and names what is wrong.
-//! Field order is Consul's, so that answers can be compared as text.
+//! Output types borrow from the view and are serialized directly. Input is parsed into a tree and
+//! read field by field, to match Go's decoder, which ignores the case of keys and names the
+//! offending field in errors. Fields are in Consul's order, so that responses can be compared as
+//! text.
 
 pub(crate) mod node;
 
@@ -41,7 +42,7 @@ use std::fmt::Display;
 
 use serde::{Serialize, Serializer};
 
-/// A value that is written as what it displays, without a String in between.
+/// Serializes a value through its `Display` implementation, without allocating a `String`.
 pub(crate) struct AsDisplay<'a, T>(pub &'a T);
 
 impl<T: Display> Serialize for AsDisplay<'_, T> {
@@ -50,8 +51,8 @@ impl<T: Display> Serialize for AsDisplay<'_, T> {
     }
 }
 
-/// A number as Go writes it: whole ones without a fraction; what is not finite is 0, since JSON has no
-/// word for it.
+/// Serializes a float like Go: whole numbers have no fractional part. NaN and infinities become 0,
+/// because JSON cannot represent them.
 pub(crate) struct GoNumber(pub f64);
 
 impl Serialize for GoNumber {
@@ -66,19 +67,19 @@ impl Serialize for GoNumber {
     }
 }
 
-/// What Consul writes as `{}`.
+/// Serializes as `{}`.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct EmptyObject {}
 
-/// A map that Consul writes as `null` when nothing was stated.
+/// Returns `None` for an empty map, which Consul serializes as `null`.
 pub(crate) fn non_empty_map<V>(map: &BTreeMap<String, V>) -> Option<&BTreeMap<String, V>> {
     (!map.is_empty()).then_some(map)
 }
 
-/// A list that Consul writes as `null` when nothing was stated.
+/// Returns `None` for an empty list, which Consul serializes as `null`.
 pub(crate) fn non_empty_list(list: &[String]) -> Option<&[String]> {
     (!list.is_empty()).then_some(list)
 }
 
-/// Whole numbers from here on are not exact any more.
+/// 2^53, above which an `f64` cannot represent every integer.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;

@@ -1,4 +1,5 @@
-//! Nodes: `/v1/catalog/nodes`, `/v1/catalog/node`, and the `Node` of health answers.
+//! Serializes nodes for `/v1/catalog/nodes`, `/v1/catalog/node` and the `Node` field of health
+//! responses.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +14,15 @@ use crate::json::{AsDisplay, non_empty_map};
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeJson<'a> {
-    /// Its UUID.
+    /// The node's UUID.
     #[serde(rename = "ID")]
     id: &'a str,
     node: &'a str,
-    /// Where it is reached.
     address: AsDisplay<'a, Address>,
-    /// Ours.
     datacenter: &'a str,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     meta: Option<&'a Meta>,
-    /// When it was first registered.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
@@ -44,7 +41,7 @@ impl<'a> NodeJson<'a> {
     }
 }
 
-/// A machine and its services by id: `/v1/catalog/node/:n`.
+/// The response of `/v1/catalog/node/:n`: a node and its services keyed by ID.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeServicesJson<'a> {
@@ -53,13 +50,12 @@ pub(crate) struct NodeServicesJson<'a> {
 }
 
 impl<'a> NodeServicesJson<'a> {
-    /// Shows a machine and some of its services.
     pub(crate) fn new(node: &'a Node, services: Vec<ServiceJson<'a>>, datacenter: &'a str) -> Self {
         Self { node: NodeJson::new(node, datacenter), services: ServicesById(services) }
     }
 }
 
-/// Services of a machine by id.
+/// Serializes a list of services as a map keyed by service ID.
 struct ServicesById<'a>(Vec<ServiceJson<'a>>);
 
 impl Serialize for ServicesById<'_> {
@@ -68,7 +64,7 @@ impl Serialize for ServicesById<'_> {
     }
 }
 
-/// A machine and its services in a list: `/v1/catalog/node-services/:n`; both `null` for an unknown one.
+/// The response of `/v1/catalog/node-services/:n`. Both fields are `null` if the node is unknown.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeServiceListJson<'a> {
@@ -77,7 +73,6 @@ pub(crate) struct NodeServiceListJson<'a> {
 }
 
 impl<'a> NodeServiceListJson<'a> {
-    /// Shows a machine and some of its services.
     pub(crate) fn new(node: Option<(&'a Node, Vec<ServiceJson<'a>>)>, datacenter: &'a str) -> Self {
         let (node, services) = node.unzip();
         Self { node: node.map(|node| NodeJson::new(node, datacenter)), services }

@@ -1,5 +1,7 @@
-//! JSON text → fields: keys in any case, unknown ones refused where asked for, and errors in the words of Go's decoder.
-//! `null` is the empty value of whatever stands there, in lists and maps too.
+//! Reads fields from JSON request bodies the way Go's decoder does, with the same error messages.
+//!
+//! Keys are case-insensitive, and unknown keys can be rejected on request. `null` is treated as the
+//! zero value of the expected type, also inside lists and maps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,19 +12,19 @@ use serde_json::{Map, Value};
 
 use crate::error::ApiError;
 
-/// An object, with what it is called in errors.
+/// A JSON object with typed field accessors.
 #[derive(Clone, Copy)]
 pub(crate) struct JsonObject<'a> {
     fields: &'a Map<String, Value>,
-    /// What it is called.
+    /// The Go type name to use in error messages.
     name: &'static str,
 }
 
-/// Parses a body. What is no Unicode in it becomes replacement characters, and what follows the first value is
-/// ignored, as Consul does.
-///
+/// Parses a request body. As in Consul, invalid Unicode becomes replacement characters, and
+/// anything after the first value is ignored.
 /// # Errors
-/// [`ApiError::Decode`], where it is empty, cut short, no JSON, or nested deeper than 128 levels.
+/// Returns [`ApiError::Decode`] if the body is empty, truncated, not JSON, or nested deeper than
+/// 128 levels.
 pub(crate) fn parse_json(body: &[u8]) -> Result<Value, ApiError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(ApiError::Decode("EOF".to_owned()));
@@ -35,10 +37,10 @@ pub(crate) fn parse_json(body: &[u8]) -> Result<Value, ApiError> {
     })
 }
 
-/// The list that a body is; `null` is one without items. `name` is what it is called in errors.
-///
+/// Returns the items of a top-level array, treating `null` as empty. `name` is the Go type name for
+/// error messages.
 /// # Errors
-/// [`ApiError::Decode`], where it is anything else.
+/// Returns [`ApiError::Decode`] if the value is neither an array nor `null`.
 pub(crate) fn expect_array<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], ApiError> {
     match value {
         Value::Array(items) => Ok(items),
@@ -47,14 +49,14 @@ pub(crate) fn expect_array<'a>(value: &'a Value, name: &str) -> Result<&'a [Valu
     }
 }
 
-/// That a body is something else than it must be.
+/// Builds the error for a top-level value of the wrong type.
 fn root_type_error(found: &Value, name: &str) -> ApiError {
     let kind = json_type_name(found);
     ApiError::Decode(format!("json: cannot unmarshal {kind} into Go value of type {name}"))
 }
 
 impl<'a> JsonObject<'a> {
-    /// The object that a body is; `null` is one without fields.
+    /// Wraps a top-level object, treating `null` as an empty object.
     pub(crate) fn from_value(value: &'a Value, name: &'static str) -> Result<Self, ApiError> {
         match value {
             Value::Object(fields) => Ok(Self { fields, name }),
@@ -63,12 +65,13 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// The same under another name.
+    /// Changes the type name used in error messages.
     pub(crate) fn with_name(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
 
-    /// Refuses fields other than these: a misspelt one would otherwise change what is done without a sign.
+    /// Rejects any field that is not in `keys`, so that a misspelled field cannot silently change
+    /// the request's meaning.
     pub(crate) fn allow_only(self, keys: &[&str]) -> Result<Self, ApiError> {
         let is_unknown = |found: &&String| !keys.iter().any(|key| is_same_key(found, key));
         match self.fields.keys().find(is_unknown) {
@@ -77,7 +80,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A text; empty where it is absent.
+    /// Returns a string field, or `""` if it is absent.
     pub(crate) fn get_str(&self, key: &str) -> Result<&'a str, ApiError> {
         match self.find_field(key) {
             None => Ok(""),
@@ -86,7 +89,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A truth; false where it is absent.
+    /// Returns a boolean field, or `false` if it is absent.
     pub(crate) fn get_bool(&self, key: &str) -> Result<bool, ApiError> {
         match self.find_field(key) {
             None => Ok(false),
@@ -106,7 +109,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A number with or without a fraction; 0 where it is absent.
+    /// Returns a numeric field, or 0 if it is absent.
     pub(crate) fn get_f64(&self, key: &str) -> Result<f64, ApiError> {
         match self.find_field(key) {
             None => Ok(0.0),
@@ -114,7 +117,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A list of numbers; `null` in it is 0, as for Go.
+    /// Returns a list of numbers. As in Go, a `null` element becomes 0.
     pub(crate) fn get_f64_list(&self, key: &str) -> Result<Vec<f64>, ApiError> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
@@ -128,7 +131,7 @@ impl<'a> JsonObject<'a> {
         list.iter().map(number).collect()
     }
 
-    /// A whole number that is not negative; 0 where it is absent.
+    /// Returns an unsigned integer field, or 0 if it is absent.
     pub(crate) fn get_u64(&self, key: &str) -> Result<u64, ApiError> {
         match self.find_field(key) {
             None => Ok(0),
@@ -141,7 +144,8 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A duration in Go's spelling, or as nanoseconds; zero where it is absent.
+    /// Returns a duration given as a Go duration string or in nanoseconds, or zero if the field is
+    /// absent.
     pub(crate) fn get_duration(&self, key: &str) -> Result<Duration, ApiError> {
         match self.find_field(key) {
             None => Ok(Duration::ZERO),
@@ -155,7 +159,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// An object in the object.
+    /// Returns a nested object. `name` is its Go type name for error messages.
     pub(crate) fn get_object(
         &self,
         key: &str,
@@ -168,7 +172,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A list of objects.
+    /// Returns a list of nested objects, which is empty if the field is absent.
     pub(crate) fn get_objects(&self, key: &str, name: &'static str) -> Result<Vec<Self>, ApiError> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
@@ -183,7 +187,7 @@ impl<'a> JsonObject<'a> {
         list.iter().map(object).collect()
     }
 
-    /// A list of texts.
+    /// Returns a list of strings, which is empty if the field is absent.
     pub(crate) fn get_str_list(&self, key: &str) -> Result<Vec<&'a str>, ApiError> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
@@ -193,7 +197,7 @@ impl<'a> JsonObject<'a> {
         list.iter().map(|value| self.element_as_str(key, value)).collect()
     }
 
-    /// A map of texts, with its keys as they were written.
+    /// Returns a map of strings. Its keys keep their original case.
     pub(crate) fn get_string_map(&self, key: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let entries = self.get_map(key, "map[string]string")?.into_iter().flatten();
         let text = |(name, value): (&String, &'a Value)| {
@@ -202,7 +206,7 @@ impl<'a> JsonObject<'a> {
         entries.map(text).collect()
     }
 
-    /// A text in the list or map that `key` holds.
+    /// Converts an element of the list or map in the field `key` to a string.
     pub(crate) fn element_as_str(&self, key: &str, value: &'a Value) -> Result<&'a str, ApiError> {
         match value {
             Value::String(text) => Ok(text),
@@ -211,7 +215,7 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A map of anything, with its keys as they were written.
+    /// Returns a map of arbitrary values. Its keys keep their original case.
     pub(crate) fn get_map(
         &self,
         key: &str,
@@ -224,17 +228,17 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// A field of any type; nothing where it is absent or `null`.
+    /// Returns a field of any type, or `None` if it is absent or `null`.
     pub(crate) fn get_value(&self, key: &str) -> Option<&'a Value> {
         self.find_field(key)
     }
 
-    /// Whether a field is there, `null` included.
+    /// Returns whether a field is present, even if it is `null`.
     pub(crate) fn has_field(&self, key: &str) -> bool {
         self.fields.keys().any(|found| is_same_key(found, key))
     }
 
-    /// That a field has the wrong type.
+    /// Builds the error for a field of the wrong type.
     pub(crate) fn type_error(&self, key: &str, found: &Value, go_type: &str) -> ApiError {
         self.unmarshal_error(key, json_type_name(found), go_type)
     }
@@ -247,8 +251,8 @@ impl<'a> JsonObject<'a> {
         ApiError::Decode(text)
     }
 
-    /// A field, its key in exactly this spelling or, failing that, in another case, with underscores or
-    /// without. `null` is as good as absent.
+    /// Looks up a field by its exact key, or else ignoring case and underscores. A `null` field
+    /// counts as absent.
     fn find_field(&self, key: &str) -> Option<&'a Value> {
         let exact = self.fields.get(key);
         let fuzzy = || self.fields.iter().find(|(found, _)| is_same_key(found, key));
@@ -262,7 +266,7 @@ fn is_same_key(found: &str, key: &str) -> bool {
     normalized.eq(key.bytes().map(|byte| byte.to_ascii_lowercase()))
 }
 
-/// What Go calls a JSON value.
+/// Returns Go's name for the type of a JSON value.
 fn json_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",

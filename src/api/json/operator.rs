@@ -1,4 +1,5 @@
-//! Servers, their health, the autopilot's settings, and how much there is.
+//! Serializes the `/v1/operator` responses: Raft servers, keyrings, autopilot configuration and
+//! health, and usage counts.
 
 use std::collections::BTreeMap;
 
@@ -12,76 +13,69 @@ use serde::Serialize;
 
 use crate::response::QueryMeta;
 
-/// The servers of a cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RaftConfigurationJson {
     pub servers: Vec<RaftServerJson>,
-    /// The log entry that says so.
+    /// Index of the Raft log entry that contains this configuration.
     pub index: u64,
 }
 
-/// A server of a cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RaftServerJson {
-    /// What clients know it by.
+    /// The server's public ID, as used in the HTTP API.
     #[serde(rename = "ID")]
     pub id: String,
     pub node: String,
-    /// Where its RPC is reached.
+    /// The server's RPC address.
     pub address: String,
-    /// Whether it leads.
     pub leader: bool,
-    /// The version of the protocol among servers.
+    /// The Raft protocol version.
     pub protocol_version: &'static str,
-    /// Whether it votes.
     pub voter: bool,
 }
 
-/// The keys of a pool.
+/// The encryption keys of one gossip pool.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct KeyringJson {
-    /// Whether it is the pool of all datacenters.
+    /// True for the WAN pool, false for a LAN pool.
     #[serde(rename = "WAN")]
     pub wan: bool,
-    /// Where it was asked.
+    /// The datacenter of the server that queried the pool.
     pub datacenter: String,
-    /// Always empty.
+    /// Always empty, because lictor has no network segments.
     pub segment: &'static str,
-    /// How many members have each key.
+    /// Number of members that have each key installed.
     pub keys: BTreeMap<String, usize>,
-    /// How many encrypt with it.
+    /// Number of members that encrypt with each key.
     pub primary_keys: BTreeMap<String, usize>,
-    /// How many members there are.
+    /// Number of members in the pool.
     pub num_nodes: usize,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AutopilotConfigJson {
-    /// Whether dead servers are removed.
     cleanup_dead_servers: bool,
-    /// How long a healthy server may not have heard the leader.
+    /// Longest time a server may be out of contact with the leader and still be healthy.
     last_contact_threshold: String,
-    /// How many entries it may be behind.
+    /// Maximum number of log entries by which a healthy server may lag.
     max_trailing_logs: u64,
-    /// Below how many servers none is removed.
+    /// Servers are not removed if that would leave fewer than this many.
     min_quorum: u64,
-    /// How long a new server is watched.
+    /// How long a new server must be healthy before it counts as stable.
     server_stabilization_time: String,
     redundancy_zone_tag: String,
     disable_upgrade_migration: bool,
     upgrade_version_tag: String,
-    /// When they were first there.
     create_index: Revision,
-    /// When they last changed.
     modify_index: Revision,
 }
 
 impl AutopilotConfigJson {
-    /// Shows settings; the defaults where there are none yet.
+    /// Converts the stored configuration, or the defaults if `entry` is `None`.
     pub(crate) fn new(entry: Option<&AutopilotEntry>) -> Self {
         let settings = entry.map(|entry| entry.settings.clone()).unwrap_or_default();
         Self {
@@ -99,13 +93,13 @@ impl AutopilotConfigJson {
     }
 }
 
-/// How the servers are.
+/// The response of `/v1/operator/autopilot/health`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AutopilotHealthJson {
-    /// Whether all of them are well.
+    /// True if all servers are healthy.
     pub healthy: bool,
-    /// How many voters may fail before nothing can be agreed on.
+    /// Number of voters that can fail without the cluster losing quorum.
     failure_tolerance: usize,
     servers: Vec<ServerHealthJson>,
 }
@@ -117,69 +111,65 @@ impl AutopilotHealthJson {
     }
 }
 
-/// How a server is.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServerHealthJson {
-    /// What clients know it by.
+    /// The server's public ID, as used in the HTTP API.
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
-    /// Where its RPC is reached.
+    /// The server's RPC address.
     pub address: String,
-    /// What the gossip says of it.
+    /// The server's member status in the gossip pool.
     pub serf_status: &'static str,
-    /// Which version it runs.
     pub version: String,
-    /// Whether it leads.
     pub leader: bool,
-    /// How long ago it heard the leader.
+    /// Time since the server's last contact with the leader.
     pub last_contact: String,
-    /// The last election that it knows of.
+    /// Term of the server's last log entry.
     pub last_term: u64,
-    /// Its last log entry.
+    /// Index of the server's last log entry.
     pub last_index: u64,
-    /// Whether it is well.
     pub healthy: bool,
-    /// Whether it votes.
     pub voter: bool,
-    /// Since when it is as it is.
+    /// When the server's health last changed.
     pub stable_since: String,
-    /// Whether it accepts no writes for want of room on its disk. Consul has no such field, so it is there only then.
+    /// True if the server rejects writes because its disk is full. Omitted when false, because
+    /// Consul has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
 }
 
-/// How the servers are, as newer clients read it.
+/// The response of `/v1/operator/autopilot/state`, which newer clients use.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AutopilotStateJson {
-    /// Whether all of them are well.
+    /// True if all servers are healthy.
     healthy: bool,
-    /// How many voters may fail before nothing can be agreed on.
+    /// Number of voters that can fail without the cluster losing quorum.
     failure_tolerance: usize,
-    /// The same, if it is as well as it can be.
+    /// The best-case failure tolerance. Always equal to `failure_tolerance`.
     optimistic_failure_tolerance: usize,
-    /// By id.
+    /// Keyed by server ID.
     servers: BTreeMap<String, ServerStateJson>,
-    /// The id of the leader; empty without one.
+    /// The leader's ID, or empty if there is no leader.
     leader: String,
-    /// The ids of those that vote.
+    /// The IDs of the voting servers.
     voters: Vec<String>,
 }
 
-/// How a server is, as newer clients read it.
+/// One server in the `/v1/operator/autopilot/state` response.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServerStateJson {
-    /// All that older clients read.
+    /// The fields shared with the older health response.
     #[serde(flatten)]
     health: ServerHealthJson,
-    /// What the gossip says of it.
+    /// The server's member status in the gossip pool.
     node_status: &'static str,
-    /// What it is: leads, votes, or neither.
+    /// `leader`, `voter` or `non-voter`.
     status: &'static str,
-    /// What it is meant to be.
+    /// The server's intended role; always `voter`.
     node_type: &'static str,
 }
 
@@ -209,19 +199,17 @@ impl AutopilotStateJson {
     }
 }
 
-/// How much there is, by datacenter.
+/// The response of `/v1/operator/usage`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageJson {
-    /// By datacenter.
+    /// Keyed by datacenter.
     usage: BTreeMap<String, UsageCountsJson>,
-    /// What the index header says.
+    /// The same value as the `X-Consul-Index` header.
     index: Revision,
-    /// Milliseconds since the leader was heard.
+    /// Milliseconds since the last contact with the leader.
     last_contact: u128,
-    /// Whether there is a leader.
     known_leader: bool,
-    /// How fresh it is.
     consistency_level: &'static str,
 }
 
@@ -237,22 +225,20 @@ impl UsageJson {
     }
 }
 
-/// How much there is in one datacenter.
+/// The usage counts of one datacenter.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageCountsJson {
     nodes: usize,
     services: usize,
-    /// Instances of all of them.
     service_instances: usize,
-    /// Those of the mesh, by kind: there is none.
+    /// Mesh instances by kind; all counts are 0.
     connect_service_instances: BTreeMap<&'static str, usize>,
-    /// Those that are not the servers themselves.
+    /// All instances except those of the servers' own `consul` service.
     billable_service_instances: usize,
 }
 
 impl UsageCountsJson {
-    /// Counts what is there.
     pub(crate) fn new(view: &View) -> Self {
         let instances = view.services().map(|entry| entry.instances.len()).sum();
         let server_instances =
@@ -267,7 +253,7 @@ impl UsageCountsJson {
     }
 }
 
-/// The kinds of instances that only a mesh has.
+/// The service kinds that exist only in a service mesh.
 const MESH_KINDS: [&str; 6] = [
     "api-gateway",
     "connect-native",

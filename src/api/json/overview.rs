@@ -1,4 +1,5 @@
-//! `/v1/internal/ui/overview`: nodes and services → how many fail, and the most urgent of them.
+//! Builds the `/v1/internal/ui/overview` response, which counts failing nodes and services and
+//! lists the most urgent failures.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ pub(crate) struct OverviewJson<'a> {
     nodes: FailureCounts,
     services: FailureCounts,
     instances: FailureCounts,
-    /// The latest `Since`, of those too that the list has no room for.
+    /// The latest `Since` of all failures, including those truncated from `urgent`.
     last_failure: Option<String>,
     urgent: Vec<OverviewFailureJson<'a>>,
 }
@@ -28,7 +29,8 @@ struct FailureCounts {
     failing: usize,
 }
 
-/// A node that fails, or a service by its worst instance. For a node, the fields of the service are empty.
+/// A failing node, or a failing service represented by its worst instance. For a node, the service
+/// fields are empty.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct OverviewFailureJson<'a> {
@@ -40,9 +42,9 @@ struct OverviewFailureJson<'a> {
     service_id: &'a str,
     check: &'a str,
     status: HealthSeverity,
-    /// Nothing for a check that came with a snapshot of Consul's.
+    /// When the check entered its status. `None` for a check imported from a Consul snapshot.
     since: Option<String>,
-    /// The first line of the output, or of the reason for maintenance.
+    /// The first line of the check's output, or of the maintenance reason.
     output: String,
 }
 
@@ -63,7 +65,7 @@ impl<'a> OverviewJson<'a> {
         let (mut total, mut failing) = (0, Vec::new());
         for instance in instances {
             total += 1;
-            // Its own checks say more than its node's.
+            // Service checks come first, so that they win over equally severe node checks.
             let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
             failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }
@@ -84,7 +86,8 @@ impl<'a> OverviewJson<'a> {
         }
     }
 
-    /// Keeps the most urgent; equal ones stay in the order in which they were added.
+    /// Sorts the failures by severity and keeps the first `URGENT_MAX`. Equally severe failures
+    /// stay in insertion order.
     pub(crate) fn finish(mut self) -> Self {
         self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
         self.urgent.sort_by_key(|failure| failure.status);
@@ -114,7 +117,7 @@ impl<'a> OverviewFailureJson<'a> {
     }
 }
 
-/// Nothing where all pass.
+/// Returns the most severe check, or `None` if all are passing.
 fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
     checks
         .min_by_key(|check| check_severity(check))

@@ -1,4 +1,4 @@
-//! Prepared queries: what clients state, and what they are shown of it.
+//! Parses and serializes prepared queries and their results.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +16,19 @@ use crate::json::service::InstanceJson;
 use crate::json::{non_empty_list, non_empty_map};
 use crate::request::call::ApiCall;
 
-/// A query as a client states it.
+/// A prepared query parsed from a request body.
 pub(crate) struct PreparedQueryInput {
-    /// The id in the body, which nobody may choose.
+    /// The `ID` field of the body. Clients may not choose a query's ID.
     pub id: String,
-    /// The type of template, where it is none that there is.
+    /// The template type from the body, if it is not a supported one.
     pub unknown_template: Option<String>,
-    /// The rest, under an id that was stamped.
+    /// The parsed query, with the ID that was passed to `parse_query`.
     pub query: PreparedQuery,
 }
 
-/// Reads a query; `id` is stamped on it.
-///
+/// Parses a prepared query from a request body and assigns `id` to it.
 /// # Errors
-/// [`ApiError::Decode`], where it is no JSON of the right types.
+/// Returns [`ApiError::Decode`] if the body is not JSON or a field has the wrong type.
 pub(crate) fn parse_query(
     body: &[u8],
     id: PreparedQueryId,
@@ -124,84 +123,74 @@ fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiE
     Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
-/// The answer to a creation.
 #[derive(Serialize)]
 pub(crate) struct QueryCreatedJson<'a> {
     #[serde(rename = "ID")]
     pub id: &'a str,
 }
 
-/// A query as it is shown.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct PreparedQueryJson<'a> {
-    /// What it is found by.
     #[serde(rename = "ID")]
     id: &'a str,
-    /// What it is asked by.
+    /// The name by which the query is executed.
     name: &'a str,
-    /// With what it ends.
+    /// The query is deleted when this session ends. Empty if there is none.
     session: String,
-    /// What it is executed with.
+    /// The ACL token that the query is executed with.
     token: &'a str,
-    /// Whether it is a template.
     template: QueryTemplateJson<'a>,
     service: ServiceQueryJson<'a>,
-    /// How it is told.
     #[serde(rename = "DNS")]
     dns: QueryDnsJson<'a>,
-    /// When it was created.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
-/// How one query answers many names.
+/// Template options, which let one query match many names.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct QueryTemplateJson<'a> {
-    /// Whether it does.
+    /// `name_prefix_match`, or empty if the query is not a template.
     r#type: &'static str,
-    /// What takes names apart.
+    /// Regular expression that captures parts of the requested name.
     regexp: &'a str,
-    /// Whether empty tags are left out.
     remove_empty_tags: bool,
 }
 
-/// Which instances of a service.
+/// The criteria that select a service's instances.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServiceQueryJson<'a> {
     service: &'a str,
-    /// Where else to look.
     failover: FailoverJson<'a>,
-    /// Whether warning ones are left out.
+    /// If true, instances with a warning check are excluded too.
     only_passing: bool,
-    /// Checks that do not count.
+    /// Checks that are ignored when evaluating an instance's health.
     #[serde(rename = "IgnoreCheckIDs")]
     ignore_check_ids: Option<&'a [String]>,
     near: &'a str,
     tags: Option<&'a [String]>,
     node_meta: Option<&'a BTreeMap<String, String>>,
     service_meta: Option<&'a BTreeMap<String, String>>,
-    /// Whether the mesh is meant.
+    /// Whether the query selects service mesh instances.
     connect: bool,
 }
 
-/// Where else to look.
+/// The datacenters to try if the query finds no local instances.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FailoverJson<'a> {
-    /// In so many of the nearest.
+    /// Number of nearest datacenters to try.
     nearest_n: i64,
-    /// In these.
+    /// Explicit list of datacenters to try.
     datacenters: Option<&'a [String]>,
-    /// In these, stated at more length; 1.8 does not know it.
+    /// Explicit failover targets in the longer form, which Consul 1.8 does not support.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     targets: Vec<FailoverTargetJson<'a>>,
 }
 
-/// A place to look.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FailoverTargetJson<'a> {
@@ -211,7 +200,7 @@ struct FailoverTargetJson<'a> {
     datacenter: &'a str,
 }
 
-/// How a query is told over DNS.
+/// Options for answering a prepared query over DNS.
 #[derive(Serialize)]
 struct QueryDnsJson<'a> {
     #[serde(rename = "TTL")]
@@ -219,7 +208,8 @@ struct QueryDnsJson<'a> {
 }
 
 impl<'a> PreparedQueryJson<'a> {
-    /// Shows a query as the caller may see it: a token is as good as what it opens.
+    /// Converts a query for a response. Its token is a credential, so it is redacted unless the
+    /// caller has `acl:write`.
     pub(crate) fn new(query: &'a PreparedQuery, call: &ApiCall) -> Self {
         let is_hidden = !query.token.is_empty() && !call.acl.can_write_acl();
         let (template, service) = (&query.template, &query.service);
@@ -260,41 +250,37 @@ impl<'a> PreparedQueryJson<'a> {
     }
 }
 
-/// How fresh an answer is: these queries say it in their body too.
+/// Read metadata, which prepared query responses include in the body as well as in the headers.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct QueryMetaJson {
-    /// Always 0: nobody waits for one.
+    /// Always 0, because these endpoints do not support blocking queries.
     pub index: u64,
-    /// Nanoseconds since the leader was heard.
+    /// Nanoseconds since the last contact with the leader.
     pub last_contact: u128,
-    /// Whether there is a leader.
     pub known_leader: bool,
-    /// How fresh it is.
     pub consistency_level: &'static str,
 }
 
-/// What came of a query.
+/// The result of executing a prepared query.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct QueryResultJson<'a> {
-    /// The service that was meant.
+    /// The name of the service that the query resolved to.
     pub service: &'a str,
     pub nodes: Vec<InstanceJson<'a>>,
-    /// How it is told over DNS.
     #[serde(rename = "DNS")]
     dns: QueryDnsJson<'a>,
-    /// Where they were found.
+    /// The datacenter in which the instances were found.
     pub datacenter: &'a str,
-    /// How many other places were asked.
+    /// Number of remote datacenters that were queried.
     pub failovers: usize,
-    /// How fresh it is.
     #[serde(flatten)]
     pub freshness: QueryMetaJson,
 }
 
 impl<'a> QueryResultJson<'a> {
-    /// Shows what came of a query, here.
+    /// Builds a result with a failover count of 0.
     pub(crate) fn new(
         query: &'a PreparedQuery,
         nodes: Vec<InstanceJson<'a>>,
@@ -305,38 +291,35 @@ impl<'a> QueryResultJson<'a> {
         Self { service: &query.service.service, nodes, dns, datacenter, failovers: 0, freshness }
     }
 
-    /// The same after so many other datacenters were asked.
     pub(crate) fn with_failovers(self, failovers: usize) -> Self {
         Self { failovers, ..self }
     }
 
-    /// The same where the caller may not see the service.
+    /// Clears the service name, for callers that may not read the service.
     pub(crate) fn without_service(self) -> Self {
         Self { service: "", ..self }
     }
 }
 
-/// A query as a name means it.
+/// The `/explain` response: the query that a name resolves to.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct QueryExplanationJson<'a> {
     pub query: PreparedQueryJson<'a>,
-    /// How fresh it is.
     #[serde(flatten)]
     pub freshness: QueryMetaJson,
 }
 
-/// The one type of template.
+/// The only supported template type.
 const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
-/// Fields of a query. What it is shown with may be sent back.
+/// The fields accepted in a query body. Read-only fields are included because clients send back
+/// what they read.
 const QUERY_KEYS: &[&str] =
     &["ID", "Name", "Session", "Token", "Template", "Service", "DNS", "CreateIndex", "ModifyIndex"];
 
-/// Fields of a template.
 const TEMPLATE_KEYS: &[&str] = &["Type", "Regexp", "RemoveEmptyTags"];
 
-/// Fields of a service query.
 const SERVICE_KEYS: &[&str] = &[
     "Service",
     "Failover",
@@ -349,8 +332,6 @@ const SERVICE_KEYS: &[&str] = &[
     "Connect",
 ];
 
-/// Fields of what to do where nothing is found.
 const FAILOVER_KEYS: &[&str] = &["NearestN", "Datacenters", "Targets"];
 
-/// Fields of a place to look.
 const TARGET_KEYS: &[&str] = &["Peer", "Datacenter"];

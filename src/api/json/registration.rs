@@ -1,4 +1,4 @@
-//! The bodies of `/v1/catalog/register` and `/v1/catalog/deregister` → Commands.
+//! Parses the bodies of `/v1/catalog/register` and `/v1/catalog/deregister` into commands.
 
 use std::collections::BTreeMap;
 
@@ -20,24 +20,23 @@ use serde_json::Value;
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 
-/// A Command and the datacenter that it is for; empty for ours.
+/// A command and its target datacenter. An empty `datacenter` means the local one.
 #[derive(Debug)]
 pub(crate) struct DatacenterCommand {
     pub datacenter: String,
-    /// What is to be done.
     pub command: Command,
 }
 
-/// Reads a registration.
-///
+/// Parses the body of `/v1/catalog/register`.
 /// # Errors
-/// [`ApiError::Decode`] where it is no JSON of the right types, [`ApiError::Refused`] and [`ApiError::Invalid`]
-/// where something is missing or not legal.
+/// Returns [`ApiError::Decode`] for malformed JSON or wrong types, and [`ApiError::Refused`] or
+/// [`ApiError::Invalid`] for a missing or invalid field.
 pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
     let root = JsonObject::from_value(&value, "RegisterRequest")?.allow_only(REGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
-    // A node that nobody knows yet is made all the same, of what is stated, which may be nothing but its name.
+    // Even with `SkipNodeUpdate`, an unknown node is created from the given fields, which may be
+    // just its name.
     let skip_node_update = root.get_bool("SkipNodeUpdate")?;
     if !skip_node_update && root.get_str("Address")?.is_empty() {
         let text = "Must provide address if SkipNodeUpdate is not set";
@@ -64,10 +63,9 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
     Ok(DatacenterCommand { datacenter, command: command(Box::new(registration)) })
 }
 
-/// Reads a deregistration.
-///
+/// Parses the body of `/v1/catalog/deregister`.
 /// # Errors
-/// As [`parse_registration`].
+/// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
     let root = JsonObject::from_value(&value, "DeregisterRequest")?.allow_only(DEREGISTER_KEYS)?;
@@ -87,10 +85,9 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
     })
 }
 
-/// The node that is meant.
-///
+/// Parses the `Node` field.
 /// # Errors
-/// [`ApiError::Refused`], where none is stated.
+/// Returns [`ApiError::Refused`] if the field is missing or empty.
 pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiError> {
     let text = root.get_str("Node")?;
     if text.is_empty() {
@@ -99,10 +96,9 @@ pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiErro
     require_valid(NodeName::new(text), "node name")
 }
 
-/// What is stated of a machine, with its metadata under `meta_key`.
-///
+/// Parses a node's ID, addresses and metadata. `meta_key` is the name of the metadata field.
 /// # Errors
-/// As [`parse_registration`].
+/// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_node_attributes(
     root: &JsonObject<'_>,
     meta_key: &'static str,
@@ -132,10 +128,9 @@ fn validate_node_id(id: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// What is stated of a service of `node`.
-///
+/// Parses a service to be registered on `node`.
 /// # Errors
-/// As [`parse_registration`].
+/// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<Service, ApiError> {
     let (id, service) = (object.get_str("ID")?, object.get_str("Service")?);
     if service.is_empty() {
@@ -198,7 +193,7 @@ fn parse_tagged_addresses(
 
 fn parse_service_port(object: &JsonObject<'_>) -> Result<u16, ApiError> {
     let number = object.get_i64("Port")?.unwrap_or(0);
-    // Some state -1 where there is none.
+    // Some clients send -1 for a service without a port.
     Ok(parse_port(number).unwrap_or(0))
 }
 
@@ -208,18 +203,17 @@ fn parse_weights(object: &JsonObject<'_>) -> Result<Weights, ApiError> {
     };
     let passing = weights.get_i64("Passing")?.unwrap_or(0);
     let warning = weights.get_i64("Warning")?.unwrap_or(0);
-    // Go's zero value. Consul refuses it of an agent's client, but in a registration it means that none are
-    // stated.
+    // 0 is Go's zero value. Consul rejects it in the agent API, but in a catalog registration it
+    // means that no weights are set.
     if passing == 0 {
         return Ok(Weights::default());
     }
     Ok(Weights::clamped(passing, warning))
 }
 
-/// What is stated of a check of `node`.
-///
+/// Parses a check to be registered on `node`.
 /// # Errors
-/// As [`parse_registration`].
+/// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_check(
     object: &JsonObject<'_>,
     node: &NodeName,
@@ -239,7 +233,7 @@ pub(crate) fn parse_check(
     let mut external =
         definition.as_ref().map(parse_check_definition).transpose()?.unwrap_or_default();
     let status = match object.get_str("Status")? {
-        // What nobody spoke for does not work.
+        // A check without a status starts as critical.
         "" => HealthStatus::Critical,
         status_name => match HealthStatus::parse(status_name) {
             Some(status) => status,
@@ -268,7 +262,7 @@ pub(crate) fn parse_check(
     })
 }
 
-/// The kind of probe: as stated, else what the definition is about.
+/// Returns the check's `Type`, or infers it from the definition if it is not set.
 fn parse_check_type(
     object: &JsonObject<'_>,
     definition: Option<&JsonObject<'_>>,
@@ -286,7 +280,8 @@ fn parse_check_type(
     Ok(String::new())
 }
 
-/// What is kept of a definition. Keys that are not known are newer Consul's.
+/// Parses the supported fields of a check definition. Unknown fields are ignored, because newer
+/// Consul versions have more.
 fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefinition, ApiError> {
     let mut header = BTreeMap::new();
     for (header_name, values) in
@@ -324,7 +319,7 @@ fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A parsed name or address, or the refusal that says what it was to be.
+/// Converts a parse error into an `Invalid {what}: …` API error.
 pub(crate) fn require_valid<T, F: std::fmt::Display>(
     parsed: Result<T, F>,
     what: &str,
@@ -332,8 +327,10 @@ pub(crate) fn require_valid<T, F: std::fmt::Display>(
     parsed.map_err(|error| ApiError::Invalid(format!("Invalid {what}: {error}")))
 }
 
-/// What a registration may state. Namespaces and their like are newer Consul's, whose clients state them. A token
-/// here counts for nothing, as in Consul: that of the request does.
+/// The fields accepted in a registration.
+///
+/// `Namespace` and similar fields are sent by clients of newer Consul versions. As in Consul,
+/// `Token` is ignored in favor of the request's token.
 const REGISTER_KEYS: &[&str] = &[
     "Token",
     "CreateIndex",
@@ -354,7 +351,8 @@ const REGISTER_KEYS: &[&str] = &[
     "Locality",
 ];
 
-/// What it may state of a service; much of it is what reads show, since clients send back what they read.
+/// The fields accepted for a service. Read-only fields are included because clients send back what
+/// they read.
 pub(crate) const SERVICE_KEYS: &[&str] = &[
     "Kind",
     "ID",
@@ -379,7 +377,7 @@ pub(crate) const SERVICE_KEYS: &[&str] = &[
     "Locality",
 ];
 
-/// What it may state of a check.
+/// The fields accepted for a check.
 pub(crate) const CHECK_KEYS: &[&str] = &[
     "Node",
     "CheckID",
@@ -402,7 +400,8 @@ pub(crate) const CHECK_KEYS: &[&str] = &[
     "PeerName",
 ];
 
-/// What a deregistration may state. The address is what clients copy from the registration.
+/// The fields accepted in a deregistration. `Address` is included because clients copy it from the
+/// registration.
 const DEREGISTER_KEYS: &[&str] = &[
     "Token",
     "Datacenter",

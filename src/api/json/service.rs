@@ -1,4 +1,4 @@
-//! Services: as the catalog and health answers show them, joined with their node, and as the agent does.
+//! Serializes services for the catalog, health and agent endpoints.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::json::check::CheckJson;
 use crate::json::node::NodeJson;
 use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
-/// Labels, in the order in which they were given.
+/// Serializes tags in the order in which they were registered.
 pub(crate) struct TagsJson<'a>(pub &'a [Tag]);
 
 impl Serialize for TagsJson<'_> {
@@ -26,7 +26,7 @@ impl Serialize for TagsJson<'_> {
     }
 }
 
-/// A service's own address; empty if it has none.
+/// Serializes a service's own address, or `""` if it has none.
 struct ServiceAddressJson<'a>(Option<&'a Address>);
 
 impl Serialize for ServiceAddressJson<'_> {
@@ -38,7 +38,7 @@ impl Serialize for ServiceAddressJson<'_> {
     }
 }
 
-/// Addresses by network; left out where there are none.
+/// A service's addresses, keyed by network. The field is omitted if there are none.
 struct TaggedAddressesJson<'a>(&'a BTreeMap<String, TaggedAddress>);
 
 impl TaggedAddressesJson<'_> {
@@ -55,22 +55,21 @@ impl Serialize for TaggedAddressesJson<'_> {
     }
 }
 
-/// An address for one network.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct TaggedAddressJson<'a> {
-    /// Address or host name.
+    /// An IP address or host name.
     address: &'a str,
     port: u16,
 }
 
-/// Share of the traffic by health.
+/// An instance's relative share of traffic, depending on its health.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct WeightsJson {
-    /// While all checks pass.
+    /// Weight while all checks pass.
     passing: u16,
-    /// While a check warns.
+    /// Weight while a check has the warning status.
     warning: u16,
 }
 
@@ -80,7 +79,7 @@ impl WeightsJson {
     }
 }
 
-/// The settings of a proxy, as they were stated.
+/// Serializes a service's proxy settings as they were registered.
 struct ProxyJson<'a>(Option<&'a MeshConfig>);
 
 impl Serialize for ProxyJson<'_> {
@@ -93,7 +92,7 @@ impl Serialize for ProxyJson<'_> {
     }
 }
 
-/// What Consul shows where there are none.
+/// The `Proxy` value that Consul returns for a service without proxy settings.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EmptyProxyJson {
@@ -101,11 +100,11 @@ struct EmptyProxyJson {
     expose: EmptyObject,
 }
 
-/// What a service has to do with the mesh itself.
+/// A service's `Connect` (service mesh) settings.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ConnectJson {
-    /// Whether it speaks the mesh's protocol.
+    /// Whether the service implements the mesh protocol itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     native: bool,
 }
@@ -116,40 +115,37 @@ impl ConnectJson {
     }
 }
 
-/// What a service is in the mesh; empty for most.
+/// Returns the service's mesh kind, which is empty for an ordinary service.
 fn mesh_kind(mesh: Option<&MeshConfig>) -> &str {
     mesh.map_or("", |mesh| &mesh.kind)
 }
 
-/// A service of a node.
+/// A service as stored in the catalog, without its node.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceJson<'a> {
-    /// What it is in the mesh.
+    /// The mesh kind; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
-    /// Unique on its node.
+    /// Unique per node.
     #[serde(rename = "ID")]
     pub id: &'a str,
-    /// What clients ask for.
+    /// The service name.
     service: &'a str,
     tags: TagsJson<'a>,
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
-    /// Free-form metadata. Consul writes `null` for a catalog registration that states none and `{}` for an
-    /// agent's; every client can read the latter.
+    /// Always an object. Without metadata, Consul writes `null` for a catalog registration and `{}`
+    /// for an agent's service; every client accepts `{}`.
     meta: &'a Meta,
     port: u16,
-    /// Share of the traffic.
     weights: WeightsJson,
-    /// Whether the catalog's tags win.
+    /// If true, tags in the catalog take precedence over the agent's.
     enable_tag_override: bool,
     proxy: ProxyJson<'a>,
     connect: ConnectJson,
-    /// When it was first registered.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
@@ -175,7 +171,7 @@ impl<'a> ServiceJson<'a> {
     }
 }
 
-/// An instance with its node: `/v1/catalog/service/:s`.
+/// An instance and its node, as returned by `/v1/catalog/service/:s`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CatalogServiceJson<'a> {
@@ -184,33 +180,28 @@ pub(crate) struct CatalogServiceJson<'a> {
     id: &'a str,
     node: &'a str,
     address: AsDisplay<'a, Address>,
-    /// Ours.
     datacenter: &'a str,
-    /// The node's addresses by network.
+    /// The node's addresses, keyed by network.
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     node_meta: Option<&'a Meta>,
-    /// The mesh's word for what it is.
+    /// The mesh kind; empty for an ordinary service.
     service_kind: &'a str,
-    /// Unique on its node.
+    /// Unique per node.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
-    /// What clients ask for.
     service_name: &'a str,
     service_tags: TagsJson<'a>,
     service_address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     service_tagged_addresses: TaggedAddressesJson<'a>,
-    /// Share of the traffic.
     service_weights: WeightsJson,
     service_meta: &'a Meta,
     service_port: u16,
-    /// Whether the catalog's tags win.
+    /// If true, tags in the catalog take precedence over the agent's.
     service_enable_tag_override: bool,
     service_proxy: ProxyJson<'a>,
     service_connect: ConnectJson,
-    /// When it was first registered.
     create_index: Revision,
-    /// When it last changed.
     modify_index: Revision,
 }
 
@@ -243,13 +234,13 @@ impl<'a> CatalogServiceJson<'a> {
     }
 }
 
-/// An instance with its node and checks: `/v1/health/service/:s`.
+/// An instance with its node and checks, as returned by `/v1/health/service/:s`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct InstanceJson<'a> {
     node: NodeJson<'a>,
     service: ServiceJson<'a>,
-    /// The node's checks, then its own.
+    /// The node's checks, followed by the service's checks.
     checks: InstanceChecksJson<'a>,
 }
 
@@ -263,7 +254,6 @@ impl<'a> InstanceJson<'a> {
     }
 }
 
-/// The checks of an instance.
 struct InstanceChecksJson<'a>(&'a Instance);
 
 impl Serialize for InstanceChecksJson<'_> {
@@ -272,17 +262,17 @@ impl Serialize for InstanceChecksJson<'_> {
     }
 }
 
-/// A service as its agent states it: `/v1/agent/services`.
+/// A service as registered with the local agent, as returned by `/v1/agent/services`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentServiceJson<'a> {
-    /// What it is in the mesh.
+    /// The mesh kind; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
-    /// Unique on the agent.
+    /// Unique per agent.
     #[serde(rename = "ID")]
     pub id: &'a str,
-    /// What clients ask for.
+    /// The service name.
     service: &'a str,
     tags: TagsJson<'a>,
     meta: &'a Meta,
@@ -290,16 +280,15 @@ pub(crate) struct AgentServiceJson<'a> {
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
-    /// Share of the traffic.
     weights: WeightsJson,
-    /// Whether the catalog's tags win.
+    /// If true, tags in the catalog take precedence over the agent's.
     enable_tag_override: bool,
-    /// Where it runs; newer clients look for it.
+    /// Newer clients expect this field.
     datacenter: &'a str,
-    /// A number that changes with all of this; only where one service is asked for.
+    /// A hash of the other fields. Only set when a single service is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_hash: Option<String>,
-    /// The mesh's; only of those that are part of it.
+    /// Only set for mesh services.
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy: Option<ProxyJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -327,7 +316,6 @@ impl<'a> AgentServiceJson<'a> {
         }
     }
 
-    /// The same with its content's number.
     pub(crate) fn with_hash(self, hash: String) -> Self {
         Self { content_hash: Some(hash), ..self }
     }

@@ -1,4 +1,4 @@
-//! Sessions: the body of `/v1/session/create` → Session, and Session → JSON.
+//! Parses the body of `/v1/session/create` and serializes sessions.
 
 use std::time::Duration;
 
@@ -18,32 +18,29 @@ use crate::json::object::{JsonObject, parse_json};
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct SessionJson<'a> {
-    /// What it is called by.
     #[serde(rename = "ID")]
     id: AsDisplay<'a, SessionId>,
     name: &'a str,
-    /// It ends with this node.
+    /// The session is invalidated together with this node.
     node: &'a str,
-    /// How long nobody gets its locks after it, in nanoseconds.
+    /// Nanoseconds for which the session's locks cannot be acquired after it ends.
     lock_delay: u64,
-    /// What becomes of its keys when it ends.
+    /// What happens to the session's locked keys when it ends: `release` or `delete`.
     behavior: &'static str,
-    /// How long it lives without being renewed.
+    /// How long the session stays valid without being renewed.
     #[serde(rename = "TTL")]
     ttl: &'a str,
-    /// Checks of its node.
+    /// The node checks that the session depends on.
     node_checks: Vec<&'a str>,
-    /// Checks of services on its node; `null` for none.
+    /// The service checks that the session depends on, or `null` if there are none.
     service_checks: Option<Vec<ServiceCheckJson<'a>>>,
-    /// Checks of either kind.
+    /// Node or service checks that the session depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     checks: Vec<&'a str>,
-    /// When it was created.
     create_index: Revision,
     modify_index: Revision,
 }
 
-/// A check of a service.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServiceCheckJson<'a> {
@@ -52,11 +49,10 @@ struct ServiceCheckJson<'a> {
     namespace: &'a str,
 }
 
-/// What `/v1/session/create` answers.
+/// The response of `/v1/session/create`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct SessionCreatedJson {
-    /// What the session is called by.
     #[serde(rename = "ID")]
     pub id: String,
 }
@@ -84,12 +80,13 @@ impl<'a> SessionJson<'a> {
     }
 }
 
-/// Reads what a session is to be; an empty body states nothing. `node` is this agent's, which a session is on
-/// unless it says otherwise, and `ttl_min` the shortest TTL that may be stated.
+/// Parses a session creation request. An empty body selects all defaults.
+///
+/// `node` is the default for the session's node, and `ttl_min` is the shortest TTL allowed.
 ///
 /// # Errors
-/// [`ApiError::Decode`] where the body is no JSON of the right types, [`ApiError::Refused`] where what it states is
-/// not allowed.
+/// Returns [`ApiError::Decode`] for malformed JSON or wrong types, and [`ApiError::Refused`] for a
+/// value that is not allowed.
 pub(crate) fn parse_session(
     body: &[u8],
     id: SessionId,
@@ -116,7 +113,8 @@ pub(crate) fn parse_session(
     };
     let behavior = root.get_str("Behavior")?;
     let mut checks = parse_check_ids(&root, "Checks")?;
-    // Who states an empty list, in whichever field, wants a session that depends on no check.
+    // An explicit `NodeChecks`, or an explicitly empty `Checks`, replaces the default `serfHealth`
+    // check. An empty list means no checks.
     let overrides_default_check =
         root.has_field("NodeChecks") || (root.has_field("Checks") && checks.is_empty());
     let node_checks = if overrides_default_check {
@@ -168,8 +166,10 @@ fn parse_service_checks(root: &JsonObject<'_>) -> Result<Vec<SessionServiceCheck
     objects.into_iter().map(read).collect()
 }
 
-/// Reads a lock delay: a duration, or a number of nanoseconds, which counts seconds where it is so small that
-/// nobody can have meant nanoseconds. Less than nothing is none, and so is what is neither, as in Consul.
+/// Parses `LockDelay`, which is a duration string or a number of nanoseconds.
+///
+/// As in Consul, a number too small to be meant as nanoseconds is taken as seconds, and a negative
+/// value or a value of another type means no delay.
 fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
     let key = "LockDelay";
     let Some(value) = root.get_value(key) else { return Ok(LOCK_DELAY_DEFAULT_NS) };
@@ -185,13 +185,14 @@ fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
     Ok(if is_seconds { number * 1_000_000_000 } else { number })
 }
 
-/// The whole part of a number that a duration in nanoseconds can be.
+/// Truncates a float to an integer. Returns `None` if it is out of range for a duration in
+/// nanoseconds.
 fn truncate_to_u64(number: f64) -> Option<u64> {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
     (0.0..9e18).contains(&number).then_some(number as u64)
 }
 
-/// Checks a TTL; none, or one of zero, is for ever.
+/// Validates a session TTL. An empty or zero TTL means that the session does not expire.
 fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
     if text.is_empty() {
         return Ok(text);
@@ -215,7 +216,7 @@ fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
     }
 }
 
-/// What Go says of a text that is no duration.
+/// Returns Go's error message for an invalid duration string.
 fn go_duration_error(text: &str, error: &DurationError) -> String {
     match error {
         DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
@@ -233,8 +234,7 @@ fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The lock delay of a session that states none, in nanoseconds.
 const LOCK_DELAY_DEFAULT_NS: u64 = 15_000_000_000;
 
-/// Below this a number as lock delay counts seconds (Consul's `lockDelayMinThreshold`).
+/// A numeric lock delay below this value is in seconds (Consul's `lockDelayMinThreshold`).
 const LOCK_DELAY_SECONDS_THRESHOLD: u64 = 1_000;

@@ -1,4 +1,4 @@
-//! The body of `/v1/txn` → Operations, and what they found → JSON.
+//! Parses the body of `/v1/txn` into operations and serializes their results.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,17 +25,16 @@ use crate::json::service::ServiceJson;
 
 #[derive(Debug)]
 pub(crate) struct ParsedTxnOp {
-    /// Its place in the list that the client sent.
+    /// The operation's index in the client's list.
     pub position: usize,
-    /// What it is; or what Consul finds wrong with it before it tries any.
+    /// The operation, or the error that Consul reports before executing any operation.
     pub operation: Result<TxnOperation, String>,
 }
 
-/// Reads a list of operations. What says nothing at all is left out, as in Consul.
-///
+/// Parses a list of transaction operations. Empty operations are skipped, as in Consul.
 /// # Errors
-/// [`ApiError::Invalid`] where it is no list of the right types, [`ApiError::TooLarge`] where there are more than
-/// [`TRANSACTION_OPERATIONS_MAX`] or a value is larger than is allowed.
+/// Returns [`ApiError::Invalid`] for a malformed list, and [`ApiError::TooLarge`] for an oversized
+/// value or more than [`TRANSACTION_OPERATIONS_MAX`] operations.
 pub(crate) fn parse_txn_ops(
     body: &[u8],
     options: &ApiOptions,
@@ -58,7 +57,8 @@ pub(crate) fn parse_txn_ops(
         match parse_txn_op(value, options) {
             Ok(None) => {}
             Ok(Some(operation)) => ops.push(ParsedTxnOp { position, operation: Ok(operation) }),
-            // What is wrong with the text as a whole is told as such, what a rule forbids with its place.
+            // Decoding and size errors fail the whole request. Other errors are reported per
+            // operation, with its index.
             Err(error @ (ApiError::Decode(_) | ApiError::TooLarge(_))) => {
                 return Err(parse_error(error));
             }
@@ -122,7 +122,7 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
         "unlock" => match parse_lock_session(object.get_str("Session")?) {
             Ok(session) => lock(session).map(TxnOperation::KvRelease),
             Err(error) if object.get_str("Session")?.is_empty() => Err(error),
-            // What can be no session holds no lock.
+            // A malformed session ID cannot hold the lock.
             Err(_) => Err(refusal_error(&TxnConflict::LockNotHeld(key).to_string())),
         },
         "get" => Ok(TxnOperation::KvGet { key }),
@@ -165,7 +165,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
     Ok(Bytes::from(bytes))
 }
 
-/// A step on a node. Which datacenter it states does not count, as in Consul.
+/// Parses a node operation. Its `Datacenter` field is ignored, as in Consul.
 fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
     let input = require_object(object, "Node", "api.Node")?.allow_only(NODE_KEYS)?;
@@ -190,7 +190,7 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     }
     let node = registration::require_valid(NodeName::new(node), "node name")?;
     let input = require_object(object, "Service", "api.AgentService")?.allow_only(SERVICE_KEYS)?;
-    // Without an id, the service's name is one.
+    // The ID defaults to the service name.
     let id = match input.get_str("ID")? {
         "" => input.get_str("Service")?,
         id => id,
@@ -230,7 +230,8 @@ fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     build_catalog_op(&input, verb, "Check", TxnSubject::Check(node.clone(), id), register)
 }
 
-/// An operation on a node, service or check, by its verb. `register` reads what is to be known of it.
+/// Builds the operation that `verb` selects for a node, service or check. `register` parses the
+/// registration for `set` and `cas`.
 fn build_catalog_op(
     input: &JsonObject<'_>,
     verb: &str,
@@ -281,10 +282,9 @@ fn refusal_error(text: &str) -> ApiError {
     ApiError::Refused(text.to_owned())
 }
 
-/// What a transaction found or made.
+/// An object that a transaction read or wrote.
 #[derive(Serialize)]
 pub(crate) enum TxnResultJson<'a> {
-    /// An entry of the key/value store.
     #[serde(rename = "KV")]
     Key(KvPairJson<'a>),
     Node(Box<NodeJson<'a>>),
@@ -293,7 +293,6 @@ pub(crate) enum TxnResultJson<'a> {
 }
 
 impl<'a> TxnResultJson<'a> {
-    /// Shows what was found.
     pub(crate) fn new(outcome: &'a TxnOutcome, datacenter: &'a str) -> Self {
         match outcome {
             TxnOutcome::Key(pair) => Self::Key(KvPairJson::new(pair)),
@@ -304,42 +303,42 @@ impl<'a> TxnResultJson<'a> {
     }
 }
 
-/// Why an operation cannot be done.
+/// The reason why one operation of a transaction failed.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TxnErrorJson {
-    /// Its place in the list that the client sent, from 0.
+    /// The operation's zero-based index in the client's list.
     pub op_index: usize,
     pub what: String,
 }
 
-/// What became of a transaction: the one or the other.
+/// The response of `/v1/txn`. Exactly one of `results` and `errors` is set.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TxnResponseJson<'a> {
-    /// What was found or made, in the order of the operations.
+    /// The objects read or written, in the order of the operations.
     pub results: Option<Vec<TxnResultJson<'a>>>,
-    /// Why nothing was done.
+    /// The reasons why the transaction was aborted.
     pub errors: Option<Vec<TxnErrorJson>>,
-    /// Of a transaction that only looked.
+    /// Only set for read-only transactions.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub meta: Option<TxnQueryMetaJson>,
 }
 
-/// What Consul says of reads in the body, too; its index is always 0.
+/// Read metadata, which Consul includes in the body of a read-only transaction's response.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TxnQueryMetaJson {
-    /// Nothing: a transaction cannot be waited for.
+    /// Always 0, because transactions do not support blocking queries.
     pub index: u64,
-    /// Milliseconds since the leader was heard.
+    /// Milliseconds since the last contact with the leader.
     pub last_contact: u128,
-    /// Whether there is a leader.
     pub known_leader: bool,
     pub consistency_level: &'static str,
 }
 
-/// The beginnings of what Consul finds wrong before it tries any operation: then it tells nothing else.
+/// Prefixes of the errors that Consul detects before executing any operation. If one occurs,
+/// execution errors are not reported.
 const PRECHECK_ERROR_PREFIXES: &[&str] = &[
     "Must provide key",
     "Must provide node",
@@ -348,14 +347,15 @@ const PRECHECK_ERROR_PREFIXES: &[&str] = &[
     "Invalid service address",
 ];
 
-/// What a step may state, the first of them goes.
+/// The fields accepted in an operation. If several are set, the first in this list is used.
 const OP_KEYS: &[&str] = &["KV", "Node", "Service", "Check", "Session"];
 
-/// What a step on a key may state.
+/// The fields accepted in a KV operation.
 const KV_KEYS: &[&str] =
     &["Verb", "Key", "Value", "Flags", "Index", "Session", "Namespace", "Partition"];
 
-/// What it may state of a node; much of it is what reads show, since clients send back what they read.
+/// The fields accepted for a node. Read-only fields are included because clients send back what
+/// they read.
 const NODE_KEYS: &[&str] = &[
     "ID",
     "Node",

@@ -1,4 +1,4 @@
-//! `/v1/internal/ui/*`: nodes with all that is on them, and services summed up.
+//! Serializes the `/v1/internal/ui/*` responses: node dumps, and summaries of nodes and services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,20 +16,19 @@ use crate::json::check::CheckJson;
 use crate::json::service::ServiceJson;
 use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
-/// A machine with its services and checks.
+/// A node with its services and checks.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeDumpJson<'a> {
-    /// Its UUID.
+    /// The node's UUID.
     #[serde(rename = "ID")]
     id: &'a str,
     node: &'a str,
-    /// Where it is reached.
     address: AsDisplay<'a, Address>,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     meta: Option<&'a Meta>,
     services: Vec<ServiceJson<'a>>,
-    /// Its checks, those of its services included.
+    /// The node's checks, including those of its services.
     checks: Vec<CheckJson<'a>>,
 }
 
@@ -51,7 +50,7 @@ impl<'a> NodeDumpJson<'a> {
     }
 }
 
-/// A machine as a row of a list.
+/// One row of the node list.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeSummaryJson<'a> {
@@ -94,26 +93,27 @@ impl CheckCounts {
     }
 }
 
-/// A service, with what its instances and their checks add up to.
+/// A service with totals over its instances and their checks.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceSummaryJson<'a> {
     name: &'a str,
-    /// The labels that any instance carries.
+    /// The union of the instances' tags.
     tags: Option<BTreeSet<&'a str>>,
-    /// The machine of each instance, in order.
+    /// The node name of each instance, in instance order.
     nodes: Vec<&'a str>,
     instance_count: usize,
-    /// A check of a machine counts for each of its instances, as in Consul.
+    /// As in Consul, a node check is counted once per instance on that node.
     #[serde(flatten)]
     checks: CheckCounts,
-    /// Which programs registered instances, by their metadata.
+    /// The distinct `external-source` metadata values, which name the tools that registered the
+    /// instances.
     external_sources: Option<BTreeSet<&'a str>>,
     gateway_config: EmptyObject,
 }
 
 impl<'a> ServiceSummaryJson<'a> {
-    /// Sums instances up; nothing without any.
+    /// Summarizes a service's instances. Returns `None` if there are none.
     pub(crate) fn new(
         name: &'a ServiceName,
         instances: impl Iterator<Item = &'a Instance>,
@@ -140,20 +140,17 @@ impl<'a> ServiceSummaryJson<'a> {
     }
 }
 
-/// What a service is connected with through the mesh; newer web interfaces ask for it.
+/// A service's mesh topology, which newer web UIs request. Always empty.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TopologyJson {
-    /// What it speaks: nothing is known.
     protocol: &'static str,
-    /// Whether its traffic is redirected.
     transparent_proxy: bool,
     upstreams: [EmptyObject; 0],
     downstreams: [EmptyObject; 0],
-    /// Whether something was left out.
     #[serde(rename = "FilteredByACLs")]
     filtered_by_acls: bool,
 }
 
-/// The metadata by which programs such as Nomad mark what they register.
+/// The metadata key with which tools such as Nomad mark the services they register.
 const EXTERNAL_SOURCE: &str = "external-source";

@@ -1,4 +1,4 @@
-//! Requests to another system: JSON in, JSON out, and nobody waits for ever.
+//! Sends JSON requests to an identity provider, with a timeout.
 
 use lictor_base::tls::{TrustRoots, client_config};
 use reqwest::redirect::Policy;
@@ -10,33 +10,31 @@ use tokio::sync::OnceCell;
 
 use crate::login::REQUEST_TIMEOUT;
 
-/// Asks one other system.
+/// An HTTPS client for one identity provider.
 pub(in crate::login) struct HttpsClient {
-    /// Who vouches for its certificate; the machine's own authorities, if there are none.
+    /// Trusted CA certificates. If empty, the system roots are used.
     ca_certs: Vec<CertificateDer<'static>>,
-    /// How often it may send on.
     redirects_max: usize,
-    /// Made when it is first needed: reading the machine's authorities takes time.
+    /// Built lazily, because loading the system roots is slow.
     client: OnceCell<Client>,
 }
 
 pub(in crate::login) struct JsonRequest<'a> {
-    /// `GET`, or `POST` where there is a body.
+    /// Requested with `GET`, or with `POST` if there is a body.
     pub(in crate::login) url: &'a str,
-    /// What proves who we are; empty for those whom anybody may ask.
+    /// Bearer token for the request; empty for public endpoints.
     pub(in crate::login) bearer: &'a str,
     pub(in crate::login) body: Option<&'a Value>,
 }
 
-/// Why there is no answer.
 #[derive(Debug)]
 pub(in crate::login) struct FetchError {
     pub(in crate::login) reason: String,
-    /// Whether the other system is down, rather than that it has no such answer.
+    /// Whether the provider is down, as opposed to returning a 4xx status or an invalid response.
     pub(in crate::login) is_unavailable: bool,
 }
 
-/// That a system answers otherwise than it should.
+/// Builds the error for an invalid response.
 impl From<&str> for FetchError {
     fn from(reason: &str) -> Self {
         Self { reason: reason.to_owned(), is_unavailable: false }
@@ -48,7 +46,8 @@ fn unavailable_error(reason: String) -> FetchError {
 }
 
 impl HttpsClient {
-    /// Takes certificates in PEM form. Nothing where text is stated that holds none.
+    /// Creates a client that trusts the CA certificates in `pem`. Returns `None` if `pem` is
+    /// neither blank nor valid.
     pub(in crate::login) fn new(pem: &str, redirects_max: usize) -> Option<Self> {
         let ca_certs = CertificateDer::pem_slice_iter(pem.as_bytes());
         let ca_certs = ca_certs.collect::<Result<Vec<_>, _>>().ok()?;
@@ -56,10 +55,11 @@ impl HttpsClient {
         is_valid.then(|| Self { ca_certs, redirects_max, client: OnceCell::new() })
     }
 
-    /// The answer to a question that is answered with success.
+    /// Sends the request and parses the JSON response.
     ///
     /// # Errors
-    /// [`FetchError`]
+    /// Returns an error if the request fails, the status is not 2xx, or the body is too large or
+    /// not JSON.
     pub(in crate::login) async fn fetch_json(
         &self,
         request: &JsonRequest<'_>,
@@ -96,7 +96,7 @@ impl HttpsClient {
     async fn client(&self) -> Result<&Client, String> {
         let init = || async {
             let (ca_certs, redirects_max) = (self.ca_certs.clone(), self.redirects_max);
-            // The machine's authorities are read from disk: not on an async thread.
+            // Loading the system roots reads from disk, so it must not run on an async thread.
             let built =
                 tokio::task::spawn_blocking(move || build_client(ca_certs, redirects_max)).await;
             built.map_err(|error| error.to_string())?
@@ -109,7 +109,7 @@ fn build_client(
     ca_certs: Vec<CertificateDer<'static>>,
     redirects_max: usize,
 ) -> Result<Client, String> {
-    // Whoever installs it first wins, and everybody installs the same one.
+    // Fails only if a provider is already installed, and every caller installs the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let policy = if redirects_max == 0 { Policy::none() } else { Policy::limited(redirects_max) };
     let roots = if ca_certs.is_empty() { TrustRoots::System } else { TrustRoots::Custom(ca_certs) };
@@ -118,7 +118,7 @@ fn build_client(
     builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause(&error))
 }
 
-/// What the system said, without the URL over and over.
+/// Returns the innermost error message, because the outer ones repeat the URL.
 fn root_cause(error: &dyn std::error::Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -127,5 +127,5 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     last.to_string()
 }
 
-/// The longest answer that is read: the keys of the largest providers take a few thousand.
+/// Response size limit. The key sets of the largest providers take a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

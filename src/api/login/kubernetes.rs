@@ -1,4 +1,5 @@
-//! Kubernetes: its API says whose a bearer token is, and what the annotation of that service account says.
+//! Verifies a bearer token with the Kubernetes `TokenReview` API and reads the annotations of its
+//! service account.
 
 use serde_json::{Value, json};
 
@@ -8,9 +9,9 @@ use crate::login::settings::AuthMethodSettings;
 use crate::login::{LoginError, ServiceAccount, VerifiedIdentity};
 
 pub(in crate::login) struct KubernetesVerifier {
-    /// Where the API is.
+    /// Base URL of the Kubernetes API server.
     host: String,
-    /// Proves to it who we are.
+    /// Authenticates lictor to the API server.
     reviewer_jwt: String,
     client: HttpsClient,
 }
@@ -35,7 +36,7 @@ impl KubernetesVerifier {
                 "Config.ServiceAccountJWT is not a valid JWT: {error}"
             ))
         })?;
-        // Consul's users write `10.0.0.1:6443` too.
+        // Consul also accepts a host without a scheme, such as `10.0.0.1:6443`.
         let scheme = if host.contains("://") { "" } else { "https://" };
         Ok(Self { host: format!("{scheme}{}", host.trim_end_matches('/')), reviewer_jwt, client })
     }
@@ -96,15 +97,15 @@ impl KubernetesVerifier {
     }
 }
 
-/// Whether a text is a name as Kubernetes gives them: it goes into a path.
+/// Returns whether `name` looks like a Kubernetes name, and so is safe to put in a URL path.
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(is_allowed)
 }
 
-/// The annotation by which an account stands for a service of another name; Consul's.
+/// Consul's annotation that maps a service account to a different service name.
 const SERVICE_NAME_ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
-/// What our service account lacks where the API refuses it.
+/// Appended to the error if the API server responds with 403.
 const FORBIDDEN_HINT: &str =
     ": may the account of `ServiceAccountJWT` create token reviews and read service accounts?";

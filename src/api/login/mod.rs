@@ -1,16 +1,17 @@
-//! Auth method × bearer token → who shows it, as another system says: for clients who have no token of ours yet.
+//! Verifies third-party bearer tokens for clients that log in through an auth method.
 //!
 //! ```text
-//!   settings ─► Verifier ─┬─ jwt         signature, issuer, audience, time → claims
-//!                         └─ kubernetes  asks the cluster's API → service account
+//!   settings ─► LoginVerifier ─┬─ jwt         signature, issuer, audience, time → claims
+//!                              └─ kubernetes  TokenReview API → service account
 //! ```
 //! Invariants
-//! - An Applicant holds nothing that the other system did not vouch for.
-//! - However many bearer tokens are refused, keys are fetched anew only every [`KEYS_REFETCH_INTERVAL`].
-//! - Neither bearer tokens nor our own token for Kubernetes stand in an error.
+//! - A `VerifiedIdentity` contains only data that the identity provider vouched for.
+//! - Keys are refetched at most once per [`KEYS_REFETCH_INTERVAL`], however many bearer tokens are
+//!   rejected.
+//! - Errors never contain a bearer token or lictor's own Kubernetes token.
 //!
-//! Deliberately absent: what somebody gets for who he is (`api/endpoint/acl`), and OpenID Connect's login in a browser,
-//! which only Consul Enterprise has.
+//! Mapping an identity to permissions is left to `api/endpoint/acl`. The OpenID Connect browser
+//! login, which only Consul Enterprise has, is deliberately not implemented.
 
 mod settings;
 
@@ -30,7 +31,7 @@ use self::jwt::JwtVerifier;
 use self::kubernetes::KubernetesVerifier;
 use self::settings::AuthMethodSettings;
 
-/// Finds out who shows a bearer token.
+/// Verifies bearer tokens for one auth method.
 pub struct LoginVerifier(VerifierKind);
 
 enum VerifierKind {
@@ -38,44 +39,48 @@ enum VerifierKind {
     Kubernetes(Box<KubernetesVerifier>),
 }
 
-/// Who somebody is: what filters of binding rules look at.
+/// The identity behind a bearer token. Binding rule selectors are evaluated against it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum VerifiedIdentity {
-    /// What a JWT says, under the names that the auth method gives it.
-    Claims { value: BTreeMap<String, String>, list: BTreeMap<String, Vec<String>> },
-    /// A service account of a Kubernetes cluster.
-    ServiceAccount { serviceaccount: ServiceAccount },
+    /// JWT claims, under the names that the auth method maps them to.
+    Claims {
+        value: BTreeMap<String, String>,
+        list: BTreeMap<String, Vec<String>>,
+    },
+    ServiceAccount {
+        serviceaccount: ServiceAccount,
+    },
 }
 
-/// A service account of a Kubernetes cluster.
+/// A Kubernetes service account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ServiceAccount {
     pub namespace: String,
-    /// What it is called there, or what its annotation says instead.
+    /// The account's name, unless the service-name annotation overrides it.
     pub name: String,
     pub uid: String,
 }
 
-/// Why nobody can log in. The texts are those that Consul's users search for.
+/// A login failure. The messages match those that Consul's users search for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// An auth method cannot be as it was stated, or the other system is not what it says.
+    /// The auth method's settings are invalid, or the identity provider does not match them.
     #[error("{0}")]
     InvalidConfig(String),
-    /// The other system cannot be asked.
+    /// The identity provider cannot be reached.
     #[error("{0}")]
     Unreachable(String),
-    /// The other system, or the auth method, does not know who shows a bearer token.
+    /// The identity provider or the auth method rejected the bearer token.
     #[error("{0}")]
     Rejected(String),
 }
 
 impl LoginVerifier {
-    /// Reads the settings of an auth method, which are JSON. Nobody is asked yet.
+    /// Parses the JSON settings of an auth method, without contacting the identity provider.
     ///
     /// # Errors
-    /// [`LoginError::Settings`]
+    /// Returns [`LoginError::InvalidConfig`] if the type or the settings are invalid.
     pub fn new(kind: &str, settings: &str) -> Result<Self, LoginError> {
         match kind {
             "jwt" => Ok(Self(VerifierKind::Jwt(Box::new(JwtVerifier::new(
@@ -92,10 +97,10 @@ impl LoginVerifier {
         }
     }
 
-    /// Finds out whether the keys of the other system are to be had.
+    /// Checks that the identity provider's keys can be fetched.
     ///
     /// # Errors
-    /// [`LoginError`], where they are not.
+    /// Returns an error if the fetch fails.
     pub async fn check_keys(&self, now: Now) -> Result<(), LoginError> {
         match &self.0 {
             VerifierKind::Jwt(jwt) => jwt.check_keys(now).await,
@@ -103,10 +108,10 @@ impl LoginVerifier {
         }
     }
 
-    /// Who shows a bearer token.
+    /// Verifies a bearer token and returns its identity.
     ///
     /// # Errors
-    /// [`LoginError`], where nobody says.
+    /// Returns an error if the token is rejected or the identity provider is unavailable.
     pub async fn verify_token(
         &self,
         bearer: &str,
@@ -118,7 +123,8 @@ impl LoginVerifier {
         }
     }
 
-    /// Whether an applicant may have a single text of this name: `value.team`, `serviceaccount.name`.
+    /// Returns whether identities can have this string field, e.g. `value.team` or
+    /// `serviceaccount.name`.
     #[must_use]
     pub fn has_field(&self, name: &str) -> bool {
         match &self.0 {
@@ -134,7 +140,7 @@ impl LoginVerifier {
 }
 
 impl VerifiedIdentity {
-    /// A single text; empty where the owner has none.
+    /// Returns the value of a string field, or an empty string if the identity lacks it.
     #[must_use]
     pub fn field_value(&self, name: &str) -> &str {
         match self {
@@ -150,14 +156,14 @@ impl VerifiedIdentity {
     }
 }
 
-/// For how long the other system may take to answer.
+/// Timeout for requests to the identity provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long keys of another system count before they are asked for again. One that it withdrew opens nothing for longer,
-/// unless the system is down.
+/// How long fetched keys are cached. A revoked key is accepted for at most this long, unless the
+/// provider is down.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// How long after keys were asked for they are not asked for again, whoever shows a token of an unknown one.
+/// Minimum interval between key fetches, even if tokens refer to unknown keys.
 const KEYS_REFETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The settings of an auth method, read key by key: in any case of letters, and a text where a list of one is meant, as
-//! Consul reads them.
+//! Reads the settings of an auth method. As in Consul, keys are case-insensitive, and a string is
+//! accepted in place of a one-element list.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::login::LoginError;
 
-/// What is not read yet.
+/// The settings that have not been consumed yet.
 pub(in crate::login) struct AuthMethodSettings(Map<String, Value>);
 
 impl AuthMethodSettings {
@@ -21,7 +21,7 @@ impl AuthMethodSettings {
         }
     }
 
-    /// Refuses what nothing has read.
+    /// Fails if any setting has not been consumed.
     pub(in crate::login) fn reject_unknown_keys(self) -> Result<(), LoginError> {
         let unknown: Vec<String> = self.0.into_iter().map(|(key, _)| key).collect();
         if unknown.is_empty() {
@@ -31,7 +31,7 @@ impl AuthMethodSettings {
         Err(decode_error(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
     }
 
-    /// A text; empty where it is absent.
+    /// Takes a string setting; returns an empty string if it is absent.
     pub(in crate::login) fn take_string(&mut self, key: &str) -> Result<String, LoginError> {
         match self.take_value(key) {
             None => Ok(String::new()),
@@ -40,7 +40,8 @@ impl AuthMethodSettings {
         }
     }
 
-    /// Texts. An empty one, as a variable that was never set leaves it, would take a restriction away.
+    /// Takes a list of strings. Rejects blank items: one left by an unset variable would silently
+    /// remove a restriction.
     pub(in crate::login) fn take_string_list(
         &mut self,
         key: &str,
@@ -75,8 +76,8 @@ impl AuthMethodSettings {
         fields.into_iter().map(text).collect()
     }
 
-    /// For how long a time may be passed: nanoseconds, or a text such as `30s`. Zero stands for the default, and a
-    /// negative number for not at all.
+    /// Takes a leeway, given in nanoseconds or as a string such as `30s`. Zero selects the default,
+    /// and a negative value means no leeway.
     pub(in crate::login) fn take_leeway(
         &mut self,
         key: &str,
@@ -99,14 +100,13 @@ impl AuthMethodSettings {
         Ok(if nanos == 0 { default } else { Duration::from_nanos(nanos.try_into().unwrap_or(0)) })
     }
 
-    /// Takes the setting of a key out; `null` is as good as none.
+    /// Removes and returns a setting. `null` is treated as absent.
     fn take_value(&mut self, key: &str) -> Option<Value> {
         let found = self.0.keys().find(|found| found.eq_ignore_ascii_case(key)).cloned()?;
         self.0.remove(&found).filter(|value| !value.is_null())
     }
 }
 
-/// That settings cannot be read.
 fn decode_error(reason: &str) -> LoginError {
     LoginError::InvalidConfig(format!("error decoding config: {reason}"))
 }

@@ -1,4 +1,4 @@
-//! A path below the page's → a file of the binary or of `ui_config.dir`.
+//! Resolves a web UI path to an embedded asset or to a file in `ui_config.dir`.
 
 use std::io;
 use std::path::Path;
@@ -12,20 +12,22 @@ macro_rules! embed {
     ($($name:literal)+) => { &[$(($name, include_str!(concat!("web/", $name)))),+] };
 }
 
-/// What the document loads, by name.
+/// The name and content of each asset that the web UI loads.
 pub(super) const EMBEDDED: &[(&str, &str)] = embed! {
     "access.js" "address.js" "api.js" "cluster.js" "dig.js" "dom.js" "editor.js" "health.js"
     "keys.js" "list.js" "main.js" "nodes.js" "overview.js" "page.css" "parts.js" "services.js"
     "token.js"
 };
 
-/// The folder of those files. Its name changes with their content, so browsers may keep them for ever.
+/// URL directory of the embedded assets. It contains a content hash, so browsers can cache them
+/// forever.
 pub(super) static ASSETS_DIR: LazyLock<String> = LazyLock::new(|| {
     let hasher = EMBEDDED.iter().fold(Sha256::new(), |hasher, (_, text)| hasher.chain_update(text));
     format!("assets/{:.16}/", HEXLOWER.encode(&hasher.finalize()))
 });
 
-/// `main.js` of `assets/HASH/main.js`. Any hash will do: during an update, a proxy asks old and new agents.
+/// Extracts `main.js` from `assets/HASH/main.js`. Any hash is accepted, because during an upgrade a
+/// proxy sends requests to both old and new agents.
 fn asset_name(path: &str) -> Option<&str> {
     Some(path.strip_prefix("assets/")?.split_once('/')?.1)
 }
@@ -35,7 +37,8 @@ pub(super) fn embedded_asset(path: &str) -> Option<&'static str> {
     EMBEDDED.iter().find(|(name, _)| *name == wanted).map(|(_, text)| *text)
 }
 
-/// Reads a file of the operator's folder; never a hidden one, nor by `..`.
+/// Reads a file from `dir`. Returns `None` for missing or hidden files, and for paths that contain
+/// `..`.
 pub(super) async fn read_file(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
     let (dir, path) = (dir.to_owned(), path.to_owned());
     tokio::task::spawn_blocking(move || read_file_blocking(&dir, &path)).await?
@@ -57,7 +60,8 @@ fn read_file_blocking(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
     Ok(None)
 }
 
-/// Browsers recognise fonts and most pictures by their content.
+/// Returns the MIME type for a file extension. Browsers detect fonts and most images by their
+/// content.
 pub(super) fn content_type(path: &str) -> &'static str {
     match path.rsplit('.').next().unwrap_or_default().to_ascii_lowercase().as_str() {
         "html" => "text/html; charset=utf-8",

@@ -1,7 +1,8 @@
-//! A path outside the API → the web page.
+//! Serves the web UI.
 //!
-//! Every address of the page gets the same small document. Its script, which begins at `web/main.js`, looks at the
-//! address and asks the API with its user's token. So the document needs no token, no leader and no server.
+//! Every UI path returns the same small HTML document. Its script (entry point `web/main.js`)
+//! inspects the URL and calls the API with the user's token. Serving the document therefore needs
+//! no token, leader or server.
 
 mod files;
 
@@ -21,13 +22,14 @@ use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
 use crate::serve::reject_by_rules;
 
-/// Whether [`serve`] answers at this path, be it to say that the page is off.
+/// Returns whether [`serve`] handles this path, even if only to report that the UI is disabled.
 pub(crate) fn is_ui_path(api: &Api, path: &str) -> bool {
     let ui_path = &api.options.ui.content_path;
     path == "/" || path.starts_with(ui_path) || ui_path.strip_suffix('/') == Some(path)
 }
 
-/// `/v1/…` for `/consul/v1/…` where the page is at `/consul/ui/`: it looks for the API beside itself.
+/// Rewrites `/consul/v1/…` to `/v1/…` if the UI is at `/consul/ui/`, because the UI expects the API
+/// next to its own path.
 pub(crate) fn rewrite_api_uri(api: &Api, uri: &Uri) -> Option<Uri> {
     let ui = &api.options.ui;
     let (parent, _) = ui.content_path.trim_end_matches('/').rsplit_once('/')?;
@@ -73,7 +75,8 @@ async fn dispatch(api: &Api, head: &Parts) -> Response {
     }
 }
 
-/// Sends browsers to the page. Other clients get 200, which the checks of load balancers rely on.
+/// Redirects browsers to the web UI. Other clients get 200, which load balancer health checks rely
+/// on.
 fn root_response(api: &Api, head: &Parts) -> Response {
     let ui = &api.options.ui;
     let accepted = head.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
@@ -89,7 +92,7 @@ fn root_response(api: &Api, head: &Parts) -> Response {
         .into_response()
 }
 
-/// The address is relative, so that the prefix of a proxy stays.
+/// Redirects to a relative location, so that a reverse proxy's path prefix is preserved.
 fn redirect(location: &str) -> Response {
     let headers = [(header::LOCATION, location), (header::CACHE_CONTROL, NO_CACHE)];
     (StatusCode::MOVED_PERMANENTLY, headers).into_response()
@@ -115,7 +118,8 @@ async fn serve_file_or_index(api: &Api, subpath: &str) -> io::Result<Response> {
     })
 }
 
-/// Fills the template. Of the address, only the number of its slashes gets into it.
+/// Renders the index template. The request path affects the output only through its number of
+/// slashes.
 fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
     let agent = serde_json::json!({
         "datacenter": api.options.datacenter.folded(),
@@ -135,7 +139,7 @@ fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
             &utf8_percent_encode(&agent.to_string(), NON_ALPHANUMERIC).to_string(),
         );
     let mut response = file_response(INDEX, NO_CACHE, html.into());
-    // Somebody else's interface in `ui_config.dir` was not written for this policy.
+    // A third-party UI in `ui_config.dir` was not written for this Content Security Policy.
     if template.contains("{{agent}}") {
         response.headers_mut().insert(
             header::CONTENT_SECURITY_POLICY,
@@ -162,7 +166,7 @@ const CACHE_FOREVER: &str = "max-age=31536000, immutable";
 const UI_DISABLED_MESSAGE: &str =
     "the web page is off: start the agent with `-ui`, or set `ui_config.enabled`";
 
-/// With Trusted Types, a script cannot turn text into HTML even by mistake.
+/// Trusted Types prevent a script from turning a string into HTML, even by mistake.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
     connect-src 'self'; base-uri 'self'; form-action 'self'; frame-ancestors 'self'; \
     require-trusted-types-for 'script'";

@@ -1,4 +1,4 @@
-//! Subject × View → answer: the freshness that a read asks for, and the wait of a blocking query.
+//! Implements consistency modes and blocking queries.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -18,38 +18,38 @@ use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 use crate::response::{QueryMeta, json_bytes};
 use crate::telemetry::count_read;
 
-/// What a read is about.
+/// Describes the data that a read depends on.
 pub(crate) struct BlockingQuery<R> {
-    /// What the answer is made of: a change of one of these may change it.
+    /// A change to any of these topics may change the response.
     pub topics: Vec<Topic>,
-    /// When that last changed.
+    /// Returns the revision at which the queried data last changed.
     pub revision_of: R,
-    /// How much of it the answer shows.
     pub scope: TopicScope,
 }
 
-/// How much of its topics an answer shows.
+/// How much of the data under a query's topics appears in its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicScope {
-    /// All: what changes them changes the answer.
+    /// Every change to the topics changes the response.
     Full,
-    /// A part, so that a change may leave the answer as it was: then nobody is woken.
+    /// A change to the topics may leave the response the same, in which case the query keeps
+    /// waiting.
     Partial,
-    /// A part that takes a walk over the whole catalog. A query rests between two looks, however often that changes.
+    /// Like `Partial`, but rendering scans the whole catalog, so the query pauses between
+    /// evaluations.
     Summary,
 }
 
 impl TopicScope {
-    /// A part, if so.
     pub(crate) fn partial_if(is_partial: bool) -> Self {
         if is_partial { Self::Partial } else { Self::Full }
     }
 }
 
-/// Answers a read with the JSON that `body_of` makes of a View.
+/// Runs a possibly blocking read and responds with the JSON that `render_body` produces.
 ///
 /// # Errors
-/// [`ApiError`], where the read cannot be as fresh as it shall, or the body cannot be made.
+/// Returns an error if the requested consistency cannot be met or rendering fails.
 pub(crate) async fn respond_json(
     api: &Api,
     call: &ApiCall,
@@ -59,14 +59,14 @@ pub(crate) async fn respond_json(
 ) -> Result<Response, ApiError> {
     let (view, index) = read_scoped_view(api, options, query, &render_body).await?;
     let body = render_body(&view)?;
-    // What was left out is known only now.
+    // Build the headers last: only rendering reveals whether ACLs filtered any results.
     Ok(json_bytes(index.headers_with_consistency(call), body))
 }
 
-/// A View for an answer that shows all of its topics, as [`read_scoped_view`].
+/// Calls [`read_scoped_view`] with `TopicScope::Full`.
 ///
 /// # Errors
-/// [`ApiError`], where the read cannot be as fresh as it shall.
+/// Returns an error if the requested consistency cannot be met.
 pub(crate) async fn read_view(
     api: &Api,
     options: ReadOptions,
@@ -77,15 +77,15 @@ pub(crate) async fn read_view(
     read_scoped_view(api, options, query, |_| Ok(Vec::new())).await
 }
 
-/// A View that is as fresh as the read asks for, and newer than what a blocking query has seen unless it waited in
-/// vain; with what the index headers say of it.
+/// Returns a View with the requested consistency, and the metadata for the index headers. For a
+/// blocking query, first waits until the data is newer than the client's index or the wait expires.
 ///
-/// A wake-up that leaves the subject's revision at what the client has seen is not answered, so a query about one key
-/// or service returns only for that one. Where the answer shows a part of its topics, neither is one that leaves the
-/// answer as it was when the wait began: eight bytes remember that.
+/// Wake-ups that do not advance the queried data's revision are ignored, so a query for one key or
+/// service returns only when that one changes. Unless the scope is `Full`, wake-ups that leave the
+/// response unchanged are ignored too, which a 64-bit digest detects.
 ///
 /// # Errors
-/// [`ApiError`], as [`respond_json`].
+/// See [`respond_json`].
 pub(crate) async fn read_scoped_view(
     api: &Api,
     options: ReadOptions,
@@ -97,14 +97,14 @@ pub(crate) async fn read_scoped_view(
     let (consistency, cache) = ensure_freshness(api, options.freshness).await?;
     let acl_changed_at = options.blocking.as_ref().and_then(|block| block.acl_changed_at);
     if let Some(block) = options.blocking.filter(|_| acl_changed_at.is_none()) {
-        // Registered before the View is loaded, so that no change falls between the two.
+        // Register before loading the View, so that no change between the two is missed.
         let mut waiter = api.services.reader.register_waiter(topics);
         let changed = async {
             let mut last_digest = None;
             loop {
                 let started = (scope == TopicScope::Summary).then(Instant::now);
                 {
-                    // Let go before the wait: a View keeps old state alive.
+                    // Drop the View before waiting, because it keeps old state alive.
                     let view = api.services.reader.load();
                     if has_changed(
                         &view,
@@ -131,7 +131,8 @@ pub(crate) async fn read_scoped_view(
     }
     let contact = api.services.proposer.leader_contact();
     let index = QueryMeta {
-        // Clients take an answer with the index that they know for no news.
+        // Clients ignore a response whose index they have already seen, so an ACL change must raise
+        // it.
         revision: visible_revision(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
         has_leader: contact.has_leader,
         last_contact_ms: contact.last_contact.as_millis(),
@@ -141,7 +142,8 @@ pub(crate) async fn read_scoped_view(
     Ok((view, index))
 }
 
-/// Whether there is something to wake a blocking query for. `seen` remembers the answer that it need not be told.
+/// Returns whether a blocking query should return. `last_digest` holds the digest of the response
+/// that the client already has.
 fn has_changed(
     view: &View,
     index: Revision,
@@ -153,7 +155,7 @@ fn has_changed(
     let is_newer = index < visible_revision(revision_of, view);
     match (scope, *last_digest) {
         (TopicScope::Full, _) => Ok(is_newer),
-        // What the client has is older than what was there when it asked.
+        // The client's data was already outdated when the request arrived.
         (_, None) if is_newer => Ok(true),
         (_, None) => {
             *last_digest = Some(digest(&render_body(view)?));
@@ -163,20 +165,21 @@ fn has_changed(
     }
 }
 
-/// A number that is another one for another answer.
+/// Hashes a response body to detect changes.
 fn digest(body: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     body.hash(&mut hasher);
     hasher.finish()
 }
 
-/// The revision that clients see: never 0, which would make a blocking query spin, and never from before a backup
-/// took the place of everything, since an index must not go back.
+/// Returns the index to report to clients. It is never 0, which would make blocking queries spin,
+/// and never older than the last snapshot restore, because an index must not decrease.
 fn visible_revision(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
     revision_of(view).max(view.tables().restored).max(Revision(1))
 }
 
-/// Makes the View as fresh as a read asks for; how fresh that is, and whether the leader was asked for a cached one.
+/// Waits until the local View meets `freshness`. Returns the consistency achieved and, for
+/// `?cached` reads, the cache status.
 pub(crate) async fn ensure_freshness(
     api: &Api,
     freshness: ReadFreshness,
@@ -209,7 +212,7 @@ async fn ensure_cached_freshness(
     let proposer = &api.services.proposer;
     let hit = || {
         let cluster = proposer.cluster_status();
-        // What the leader has is as good as what it would say.
+        // On the leader, local state is as fresh as a leader read.
         let consistency =
             if cluster.is_leader { ReadConsistency::Lease } else { ReadConsistency::Stale };
         (consistency, CacheStatus::Hit { age: cluster.last_contact })
@@ -225,18 +228,17 @@ async fn ensure_cached_freshness(
     }
 }
 
-/// Waits for news, but no longer than a client wants to, and not beyond a stop: then what is there is the answer,
-/// changed or not.
+/// Waits until `changed` completes, `wait` (plus jitter) elapses, or the agent shuts down.
 ///
 /// # Errors
-/// Those of the news.
+/// Returns the error of `changed`.
 pub(crate) async fn wait_for_change(
     api: &Api,
     wait: Duration,
     changed: impl Future<Output = Result<(), ApiError>>,
 ) -> Result<(), ApiError> {
     tokio::select! {
-        // A stop goes first: it must not wait for those who wait.
+        // Poll shutdown first, so that blocking queries cannot delay it.
         biased;
         () = api.services.stop.cancelled() => Ok(()),
         result = changed => result,
@@ -244,14 +246,15 @@ pub(crate) async fn wait_for_change(
     }
 }
 
-/// A wait, longer by up to a sixteenth, so that clients that began together do not return together.
+/// Lengthens a wait by up to 1/16, so that clients that started together do not return together.
 #[expect(clippy::disallowed_methods, reason = "it only spreads clients: no answer depends on it")]
 fn with_jitter(wait: Duration) -> Duration {
     wait + (wait / JITTER_FRACTION).mul_f64(fastrand::f64())
 }
 
-/// Which part of the wait is added at most (Consul's `JitterFraction`).
+/// Jitter adds at most the wait divided by this value (Consul's `JitterFraction`).
 const JITTER_FRACTION: u32 = 16;
 
-/// A waiting summary rests so many times as long as its last look took: it costs a twentieth of a core at most.
+/// A blocked summary query sleeps this many times as long as its last evaluation took, which limits
+/// it to 5% of a core.
 const SUMMARY_BACKOFF_FACTOR: u32 = 20;

@@ -1,4 +1,4 @@
-//! How a read is answered: what it is about, how fresh the answer has to be, and the wait of a blocking query.
+//! Provides what all read endpoints share: target lookup, consistency modes and blocking queries.
 
 pub(crate) mod blocking;
 

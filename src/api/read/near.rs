@@ -1,7 +1,8 @@
-//! `?near` → the order of an answer: what is nearest to a node, by estimated round trip, comes first.
+//! Implements `?near`, which sorts results by estimated round-trip time from a node.
 //!
-//! `near` is a node's name, `_agent` for the agent that the client asked, or `_ip` for the node whose address the client has. Where it
-//! is unknown which node that is, or where that node is, the order stays as it is: no error, as in Consul.
+//! The value is a node name, `_agent` for the agent that received the request, or `_ip` for the
+//! node with the client's address. As in Consul, an unknown node or coordinate is not an error and
+//! leaves the order unchanged.
 
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::coordinates::NearContext;
@@ -9,7 +10,7 @@ use lictor_state::catalog::coordinates::NearContext;
 use crate::Api;
 use crate::request::call::ApiCall;
 
-/// The items in the order that `?near` asks for. `node_of` says which node an item is on.
+/// Sorts the items as `?near` requests. `node_of` returns an item's node.
 pub(crate) fn sort_by_rtt<T>(
     api: &Api,
     call: &ApiCall,
@@ -26,7 +27,7 @@ pub(crate) fn sort_by_rtt<T>(
     items
 }
 
-/// Who a request looks for something near for.
+/// Returns the agent and client address that `_agent` and `_ip` refer to.
 pub(crate) fn near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
     NearContext { agent: call.agent_node(&api.options), client: call.client }
 }

@@ -1,4 +1,5 @@
-//! The service or node that a path names → what to look up and to wait for, and what the caller may see of it.
+//! Resolves the service or node in a request path to a lookup key and topics, and applies ACLs to
+//! the lookup.
 
 use std::sync::Arc;
 
@@ -10,27 +11,27 @@ use crate::error::ApiError;
 use crate::read::topics::{node_topics, service_topics};
 use crate::request::call::ApiCall;
 
-/// A service or node that a path names.
+/// A service or node named in a request path.
 pub(crate) struct PathTarget {
-    /// Its folded name.
+    /// The case-folded name.
     pub folded: String,
-    /// What an answer about it is made of.
+    /// The topics that a blocking query on this target waits for.
     pub topics: Vec<Topic>,
 }
 
-/// The service that the path names.
+/// Parses the service name from the path.
 ///
 /// # Errors
-/// [`ApiError`], where none is named.
+/// Returns an error if the name is missing.
 pub(crate) fn service_from_path(call: &ApiCall) -> Result<PathTarget, ApiError> {
     let (folded, topics) = service_topics(&call.required_path_suffix("Missing service name")?);
     Ok(PathTarget { folded, topics })
 }
 
-/// The node that the path names. `resolve` makes a name of what stands there.
+/// Parses the node from the path. `resolve` maps the path suffix to a node name.
 ///
 /// # Errors
-/// [`ApiError`], where none is named.
+/// Returns an error if the name is missing.
 pub(crate) fn node_from_path(
     call: &ApiCall,
     resolve: impl FnOnce(String) -> String,
@@ -40,7 +41,7 @@ pub(crate) fn node_from_path(
 }
 
 impl PathTarget {
-    /// The service of this name; one that the caller may not see is not there.
+    /// Looks up the service. Returns `None` if it does not exist or the caller may not see it.
     pub(crate) fn find_service<'v>(
         &self,
         view: &'v View,
@@ -49,7 +50,8 @@ impl PathTarget {
         view.service(&self.folded).filter(|entry| call.can_see_service(&entry.name))
     }
 
-    /// The node of this name; one of another cluster, or that the caller may not see, is not there.
+    /// Looks up the node. Returns `None` if it does not exist, the caller may not see it, or
+    /// `?peer` selects another cluster.
     pub(crate) fn find_node<'v>(
         &self,
         view: &'v View,

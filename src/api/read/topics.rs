@@ -1,10 +1,11 @@
-//! Name in a path → its folded form and the topics that a blocking query about it waits for.
+//! Maps a name from a request path to its case-folded form and to the topics that a blocking query
+//! waits for.
 
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_state::catalog::reply::Topic;
 
-/// What to look up and to wait for, for a service. A text that is no legal name finds nothing and waits
-/// for nothing but the end of its time.
+/// Returns the lookup key and topics for a service. An invalid name matches nothing and has no
+/// topics, so its query waits until the timeout.
 pub(crate) fn service_topics(name: &str) -> (String, Vec<Topic>) {
     match ServiceName::new(name) {
         Ok(name) => (name.folded().to_owned(), vec![Topic::Service(name)]),
@@ -12,7 +13,7 @@ pub(crate) fn service_topics(name: &str) -> (String, Vec<Topic>) {
     }
 }
 
-/// What to look up and to wait for, for a node.
+/// Returns the lookup key and topics for a node.
 pub(crate) fn node_topics(name: &str) -> (String, Vec<Topic>) {
     match NodeName::new(name) {
         Ok(name) => (name.folded().to_owned(), vec![Topic::Node(name)]),

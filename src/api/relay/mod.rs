@@ -1,8 +1,9 @@
-//! A request to an agent that is no server → the same request for a server; and what the server learns of the agent.
+//! Forwards requests from a client agent to a server, or to another datacenter, along with a
+//! description of the forwarding agent.
 //!
-//! The agent applies what its own operator decided: who may write, which endpoints are blocked, headers of answers. The
-//! server applies none of its own rules a second time, and uses the agent's node where a request is about "this agent":
-//! `?near=_agent`, sessions that name no node.
+//! The forwarding agent applies its own HTTP rules: who may write, blocked endpoints and response
+//! headers. The server does not apply its rules on top. If a request refers to "this agent"
+//! (`?near=_agent`, a session without a node), the server uses the forwarding agent's node.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -28,77 +29,77 @@ use crate::request::cross_site::FETCH_SITE;
 use crate::request::principal::{TOKEN_HEADER, has_token};
 use crate::{Api, HttpRules};
 
-/// The way to the servers, for an agent that is none.
+/// Forwards HTTP requests to the servers of one datacenter.
 pub trait Relay: Send + Sync {
-    /// Has a server answer a request.
+    /// Sends a request to a server and returns its response.
     fn relay(&self, request: Request<RelayBody>) -> RelayFuture;
 }
 
-/// The datacenters, as a server knows them.
+/// A server's view of all datacenters.
 pub trait DatacenterDirectory: Send + Sync {
-    /// All of them: the server's own first, then the nearest.
+    /// Returns all datacenters: the local one first, then by distance.
     fn list(&self) -> Vec<DatacenterServers>;
-    /// The way to the servers of another one, by its folded name; nothing where none of them is alive.
+    /// Returns a relay to another datacenter, given its case-folded name. Returns `None` if none of
+    /// its servers is alive.
     fn relay_to(&self, datacenter: &str) -> Option<Arc<dyn Relay>>;
 }
 
-/// A datacenter and its servers, as their pool has them.
+/// A datacenter and its servers in the WAN pool.
 #[derive(Clone, Debug)]
 pub struct DatacenterServers {
     pub datacenter: Datacenter,
-    /// `NODE.DATACENTER`, and where that is in the network, if it was measured.
+    /// Each server's name (`NODE.DATACENTER`) and its network coordinate, if known.
     pub servers: Vec<(NodeName, Option<Coordinate>)>,
 }
 
-/// The body of a request that is passed on.
+/// The body of a forwarded request.
 pub enum RelayBody {
-    /// A small one, or none. It can be sent to several servers, one after the other.
+    /// A small or empty body, which allows retrying on another server.
     Buffered(Bytes),
-    /// One that arrives while it is passed on.
+    /// A body that is forwarded as it arrives.
     Streaming(Body),
 }
 
-/// The answer of a server, once it begins.
+/// Resolves once the server's response head arrives.
 pub type RelayFuture = Pin<Box<dyn Future<Output = Result<Response, RelayError>> + Send>>;
 
-/// Why no server answered.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelayError {
-    /// None could be reached. Clients search for this text of Consul's.
+    /// No server is reachable. Clients match on this message, which is Consul's.
     #[error("No known Consul servers")]
     NoServers,
-    /// The server got the request, and was lost before it answered.
+    /// The connection was lost after the server received the request.
     #[error(
         "the server was lost before it answered: a write may have been made or not, read before you repeat it"
     )]
     ConnectionLost,
-    /// Too many requests wait for the servers' answers.
+    /// Too many forwarded requests are in flight.
     #[error("This agent waits for as many answers of servers as it may")]
     Busy,
 }
 
-/// An agent that passes requests of its clients on.
+/// Describes an agent that forwards requests on behalf of its clients.
 #[derive(Clone, Debug)]
 pub struct RelayingAgent {
-    /// Its node; nothing where it does not say.
+    /// `None` if the agent did not send its node name.
     pub(crate) node: Option<NodeName>,
-    /// Its `discovery_max_stale`.
+    /// The agent's `discovery_max_stale` setting.
     pub(crate) discovery_stale_max: Option<Duration>,
-    /// Its rules; a server gets those that the agent has not applied.
+    /// The agent's HTTP rules. A server receives only those that the agent has not already applied.
     pub(crate) rules: Arc<HttpRules>,
-    /// Its `translate_wan_addrs`.
+    /// The agent's `translate_wan_addrs` setting.
     pub(crate) translates_wan: bool,
-    /// Whether it is in another datacenter.
+    /// Whether the agent is in another datacenter.
     pub(crate) is_cross_dc: bool,
-    /// The secret that it shows for clients that show none.
+    /// The token secret that the agent sends for clients without a token.
     pub(crate) default_secret: Option<TokenSecret>,
-    /// Whether it did so with this request: its client has no token of his own.
+    /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
-    /// The rights of its DNS, if it asks for the explanation of an answer.
+    /// The agent's DNS permissions, sent when it asks a server to explain a DNS answer.
     pub(crate) dns_permissions: Option<Arc<DnsPermissions>>,
 }
 
-/// What an agent says of itself, in the header [`RELAYED_BY`] as JSON.
+/// The JSON value of the [`RELAYED_BY`] header, which describes the forwarding agent.
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
 struct RelayedByHeader {
@@ -133,7 +134,7 @@ impl Default for RelayedByHeader {
 }
 
 impl RelayingAgent {
-    /// Reads what the agent says of itself, and removes it from the request.
+    /// Removes the `X-Lictor-Relayed-By` header and parses it.
     pub fn take_from_headers(headers: &mut HeaderMap) -> Self {
         let header_value = headers.remove(RELAYED_BY);
         let header_value =
@@ -161,7 +162,7 @@ impl RelayingAgent {
     }
 }
 
-/// Has a server answer a request with this body.
+/// Forwards a request to a server, buffering the body if it is small.
 pub(crate) async fn relay_request(
     relay: Arc<dyn Relay>,
     request: Request<()>,
@@ -177,7 +178,7 @@ pub(crate) async fn relay_request(
     Ok(relay.relay(request.map(|()| relay_body)).await?)
 }
 
-/// This agent, as servers see it to which it passes requests on.
+/// Describes this agent for the servers that it forwards requests to.
 pub(crate) fn local_relaying_agent(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
     RelayingAgent {
         node: Some(api.options.node.clone()),
@@ -191,8 +192,11 @@ pub(crate) fn local_relaying_agent(api: &Api, rules: Arc<HttpRules>) -> Relaying
     }
 }
 
-/// The way to another datacenter, and who is seen to ask there: this agent, or the one that asks it. Nothing where that
-/// datacenter is not known or away, and for requests from abroad: two datacenters may each take a name for the other's.
+/// Returns a relay to another datacenter and the agent to present there: `caller` if set, otherwise
+/// this agent.
+///
+/// Returns `None` if the datacenter is unknown or unreachable, or if the request already came from
+/// another datacenter: two datacenters could otherwise forward it to each other in a loop.
 pub(crate) fn relay_for_datacenter(
     api: &Api,
     caller: Option<&RelayingAgent>,
@@ -204,7 +208,6 @@ pub(crate) fn relay_for_datacenter(
     (!agent.is_cross_dc).then_some((relay, RelayingAgent { is_cross_dc: true, ..agent }))
 }
 
-/// Sends a request on to another datacenter.
 pub(crate) async fn forward_to_datacenter(
     api: &Api,
     call: &ApiCall,
@@ -245,7 +248,7 @@ pub(crate) async fn forward_to_primary(
     send_request(call, relay, (method, &target), body).await
 }
 
-/// Has a server answer a read about this agent's DNS, under this agent's DNS rights.
+/// Forwards a read about this agent's DNS to a server, along with this agent's DNS permissions.
 pub(crate) async fn forward_dns_read(
     api: &Api,
     call: &ApiCall,
@@ -260,7 +263,7 @@ pub(crate) async fn forward_dns_read(
     send_request(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
 }
 
-/// Sends a body to the path of a call in another datacenter.
+/// Sends `body` to the call's path through `relay`.
 pub(crate) async fn forward_via(
     call: &ApiCall,
     relay: (Arc<dyn Relay>, RelayingAgent),
@@ -286,20 +289,20 @@ async fn send_request(
     Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
 }
 
-/// The head of the request that this agent sends to a server for a client. It is a copy: parts of the client's head would
-/// keep the whole buffer that it was read into, for as long as a query blocks.
+/// Builds the request head to forward to a server. It is a deep copy, because slices of the
+/// client's head would keep its whole read buffer alive while a query blocks.
 pub(crate) fn build_relay_head(agent: &RelayingAgent, client: IpAddr, head: &Parts) -> Request<()> {
     let mut request = Request::new(());
     *request.method_mut() = head.method.clone();
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-    // It was parsed as part of an address already.
+    // Cannot fail: `target` was already parsed as part of a URI.
     *request.uri_mut() = Uri::try_from(target).unwrap_or_default();
     let headers = request.headers_mut();
     let is_stripped = |name: &HeaderName| {
         UNFORWARDED_HEADERS.contains(name) || is_connection_option(&head.headers, name)
     };
     for (name, value) in head.headers.iter().filter(|(name, _)| !is_stripped(name)) {
-        // Any bytes of a value are allowed in another one.
+        // Cannot fail: the bytes come from a valid header value.
         if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.append(name, copy);
         }
@@ -334,14 +337,14 @@ pub(crate) fn build_relay_head(agent: &RelayingAgent, client: IpAddr, head: &Par
     request
 }
 
-/// Whether a client names a header as one of its connection (RFC 9110 §7.6.1).
+/// Returns whether the `Connection` header lists `name` as hop-by-hop (RFC 9110 §7.6.1).
 fn is_connection_option(headers: &HeaderMap, name: &HeaderName) -> bool {
     let options = headers.get_all(header::CONNECTION).iter();
     let mut names = options.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
     names.any(|option| option.trim().eq_ignore_ascii_case(name.as_str()))
 }
 
-/// Headers that are about one connection, and those by which this agent has seen whose page asks.
+/// Hop-by-hop headers, and those that this agent has already used for its cross-site check.
 const UNFORWARDED_HEADERS: [HeaderName; 11] = [
     header::CONNECTION,
     header::HOST,
@@ -356,10 +359,11 @@ const UNFORWARDED_HEADERS: [HeaderName; 11] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// The query parameter that keeps a request for the primary datacenter from being forwarded in a loop.
+/// The query parameter that keeps a request for the primary datacenter from being forwarded in a
+/// loop.
 const FOR_PRIMARY: &str = "for-primary";
 
-/// Where an agent says who it is.
+/// The header in which the forwarding agent describes itself.
 const RELAYED_BY: HeaderName = HeaderName::from_static("x-lictor-relayed-by");
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 
-/// What a server gets of a head.
+/// Checks the request head that is forwarded to a server.
 #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
 fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
     let mut request = Request::get(target);

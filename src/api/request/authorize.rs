@@ -1,7 +1,8 @@
-//! Registration or deregistration × what the caller may do → go on, or 403.
+//! Checks ACLs for registrations, deregistrations and transactions.
 //!
-//! As Consul vets them: who may write a node may take anything of it away; a service may be moved to another
-//! name only by who may write both; a node that a registration merely repeats needs no right.
+//! The rules are Consul's. `node:write` allows deregistering anything on that node. Renaming a
+//! service requires write access to both names. A registration that leaves the node unchanged needs
+//! no node permission.
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -18,10 +19,10 @@ use crate::error::ApiError;
 use crate::request::guard::{PermissionExt as _, deny_unless};
 use lictor_agent::LocalView;
 
-/// Refuses a change of nodes, services and checks that the caller may not make.
+/// Checks that the caller may make this change to nodes, services or checks.
 ///
 /// # Errors
-/// [`ApiError::Denied`]; [`ApiError::Refused`] where what is changed is not there.
+/// Returns an error if a permission is missing or the target does not exist.
 pub(crate) fn authorize_catalog_write(
     acl: &Authorizer,
     view: &View,
@@ -31,12 +32,12 @@ pub(crate) fn authorize_catalog_write(
         Command::Register(registration) => authorize_registration(acl, view, registration, false),
         Command::Welcome(registration) => authorize_registration(acl, view, registration, true),
         Command::Deregister(deregistration) => authorize_deregistration(acl, view, deregistration),
-        // Every other Command has a door of its own, which asks for itself.
+        // All other commands have their own endpoints, which do their own ACL checks.
         _ => Err(ApiError::Denied),
     }
 }
 
-/// Whether an agent that is no server may have a Command agreed on.
+/// Returns whether `acl` allows a command that a client agent proposes.
 pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> bool {
     acl.allows_all()
         || match command {
@@ -55,15 +56,15 @@ pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> b
             Command::Transact(transaction) => {
                 denied_operations(acl, view, &transaction.operations).is_empty()
             }
-            // All else is written by HTTP requests, which servers answer themselves.
+            // The remaining commands only come from HTTP requests, which servers handle themselves.
             _ => authorize_catalog_write(acl, view, command).is_ok(),
         }
 }
 
-/// Refuses a registration that the caller may not make.
+/// Checks that the caller may make this catalog registration.
 ///
 /// # Errors
-/// [`ApiError::Denied`]; [`ApiError::Refused`] for a check of a service that is not there.
+/// Returns an error if a permission is missing or a check refers to an unknown service.
 pub(crate) fn authorize_registration(
     acl: &Authorizer,
     view: &View,
@@ -101,7 +102,8 @@ pub(crate) fn authorize_registration(
     Ok(())
 }
 
-/// Whether a registration makes a node, or makes another of it. `is_kept`: one that is there stays as it is.
+/// Returns whether a registration creates or modifies the node. With `skip_node_update`, an
+/// existing node is never modified.
 fn modifies_node(
     entry: Option<&NodeEntry>,
     registration: &Registration,
@@ -118,10 +120,10 @@ fn modifies_node(
     !skip_node_update && !is_unchanged
 }
 
-/// Refuses a deregistration that the caller may not make.
+/// Checks that the caller may make this catalog deregistration.
 ///
 /// # Errors
-/// [`ApiError::Denied`]; [`ApiError::Refused`] for what is not there.
+/// Returns an error if a permission is missing or the target does not exist.
 pub(crate) fn authorize_deregistration(
     acl: &Authorizer,
     view: &View,
@@ -149,7 +151,7 @@ pub(crate) fn authorize_deregistration(
     }
 }
 
-/// The operations of a transaction that the caller may not do: their places, and why.
+/// Returns the index and error of each transaction operation that the caller may not perform.
 pub(crate) fn denied_operations(
     acl: &Authorizer,
     view: &View,
@@ -165,8 +167,8 @@ pub(crate) fn denied_operations(
     operations.iter().enumerate().filter_map(authorize).collect()
 }
 
-/// Refuses an operation that the caller may not do after those `before` it. What one only finds is left out of
-/// the answer.
+/// Checks one transaction operation, given the operations `before` it. Single-item reads are always
+/// allowed here; their results are filtered instead.
 fn authorize_operation(
     acl: &Authorizer,
     view: &View,
@@ -197,7 +199,7 @@ fn authorize_operation(
         }
         TxnOperation::Register { registration, .. } => {
             let mut registration = (**registration).clone();
-            // A check may be about a service that this transaction brings.
+            // The check may belong to a service that is registered earlier in this transaction.
             let id = registration.checks.first().and_then(|check| check.service_id.as_ref());
             if let Some(service) =
                 id.and_then(|id| find_registered_service(before, &registration.node, id))
@@ -217,7 +219,7 @@ fn authorize_operation(
     }
 }
 
-/// The service of a node that operations bring.
+/// Finds the latest registration of this service among the earlier operations.
 fn find_registered_service<'a>(
     before: &'a [TxnOperation],
     node: &NodeName,
@@ -232,10 +234,10 @@ fn find_registered_service<'a>(
     services.into_iter().find(|service| service.id == *id)
 }
 
-/// Refuses a service that the caller may not state on this agent.
+/// Checks that the caller may register this service on the local agent.
 ///
 /// # Errors
-/// [`ApiError::Denied`].
+/// Returns an error if a permission is missing.
 pub(crate) fn authorize_service_registration(
     acl: &Authorizer,
     local: &LocalView,
@@ -246,10 +248,10 @@ pub(crate) fn authorize_service_registration(
     deny_unless(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))
 }
 
-/// Refuses a change to a service of this agent.
+/// Checks that the caller may modify a service of the local agent.
 ///
 /// # Errors
-/// [`ApiError::Denied`]; [`ApiError::Refused`] for one that is not there.
+/// Returns an error if a permission is missing or the service does not exist.
 pub(crate) fn authorize_service_change(
     acl: &Authorizer,
     local: &LocalView,
@@ -263,10 +265,10 @@ pub(crate) fn authorize_service_change(
     deny_unless(acl.can_write_service(&service.definition.name))
 }
 
-/// Refuses a check that the caller may not state on this agent, whose node is `node`.
+/// Checks that the caller may register this health check on the local agent, whose node is `node`.
 ///
 /// # Errors
-/// [`ApiError::Denied`].
+/// Returns an error if a permission is missing.
 pub(crate) fn authorize_check_registration(
     acl: &Authorizer,
     local: &LocalView,
@@ -283,10 +285,10 @@ pub(crate) fn authorize_check_registration(
     deny_unless(before.is_none_or(|before| can_write_check(acl, local, node, &before.definition)))
 }
 
-/// Refuses a change to a check of this agent, whose node is `node`.
+/// Checks that the caller may modify a health check of the local agent, whose node is `node`.
 ///
 /// # Errors
-/// [`ApiError::Denied`]; [`ApiError::Refused`] for one that is not there.
+/// Returns an error if a permission is missing or the check does not exist.
 pub(crate) fn authorize_check_change(
     acl: &Authorizer,
     local: &LocalView,
@@ -301,7 +303,7 @@ pub(crate) fn authorize_check_change(
     deny_unless(can_write_check(acl, local, node, &check.definition))
 }
 
-/// A check of a service is the service's affair, any other the node's.
+/// Requires `service:write` for a service check, and `node:write` for a node check.
 fn can_write_check(
     acl: &Authorizer,
     local: &LocalView,
@@ -312,7 +314,7 @@ fn can_write_check(
         .map_or_else(|| acl.can_write_node(node), |service| acl.can_write_service(service))
 }
 
-/// The name of the service that a check is of, if it is of one.
+/// Returns the name of the service that a check belongs to, if any.
 fn checked_service_name<'a>(
     local: &'a LocalView,
     check: &CheckDefinition,

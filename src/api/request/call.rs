@@ -1,5 +1,5 @@
-//! Request head → Call: parameters parsed once into types, who calls, and the refusals that all endpoints
-//! share.
+//! Parses a request head into an `ApiCall`, with the parameters, caller identity and validation
+//! that all endpoints share.
 
 use std::net::IpAddr;
 use std::str::Utf8Chunk;
@@ -26,71 +26,73 @@ use crate::request::principal::{is_token_exempt, principal_from_params};
 use crate::response::to_json_bytes;
 use crate::{Api, ApiOptions, HttpCaller};
 
-/// A request without its body.
+/// A parsed request, without its body.
 pub(crate) struct ApiCall {
     pub params: QueryParams,
-    /// Where it comes from.
+    /// The client's address, taken from `X-Forwarded-For` if present.
     pub client: IpAddr,
     path: Box<str>,
-    /// The path of the route that answers, with which `path` begins.
+    /// The path of the matched route, which is a prefix of `path`.
     route: &'static str,
-    /// Whether JSON is indented.
+    /// Whether to indent JSON responses.
     pub pretty: bool,
-    /// Whether plain text is liked better than anything else.
+    /// Whether the `Accept` header lists `text/plain` first.
     pub prefers_text: bool,
-    /// How old a cached answer may be; nothing where the header says nothing sensible.
+    /// `None` if the `Cache-Control` header is malformed.
     cache_control: Option<CacheControl>,
-    /// Who asks: each write is proposed for it.
+    /// The caller's identity, on whose behalf writes are proposed.
     pub principal: Principal,
-    /// What the caller may see and do; `guard` asks it.
+    /// The caller's permissions.
     pub acl: Authorizer,
-    /// Whether something was left out of the answer because the caller may not see it.
+    /// Set when ACLs hide an item from the response.
     pub(crate) is_filtered: AtomicBool,
-    /// Whether its path may hold control characters.
+    /// Whether the path may contain control characters.
     allows_unprintable: bool,
-    /// Whether `?cached` counts.
+    /// Whether `?cached` is honored.
     allows_cached: bool,
-    /// The View in which the caller's rights changed while this query waited, if they did.
+    /// The revision at which the caller's permissions changed while this query was blocked, if they
+    /// did.
     pub(crate) acl_changed_at: Option<Revision>,
-    /// The agent that passes the request on for its client, if one does.
+    /// The agent that forwarded the request, if any.
     agent: Option<Arc<RelayingAgent>>,
 }
 
-/// How a read is to be done.
+/// The consistency and blocking options of a read.
 #[derive(Clone)]
 pub(crate) struct ReadOptions {
     pub freshness: ReadFreshness,
-    /// What a blocking query has seen already.
+    /// `None` unless this is a blocking query.
     pub blocking: Option<BlockingOptions>,
 }
 
-/// How fresh a read has to be.
+/// How fresh the data of a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadFreshness {
-    /// As a consistency says.
+    /// An explicit or default consistency mode.
     Mode(ReadConsistency),
-    /// Whatever is here, unless the leader was not heard for so long (`?max_stale`).
+    /// Use local state if the last leader contact is at most this old (`?max_stale`).
     StaleUpTo(Duration),
-    /// Whatever is here, as long as it is young enough (`?cached`).
+    /// Use local state if `Cache-Control` allows its age (`?cached`).
     Cached(CacheControl),
 }
 
-/// What a blocking query waits for.
+/// The `index` and `wait` parameters of a blocking query.
 #[derive(Clone)]
 pub(crate) struct BlockingOptions {
-    /// A result newer than this.
+    /// The query blocks until its result is newer than this revision.
     pub index: Revision,
-    /// At most so long.
+    /// Maximum time to block.
     pub wait: Duration,
-    /// The View in which the caller's rights changed during the wait: the answer may be another one since then.
+    /// The revision at which the caller's permissions changed during the wait, which may have
+    /// changed the response.
     pub acl_changed_at: Option<Revision>,
 }
 
 impl ApiCall {
-    /// Reads the head of a request.
+    /// Parses a request head and resolves its token.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`], where its query string cannot be decoded; [`ApiError::Token`], where its token opens nothing.
+    /// Returns an error if the query string cannot be decoded or the token cannot be resolved.
     pub(crate) fn new(
         api: &Api,
         route: &'static str,
@@ -111,7 +113,8 @@ impl ApiCall {
             pretty: api.options.pretty || params.has("pretty"),
             prefers_text: accepted.is_some_and(|types| types.as_bytes().starts_with(b"text/plain")),
             client: client_address(&head.headers, caller.client),
-            // Copied: a part of the head keeps the whole buffer that it was read into, for as long as a query blocks.
+            // Copy the path: a slice of the head would keep the whole read buffer alive while a
+            // query blocks.
             path: Box::from(head.uri.path()),
             cache_control: CacheControl::parse(head.headers.get(header::CACHE_CONTROL)),
             is_filtered: AtomicBool::new(false),
@@ -127,7 +130,7 @@ impl ApiCall {
     }
 }
 
-/// Where a request comes from: what the first proxy says, else who is connected.
+/// Returns the first address in `X-Forwarded-For`, or else the peer's address.
 fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
     let forwarded_for = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
     let first = forwarded_for.and_then(|list| list.split(',').next()?.trim().parse().ok());
@@ -135,20 +138,20 @@ fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
 }
 
 impl ApiCall {
-    /// What stands in the path behind the route, decoded; may be empty and may hold slashes. A slash too many in front
-    /// of it is no part of it.
+    /// Returns the decoded path after the route, without leading slashes. It may be empty or
+    /// contain slashes.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`], where it cannot be decoded or holds control characters, which Consul refuses
-    /// in paths too unless `disable_http_unprintable_char_filter` is set.
+    /// Returns an error if the suffix cannot be decoded or contains control characters. As in
+    /// Consul, `disable_http_unprintable_char_filter` allows the latter.
     pub(crate) fn path_suffix(&self) -> Result<String, ApiError> {
         self.decode_path_string(self.raw_path_suffix().trim_start_matches('/'))
     }
 
-    /// As [`ApiCall::path_suffix`], of any bytes.
+    /// Returns the decoded path after the route as bytes, which need not be UTF-8.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`], where it cannot be decoded or holds control characters.
+    /// Returns an error if the suffix cannot be decoded or contains control characters.
     pub(crate) fn path_suffix_bytes(&self) -> Result<Vec<u8>, ApiError> {
         self.decode_path(self.raw_path_suffix())
     }
@@ -172,7 +175,7 @@ impl ApiCall {
         Ok(bytes)
     }
 
-    /// A name, as [`ApiCall::path_suffix`], refused with `missing` where none stands there.
+    /// Returns [`ApiCall::path_suffix`], or fails with `missing_message` if it is empty.
     pub(crate) fn required_path_suffix(&self, missing_message: &str) -> Result<String, ApiError> {
         let name = self.path_suffix()?;
         if name.is_empty() { Err(ApiError::Invalid(missing_message.to_owned())) } else { Ok(name) }
@@ -182,33 +185,35 @@ impl ApiCall {
         &self.path
     }
 
-    /// The agent that passes it on, if one does.
+    /// Returns the agent that forwarded the request, if any.
     pub(crate) fn agent(&self) -> Option<&RelayingAgent> {
         self.agent.as_deref()
     }
 
-    /// The secret that the client himself shows.
+    /// Returns the token secret that the client itself sent, ignoring a forwarding agent's default
+    /// token.
     pub(crate) fn client_secret(&self) -> Option<&str> {
         let is_agent_default = self.agent().is_some_and(|agent| agent.uses_default_secret);
         self.principal.secret().filter(|_| !is_agent_default)
     }
 
-    /// Whether the client is in another datacenter.
+    /// Returns whether the client is in another datacenter.
     pub(crate) fn is_cross_dc(&self) -> bool {
         self.agent().is_some_and(|agent| agent.is_cross_dc)
     }
 
-    /// Whether the client is in another datacenter, and wants addresses that it can reach.
+    /// Returns whether the client is in another datacenter and its agent has `translate_wan_addrs`
+    /// enabled.
     pub(crate) fn wants_wan_addresses(&self) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.is_cross_dc && agent.translates_wan)
     }
 
-    /// The node of the agent that the client asked.
+    /// Returns the node of the agent that originally received the request.
     pub(crate) fn agent_node<'a>(&'a self, options: &'a ApiOptions) -> &'a NodeName {
         self.agent.as_ref().and_then(|agent| agent.node.as_ref()).unwrap_or(&options.node)
     }
 
-    /// Refuses another datacenter than ours.
+    /// Fails if `?dc` names another datacenter.
     pub(crate) fn check_datacenter(&self, options: &ApiOptions) -> Result<(), ApiError> {
         match self.params.non_empty("dc") {
             Some(dc) => check_datacenter(dc, options),
@@ -216,7 +221,7 @@ impl ApiCall {
         }
     }
 
-    /// How a read is to be done.
+    /// Parses the consistency and blocking parameters of a read.
     pub(crate) fn read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
         let freshness = ReadFreshness::Mode(self.consistency()?);
         let freshness = self.max_stale()?.unwrap_or(freshness);
@@ -225,7 +230,7 @@ impl ApiCall {
         Ok(ReadOptions { freshness, blocking })
     }
 
-    /// How a read that may be cached is to be done.
+    /// Parses the options of a read that supports `?cached`.
     pub(crate) fn cacheable_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
         let requested = self.read_options(options)?;
         if !self.wants_cached() {
@@ -234,8 +239,8 @@ impl ApiCall {
         Ok(ReadOptions { freshness: ReadFreshness::Cached(self.cache_control()?), ..requested })
     }
 
-    /// How a read of the catalog is to be done: where the client does not say how fresh, as the operator set
-    /// (`discovery_max_stale`); and it may be cached.
+    /// Parses the options of a catalog read, which supports `?cached` and applies
+    /// `discovery_max_stale` if the client chose no consistency mode.
     pub(crate) fn discovery_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
         let requested = self.cacheable_options(options)?;
         let has_consistency_param =
@@ -254,10 +259,10 @@ impl ApiCall {
         Ok(ReadOptions { freshness, ..requested })
     }
 
-    /// Which items of an answer stay; all, where no filter is stated.
+    /// Parses `?filter`. Without that parameter, the returned filter matches everything.
     ///
     /// # Errors
-    /// [`ApiError::Filter`].
+    /// Returns [`ApiError::Filter`] if the expression is invalid.
     pub(crate) fn parse_filter(&self, schema: FilterSchema) -> Result<Filter, ApiError> {
         let Some(text) = self.params.non_empty("filter") else { return Ok(Filter::NONE) };
         Ok(Filter::parse(text, schema)?)
@@ -267,12 +272,13 @@ impl ApiCall {
         self.allows_cached && self.params.has("cached")
     }
 
-    /// Whether another cluster's services are asked for (`?peer`), of which we know none.
+    /// Returns whether `?peer` selects another cluster. lictor has no cluster peers, so such reads
+    /// find nothing.
     pub(crate) fn has_peer_param(&self) -> bool {
         self.params.non_empty("peer").is_some()
     }
 
-    /// A value as the body of an answer.
+    /// Serializes a value as the JSON response body.
     pub(crate) fn serialize_body<T: Serialize>(&self, value: &T) -> Result<Vec<u8>, ApiError> {
         to_json_bytes(self.pretty, value)
     }
@@ -297,7 +303,7 @@ impl ApiCall {
         Ok(ReadConsistency::Linearizable)
     }
 
-    /// What `max_stale` says; no time at all is as good as nothing said.
+    /// Parses `?max_stale`. A zero or negative duration is treated as absent.
     fn max_stale(&self) -> Result<Option<ReadFreshness>, ApiError> {
         let Some(text) = self.params.non_empty("max_stale") else { return Ok(None) };
         match parse_duration(text) {
@@ -313,12 +319,12 @@ impl ApiCall {
         self.cache_control.ok_or_else(invalid)
     }
 
-    /// What a query that waits for another content has seen, and how long it waits at most: `hash` and `wait`.
+    /// Parses `?hash` and `?wait`, for a query that blocks until the content hash changes.
     pub(crate) fn hash_blocking_options(
         &self,
         options: &ApiOptions,
     ) -> Result<Option<(&str, Duration)>, ApiError> {
-        // An index is not waited for, but has to be one.
+        // `?index` is not used here, but must still be valid.
         self.blocking_options(options)?;
         let wait = self.wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
         Ok(self.params.non_empty("hash").map(|hash| (hash, wait)))
@@ -327,7 +333,7 @@ impl ApiCall {
     fn blocking_options(&self, options: &ApiOptions) -> Result<Option<BlockingOptions>, ApiError> {
         let wait = self.wait_time(options)?.unwrap_or(options.wait_default);
         let Some(index) = self.params.non_empty("index") else { return Ok(None) };
-        // Rust's parser takes a plus sign, Go's does not.
+        // Rust's parser accepts a leading plus sign, but Go's does not.
         let index = if index.starts_with('+') { None } else { index.parse().ok() };
         let index = index.ok_or_else(|| ApiError::Invalid("Invalid index".to_owned()))?;
         let wait = wait.min(options.wait_max);
@@ -338,17 +344,17 @@ impl ApiCall {
         }))
     }
 
-    /// How long a blocking query waits at most, if it says so.
+    /// Parses `?wait`, capped at the configured maximum. Returns `None` if the default applies.
     fn wait_time(&self, options: &ApiOptions) -> Result<Option<Duration>, ApiError> {
         match self.params.non_empty("wait").map(parse_duration) {
             Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
-            // Go knows negative durations, and Consul takes the default for them.
+            // Go parses negative durations, and Consul uses the default for them.
             None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
             Some(Err(_)) => Err(ApiError::Invalid("Invalid wait time".to_owned())),
         }
     }
 
-    /// A switch that is on when it is named, unless its value says otherwise.
+    /// Parses a boolean query parameter. A parameter without a value is true.
     pub(crate) fn bool_param(&self, name: &str) -> Result<bool, ApiError> {
         match self.params.first(name) {
             None => Ok(false),
@@ -359,7 +365,7 @@ impl ApiCall {
     }
 }
 
-/// Refuses another datacenter than ours; none stated is ours.
+/// Fails if `requested` names another datacenter. An empty string means the local one.
 pub(crate) fn check_datacenter(requested: &str, options: &ApiOptions) -> Result<(), ApiError> {
     if requested.is_empty() || requested == options.datacenter.folded() {
         Ok(())
@@ -368,7 +374,7 @@ pub(crate) fn check_datacenter(requested: &str, options: &ApiOptions) -> Result<
     }
 }
 
-/// The words that Go's `strconv.ParseBool` knows.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -377,8 +383,8 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Whom a proxy asks for, and through whom.
+/// Lists the original client, followed by any proxies.
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// How long a query waits for another content at most, where it does not say (Consul's).
+/// Default wait of a hash-based blocking query. Same as in Consul.
 const HASH_WAIT_DEFAULT: Duration = Duration::from_secs(600);

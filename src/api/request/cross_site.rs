@@ -1,7 +1,9 @@
-//! Requests that a browser sends for a page of another website: whoever opens such a page lends it his place in the network.
+//! Rejects cross-site writes from browsers, which would let any website act from its visitor's
+//! network position.
 //!
-//! They may not write, unless the operator names the website in the header `Access-Control-Allow-Origin` of answers
-//! (`http_config.response_headers`). The browser's preflight request for a website that is named is answered too.
+//! A website may write only if the operator lists its origin in the `Access-Control-Allow-Origin`
+//! response header (`http_config.response_headers`). CORS preflight requests from such origins are
+//! answered too.
 
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -13,15 +15,16 @@ use axum::http::{HeaderMap, HeaderName, Method};
 
 use crate::request::principal::TOKEN_HEADER;
 
-/// Whether a write comes from a page of another website that the headers of answers do not name.
+/// Returns whether a request is cross-site and the configured response headers do not let its
+/// origin write.
 pub(crate) fn is_forbidden(head: &Parts, response_headers: &HeaderMap) -> bool {
     is_cross_site(head)
         && !is_origin_allowed(&head.headers, response_headers)
         && !allows_any_origin_to_write(response_headers)
 }
 
-/// Answers a preflight request for a website that is named: the page may use all methods of the path, and the headers that
-/// it asks for. What the operator's own headers say of these counts.
+/// Answers a CORS preflight from an allowed origin by permitting all of the path's methods and all
+/// requested headers. Configured response headers take precedence.
 pub(crate) fn add_preflight_headers(head: &Parts, response: &mut HeaderMap) {
     let is_preflight =
         head.method == Method::OPTIONS && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -39,9 +42,11 @@ pub(crate) fn add_preflight_headers(head: &Parts, response: &mut HeaderMap) {
     }
 }
 
-/// Whether a page of another website makes a request. A browser says so itself (`Sec-Fetch-Site`), but only over HTTPS and
-/// on its own machine. Elsewhere the two hosts are compared, for what needs no preflight request: a proxy may have changed
-/// the agent's host, and all other requests of another website end at the preflight.
+/// Returns whether a request comes from a page of another website.
+///
+/// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost. Without it, `Origin` is
+/// compared with `Host`, but only for requests that need no preflight: a proxy may have rewritten
+/// `Host`, and the preflight already blocks all other cross-site requests.
 fn is_cross_site(head: &Parts) -> bool {
     let headers = &head.headers;
     if let Some(site) = headers.get(FETCH_SITE) {
@@ -53,7 +58,7 @@ fn is_cross_site(head: &Parts) -> bool {
     !origin_host.eq_ignore_ascii_case(text(HOST).unwrap_or_default())
 }
 
-/// Whether a form of any website could send a request.
+/// Returns whether an HTML form on any website could send this request.
 fn is_simple_request(head: &Parts) -> bool {
     let content_type =
         head.headers.get(CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
@@ -64,21 +69,21 @@ fn is_simple_request(head: &Parts) -> bool {
     head.method == Method::POST && is_form && !head.headers.contains_key(TOKEN_HEADER)
 }
 
-/// Whether the headers of answers name exactly the website of a request.
+/// Returns whether `Access-Control-Allow-Origin` lists exactly the request's origin.
 fn is_origin_allowed(request: &HeaderMap, response: &HeaderMap) -> bool {
     let mut allowed = response.get_all(ACCESS_CONTROL_ALLOW_ORIGIN).iter();
     request.get(ORIGIN).is_some_and(|origin| allowed.any(|allowed| allowed == origin))
 }
 
-/// `*` lets all websites read. They may write where the operator also says with which methods.
+/// Returns whether every origin may write. `*` alone allows only reads; writes also require
+/// `Access-Control-Allow-Methods`.
 fn allows_any_origin_to_write(response: &HeaderMap) -> bool {
     response.get(ACCESS_CONTROL_ALLOW_ORIGIN).is_some_and(|allowed| allowed == "*")
         && response.contains_key(ACCESS_CONTROL_ALLOW_METHODS)
 }
 
-/// Where a browser says whose page makes a request (Fetch Metadata).
+/// The Fetch Metadata header in which a browser reports whether a request is cross-site.
 pub(crate) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// The types of content that HTML forms send.
 const FORM_CONTENT_TYPES: [&str; 3] =
     ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];

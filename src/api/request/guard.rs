@@ -1,7 +1,8 @@
-//! Call × what is asked for → whether it may be done, and whether it is shown.
+//! Provides the ACL checks that handlers use to deny requests and filter results.
 //!
-//! Writes and reads of one thing are refused (`permit`, 403); lists are shown without what the caller may not
-//! see (`shows…`), and a header reports that to callers with a token. What is left out looks as if it were not there.
+//! Writes and single-item reads fail with 403 (`or_deny`, `deny_unless`). Lists omit items that the
+//! caller may not see (`can_see_*`), as if they did not exist. A response header reports the
+//! omission to callers that have a token.
 
 use std::sync::atomic::Ordering;
 
@@ -14,13 +15,14 @@ use lictor_state::catalog::Instance;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 
-/// Whether the caller may do something.
+/// Converts the boolean result of an ACL check into a `Result`.
 pub(crate) trait PermissionExt {
-    /// Refuses it, and says what is missing: `call.acl.key_write(&key).or_lack("key:write", &key)?`. The name has to be one
-    /// that the caller stated, or may know anyway; empty where there is none.
+    /// Fails with an error that names the missing permission:
+    /// `call.acl.can_write_key(&key).or_deny("key:write", &key)?`. `name` must come from the
+    /// request or be known to the caller anyway; it is empty for unnamed resources.
     ///
     /// # Errors
-    /// [`ApiError::MissingPermission`].
+    /// Returns [`ApiError::MissingPermission`] if `self` is false.
     fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError>;
 }
 
@@ -35,16 +37,16 @@ impl PermissionExt for bool {
     }
 }
 
-/// Refuses what the caller may not do, without a word about what it is.
+/// Denies a request without revealing the permission or the resource.
 ///
 /// # Errors
-/// [`ApiError::Denied`].
+/// Returns [`ApiError::Denied`] if `is_allowed` is false.
 pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
     if is_allowed { Ok(()) } else { Err(ApiError::Denied) }
 }
 
 impl ApiCall {
-    /// Whether something stays in an answer; if not, the answer will say that something was left out.
+    /// Returns `is_allowed`, and marks the response as ACL-filtered if it is false.
     pub(crate) fn record_visibility(&self, is_allowed: bool) -> bool {
         if !is_allowed {
             self.is_filtered.store(true, Ordering::Relaxed);
@@ -52,37 +54,34 @@ impl ApiCall {
         is_allowed
     }
 
-    /// Whether the response reports that results were filtered. A caller without a token of its own must not learn that
-    /// something hidden exists.
+    /// Returns whether the response should report that ACLs filtered its results. A caller without
+    /// its own token must not learn that hidden items exist.
     pub(crate) fn is_filtered(&self) -> bool {
         self.is_filtered.load(Ordering::Relaxed)
             && self.client_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
     }
 
-    /// Whether a node stays.
     pub(crate) fn can_see_node(&self, name: &NodeName) -> bool {
         self.record_visibility(self.acl.can_read_node(name))
     }
 
-    /// Whether a service stays.
     pub(crate) fn can_see_service(&self, name: &ServiceName) -> bool {
         self.record_visibility(self.acl.can_read_service(name))
     }
 
-    /// Whether a key stays.
     pub(crate) fn can_see_key(&self, key: impl AsRef<[u8]>) -> bool {
         self.record_visibility(self.acl.can_read_key(key))
     }
 
-    /// Whether an instance stays: its node and its service may be seen.
+    /// Returns whether the caller may read both the instance's node and its service.
     pub(crate) fn can_see_instance(&self, instance: &Instance) -> bool {
         self.record_visibility(
             self.acl.can_read_instance(&instance.node.name, &instance.service.name),
         )
     }
 
-    /// Whether a prepared query stays. One without a name that rules could speak of is seen by those who may
-    /// change all.
+    /// Returns whether the caller may see a prepared query. A query without a name for ACL rules to
+    /// match requires `acl:write`.
     pub(crate) fn can_see_query(&self, query: &PreparedQuery) -> bool {
         let is_allowed = match query.acl_name() {
             Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),
@@ -91,16 +90,16 @@ impl ApiCall {
         self.record_visibility(is_allowed)
     }
 
-    /// Refuses a change of a prepared query that the caller may not make.
+    /// Checks that the caller may modify a prepared query.
     ///
     /// # Errors
-    /// [`ApiError::Denied`].
+    /// Returns [`ApiError::Denied`] if the permission is missing.
     pub(crate) fn authorize_query_write(&self, query: &PreparedQuery) -> Result<(), ApiError> {
-        // As in Consul, who knows the id of a query without a name may change it.
+        // As in Consul, knowing the ID of an unnamed query is enough to modify it.
         deny_unless(query.acl_name().is_none_or(|name| self.acl.can_write_query(name)))
     }
 
-    /// Whether a check stays: its node, and its service if it is about one, may be seen.
+    /// Returns whether the caller may read the check's node and its service, if it has one.
     pub(crate) fn can_see_check(&self, check: &Check) -> bool {
         let has_service =
             check.service.as_ref().is_none_or(|service| self.acl.can_read_service(&service.name));

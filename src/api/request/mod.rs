@@ -1,4 +1,4 @@
-//! How a call is read: head, parameters and body → types, and whether the caller may ask for it.
+//! Parses a request's head, parameters and body into types, and checks the caller's permissions.
 
 pub(crate) mod call;
 

@@ -1,4 +1,4 @@
-//! Request head → who makes the request, by the secret that it shows.
+//! Identifies the caller by the token secret in a request head.
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, header};
@@ -6,12 +6,10 @@ use lictor_base::model::principal::Principal;
 
 use crate::request::params::QueryParams;
 
-/// Whether a request shows a secret.
 pub(crate) fn has_token(head: &Parts) -> bool {
     principal_from_head(head) != Principal::Anonymous
 }
 
-/// Who makes a request.
 pub(crate) fn principal_from_head(head: &Parts) -> Principal {
     let params = QueryParams::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
     principal_from_params(&params, &head.headers)
@@ -21,7 +19,8 @@ pub(crate) fn principal_from_params(params: &QueryParams, headers: &HeaderMap) -
     Principal::from_secret(find_secret(params, headers))
 }
 
-/// The secret that a request shows: a parameter, else a header of Consul's, else a bearer's (RFC 6750 §2.1).
+/// Returns the token secret from `?token`, `X-Consul-Token` or `Authorization: Bearer` (RFC 6750 §2.1),
+/// in that order of precedence.
 fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'a str> {
     let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || {
@@ -33,19 +32,18 @@ fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'
     token.or_else(|| bearer().filter(is_set))
 }
 
-/// Whether an endpoint answers whatever token is shown.
+/// Returns whether an endpoint responds even if the token is invalid.
 pub(crate) fn is_token_exempt(path: &str) -> bool {
     TOKEN_EXEMPT_PATHS.contains(&path)
 }
 
-/// Where clients of Consul put a secret.
 pub(crate) const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-token");
 
-/// Endpoints that Consul answers whatever token is shown. Programs ask some of them whether an agent works.
+/// Endpoints that Consul serves regardless of the token. Some are used as agent liveness checks.
 const TOKEN_EXEMPT_PATHS: [&str; 7] = [
-    // Who has lost the first token may show one that is gone.
+    // An operator who lost the bootstrap token may still send a deleted one.
     "/v1/acl/bootstrap",
-    // Nor does a new login need what an old one gave.
+    // A new login does not depend on the token from a previous one.
     "/v1/acl/login",
     "/v1/status/leader",
     "/v1/status/peers",

@@ -1,4 +1,4 @@
-//! Parameters → which nodes and instances of an answer stay: `node-meta`, `tag`, `passing`.
+//! Filters nodes and instances by the `node-meta`, `tag` and `passing` parameters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::request::call::ApiCall;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSelection {
-    /// Metadata that a node must carry, all of it. Of a key that is named twice, the last word counts.
+    /// A node must have all of this metadata. If a key is repeated, the last value wins.
     meta: BTreeMap<String, String>,
-    /// Whether the nodes of another cluster are asked for, of which none is known.
+    /// Whether `?peer` selects another cluster, in which case no node matches.
     targets_peer: bool,
 }
 
 impl NodeSelection {
-    /// Reads `node-meta=key:value`, which may be repeated.
+    /// Parses the repeatable `node-meta=key:value` parameter.
     pub(crate) fn new(call: &ApiCall) -> Self {
         let pair = |text: &str| {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
@@ -32,22 +32,22 @@ impl NodeSelection {
         Self { meta, targets_peer: call.has_peer_param() }
     }
 
-    /// Whether it may drop anything.
+    /// Returns whether the selection can exclude any node.
     pub(crate) fn is_active(&self) -> bool {
         self.targets_peer || !self.meta.is_empty()
     }
 
-    /// What an answer made of `own` depends on: where metadata selects, on the nodes too.
+    /// Returns `base`, plus `Topic::Nodes` if the selection depends on node metadata.
     pub(crate) fn topics(&self, base: Topic) -> Vec<Topic> {
         if self.meta.is_empty() { vec![base] } else { vec![base, Topic::Nodes] }
     }
 
-    /// When such an answer last changed, if `own` did at this revision.
+    /// Returns `base`, raised to the node table's revision if the selection depends on node
+    /// metadata.
     pub(crate) fn revision(&self, base: Revision, view: &View) -> Revision {
         if self.meta.is_empty() { base } else { base.max(view.tables().nodes) }
     }
 
-    /// Whether a node stays.
     pub(crate) fn matches(&self, node: &Node) -> bool {
         !self.targets_peer && self.meta.iter().all(|(key, value)| node.meta.get(key) == Some(value))
     }
@@ -56,12 +56,11 @@ impl NodeSelection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InstanceSelection {
     nodes: NodeSelection,
-    /// Folded tags that an instance must carry, all of them.
+    /// Case-folded tags, all of which an instance must have.
     tags: Vec<String>,
     health: HealthSelection,
 }
 
-/// Which health an instance must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HealthSelection {
     Any,
@@ -69,25 +68,25 @@ enum HealthSelection {
 }
 
 impl InstanceSelection {
-    /// Reads `node-meta` and `tag`, which may be repeated.
+    /// Parses the repeatable `node-meta` and `tag` parameters.
     pub(crate) fn new(call: &ApiCall) -> Self {
         Self {
             nodes: NodeSelection::new(call),
-            // An empty one is a tag that nothing carries, as in Consul.
+            // As in Consul, an empty `tag` parameter matches no instance.
             tags: call.params.all("tag").map(str::to_lowercase).collect(),
             health: HealthSelection::Any,
         }
     }
 
-    /// Whether it may drop anything.
+    /// Returns whether the selection can exclude any instance.
     pub(crate) fn is_active(&self) -> bool {
         self.nodes.is_active() || !self.tags.is_empty() || self.health == HealthSelection::Passing
     }
 
-    /// Reads `passing` too.
+    /// Parses the `node-meta`, `tag` and `passing` parameters.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`], where it is neither true nor false.
+    /// Returns an error if `passing` is not a boolean.
     pub(crate) fn with_health(call: &ApiCall) -> Result<Self, ApiError> {
         let health = if call.bool_param("passing")? {
             HealthSelection::Passing
@@ -97,7 +96,7 @@ impl InstanceSelection {
         Ok(Self { health, ..Self::new(call) })
     }
 
-    /// The instances of a service that stay and that the caller may see; none of one that is not there.
+    /// Returns the service's instances that match the selection and that the caller may see.
     pub(crate) fn select_instances<'a>(
         &'a self,
         call: &'a ApiCall,
@@ -107,7 +106,6 @@ impl InstanceSelection {
         instances.filter(|instance| self.matches(instance) && call.can_see_instance(instance))
     }
 
-    /// Whether an instance stays.
     fn matches(&self, instance: &Instance) -> bool {
         let has_health = match self.health {
             HealthSelection::Any => true,

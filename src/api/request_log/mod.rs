@@ -1,4 +1,5 @@
-//! Requests → lines of the log at `debug`, in Consul's words. Where nobody reads those, a request costs one comparison.
+//! Logs requests at `debug` level in Consul's format. If that level is disabled, the cost per
+//! request is one comparison.
 
 use std::net::IpAddr;
 
@@ -14,20 +15,19 @@ use crate::not_found::collapse_slashes;
 use crate::request::params::decode_lossy;
 use crate::router::ResponseFuture;
 
-/// A request that is under way. Its line is written when this is dropped: without a status where its client went
-/// before the answer, or was answered together with others that waited for the same.
+/// Logs a request when dropped. The line has no status if the client disconnected first, or if the
+/// request shared one response with identical blocking queries.
 pub(crate) struct RequestLog {
     method: Method,
-    /// What, without secrets.
+    /// Path and query string, with secrets redacted.
     url: String,
     from: IpAddr,
     started: Instant,
-    /// What came of it.
     status: Option<u16>,
 }
 
 impl RequestLog {
-    /// Begins to watch a request, where somebody reads of it.
+    /// Starts timing a request. Returns `None` if debug logging is disabled.
     pub(crate) fn start(request: &Request, from: IpAddr) -> Option<Self> {
         tracing::enabled!(Level::DEBUG).then(|| Self {
             method: request.method().clone(),
@@ -38,7 +38,7 @@ impl RequestLog {
         })
     }
 
-    /// Waits for the response.
+    /// Awaits the response and records its status.
     pub(crate) async fn record_status(mut self, responding: ResponseFuture) -> Response {
         let response = responding.await;
         self.status = Some(response.status().as_u16());
@@ -54,10 +54,10 @@ impl Drop for RequestLog {
     }
 }
 
-/// Path and query as they were sent, but for tokens. The log redacts other credentials.
+/// Returns the path and query string with tokens redacted. The logger redacts other credentials.
 fn redact_uri(uri: &Uri) -> String {
     let path = collapse_slashes(&decode_lossy(uri.path()));
-    // Ids of tokens are secrets in Consul's first ACLs.
+    // In Consul's legacy ACL API, token IDs are secrets.
     let acl = path.strip_prefix("/v1").and_then(|rest| rest.strip_prefix("/acl/"));
     let acl = acl.and_then(|rest| rest.split_once('/'));
     let mut url = match acl {
@@ -66,7 +66,7 @@ fn redact_uri(uri: &Uri) -> String {
     };
     let Some(query) = uri.query() else { return url };
     url.push('?');
-    // A semicolon parts parameters too, for clients that were written for Consul.
+    // Clients written for Consul may also separate parameters with semicolons.
     for pair in query.split_inclusive(['&', ';']) {
         let text = pair.trim_end_matches(['&', ';']);
         let separator = pair.get(text.len()..).unwrap_or_default();

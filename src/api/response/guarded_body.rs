@@ -1,7 +1,8 @@
-//! A body that holds something for as long as it is not written: room that it takes, or who is told of its end.
+//! Keeps a guard, such as a budget reservation or a completion notifier, alive until a response
+//! body has been written.
 //!
-//! hyper lets go of a body as soon as it has its last bytes, however long the client takes to read them. So the bytes
-//! hold it too.
+//! hyper drops a body as soon as it has taken the last bytes, however long the client takes to read
+//! them. The bytes therefore hold the guard too.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,20 +11,19 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 
-/// Has a body hold something until it is written, or given up.
+/// Keeps `guard` alive until the body has been fully written or abandoned.
 pub fn attach_guard<T: Send + Sync + 'static>(body: Body, guard: T) -> Body {
     Body::new(GuardedBody { body, guard: Arc::new(guard) })
 }
 
-/// A body, and what goes when it and its bytes go.
+/// A body whose guard is dropped once the body and all its chunks have been dropped.
 struct GuardedBody<T> {
     body: Body,
     guard: Arc<T>,
 }
 
-/// Some bytes of such a body.
+/// A chunk of a `GuardedBody` that shares ownership of its guard.
 struct GuardedBytes<T> {
-    /// The bytes.
     bytes: Bytes,
     _guard: Arc<T>,
 }

@@ -1,4 +1,4 @@
-//! Value → response: JSON in Consul's layout, index headers, and the few answers that are no JSON.
+//! Builds responses: JSON in Consul's layout, index headers, and the few non-JSON bodies.
 
 pub(crate) mod chunked;
 
@@ -22,30 +22,29 @@ use crate::error::ApiError;
 use crate::request::cache_control::CacheStatus;
 use crate::request::call::ApiCall;
 
-/// What the index headers say of a read.
+/// Metadata about a read, reported in the `X-Consul-*` response headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueryMeta {
-    /// What a blocking query hands back as `index`.
+    /// The value that the client passes as `index` in its next blocking query.
     pub revision: Revision,
-    /// Whether there is a leader.
     pub has_leader: bool,
-    /// How long ago the leader was heard.
+    /// Time since the last contact with the leader.
     pub last_contact_ms: u128,
-    /// How fresh the answer is.
+    /// The consistency mode that was actually used.
     pub consistency: ReadConsistency,
-    /// Whether the leader was asked, where the client said that it need not be (`?cached`).
+    /// Set only for `?cached` reads.
     pub cache: Option<CacheStatus>,
 }
 
 impl QueryMeta {
-    /// The headers of a read.
+    /// Returns the index, leader contact and ACL filter headers.
     pub(crate) fn headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.contact_headers(call);
         headers.insert(INDEX, HeaderValue::from(self.revision.0));
         headers
     }
 
-    /// The headers of a read that cannot be waited for.
+    /// Returns the headers for a read that does not support blocking, and so has no index.
     pub(crate) fn contact_headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = acl_filter_headers(call);
         let has_leader = if self.has_leader { "true" } else { "false" };
@@ -55,7 +54,8 @@ impl QueryMeta {
         headers
     }
 
-    /// The headers of a read that says how fresh it is; Consul's KV reads do not.
+    /// Returns `headers` plus the effective consistency and cache status, which Consul omits for KV
+    /// reads.
     pub(crate) fn headers_with_consistency(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.headers(call);
         let consistency = HeaderValue::from_static(self.consistency_name());
@@ -73,7 +73,7 @@ impl QueryMeta {
         headers
     }
 
-    /// How fresh the answer is, in Consul's word.
+    /// Returns Consul's name for the consistency mode.
     pub(crate) fn consistency_name(&self) -> &'static str {
         match self.consistency {
             ReadConsistency::Stale => "stale",
@@ -82,7 +82,7 @@ impl QueryMeta {
         }
     }
 
-    /// A value that was read, under the headers of a read that says how fresh it is.
+    /// Builds a JSON response with the index and consistency headers.
     pub(crate) fn json_response<T: Serialize>(
         &self,
         call: &ApiCall,
@@ -92,17 +92,18 @@ impl QueryMeta {
     }
 }
 
-/// A value as JSON: on one line, or indented by four spaces with a newline at its end.
+/// Builds a JSON response: on one line, or if `pretty`, indented by four spaces with a trailing
+/// newline.
 pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, ApiError> {
     json_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
 }
 
-/// A list that is read from elsewhere than a View, as JSON: without index headers.
+/// Builds a JSON response for a list that does not come from a View, and so has no index headers.
 pub(crate) fn json_list<T: Serialize>(call: &ApiCall, value: &T) -> Result<Response, ApiError> {
     json_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
 }
 
-/// What says that something was left out of an answer, as newer versions of Consul do.
+/// Returns the header with which newer Consul versions report ACL-filtered results, if it applies.
 pub(crate) fn acl_filter_headers(call: &ApiCall) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if call.is_filtered() {
@@ -111,7 +112,6 @@ pub(crate) fn acl_filter_headers(call: &ApiCall) -> HeaderMap {
     headers
 }
 
-/// A value as JSON, with a status and more headers.
 pub(crate) fn json_with_headers<T: Serialize>(
     pretty: bool,
     status: StatusCode,
@@ -124,7 +124,7 @@ pub(crate) fn json_with_headers<T: Serialize>(
     Ok(response)
 }
 
-/// JSON that was made already, under headers.
+/// Builds a response from already serialized JSON.
 pub(crate) fn json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     let mut response = Response::new(Body::from(bytes));
@@ -132,7 +132,6 @@ pub(crate) fn json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
     response
 }
 
-/// A value as the bytes of an answer.
 pub(crate) fn to_json_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec<u8>, ApiError> {
     let internal_error =
         |error: serde_json::Error| ApiError::Internal(format!("an answer is no JSON: {error}"));
@@ -149,45 +148,42 @@ pub(crate) fn to_json_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec
     Ok(bytes)
 }
 
-/// Plain text without a charset, as Consul's health words are.
+/// Builds a `text/plain` response without a charset, as Consul does for health statuses.
 pub(crate) fn plain_text(status: StatusCode, text: &str) -> Response {
     let plain = [(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))];
     (status, plain, text.to_owned()).into_response()
 }
 
-/// The answer of agent writes: nothing at all.
+/// Builds the empty 200 response that agent writes return.
 pub(crate) fn empty() -> Response {
     StatusCode::OK.into_response()
 }
 
-/// The answer to something that is not there.
 pub(crate) fn not_found(headers: HeaderMap) -> Response {
     (StatusCode::NOT_FOUND, headers).into_response()
 }
 
-/// Room that a body has at first: one key or a few instances fit, and an allocator has so much at hand.
+/// Initial capacity of a response buffer. It fits one key or a few instances, and is cheap to
+/// allocate.
 const BODY_CAPACITY_BYTES: usize = 1_000;
 
-/// Why a health answer has its status.
+/// Explains the status code of a health response.
 pub(crate) const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
-/// A number that changes with the content of an agent's service.
+/// A hash of an agent service's definition.
 pub(crate) const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 
-/// What a blocking query hands back.
+/// The index that the client passes to its next blocking query.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
-/// Whether the caller's token left something out.
 const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 
-/// Whether there is a leader.
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 
-/// Milliseconds since the leader was heard.
+/// Milliseconds since the last contact with the leader.
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 
-/// Whether the leader was asked.
+/// `HIT` or `MISS`, for `?cached` reads.
 const CACHE: HeaderName = HeaderName::from_static("x-cache");
 
-/// How fresh the answer is.
 const EFFECTIVE_CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");

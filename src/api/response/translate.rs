@@ -1,7 +1,7 @@
-//! Nodes and instances → the same with the addresses by which other datacenters reach them.
+//! Replaces node and service addresses with their WAN addresses for clients in other datacenters.
 //!
-//! With `translate_wan_addrs`, clients are told of nodes and instances of another datacenter with their `wan` addresses.
-//! The agent that a client asks says so to that datacenter's servers, which answer accordingly.
+//! An agent with `translate_wan_addrs` passes that setting along when it forwards a request, and
+//! the remote datacenter's servers do the translation.
 
 use std::sync::Arc;
 
@@ -15,14 +15,16 @@ use lictor_state::catalog::Instance;
 use crate::Api;
 use crate::request::call::ApiCall;
 
-/// Says in an answer, whatever its status, that `translate_wan_addrs` is on.
+/// Adds `X-Consul-Translate-Addresses` to a response of any status if `translate_wan_addrs` is
+/// enabled.
 pub(crate) fn add_header(api: &Api, response: &mut Response) {
     if api.options.translate_wan_addrs {
         response.headers_mut().insert(TRANSLATE_ADDRESSES, HeaderValue::from_static("true"));
     }
 }
 
-/// Instances as the client is told of them; `room` holds those that are other than in the catalog.
+/// Returns the instances with WAN addresses if the client needs them. `storage` owns the translated
+/// copies.
 pub(crate) fn translate_instances<'a>(
     call: &ApiCall,
     instances: Vec<&'a Arc<Instance>>,
@@ -38,7 +40,7 @@ pub(crate) fn translate_instances<'a>(
     storage.iter().collect()
 }
 
-/// A node as the client is told of it.
+/// Returns the node with its WAN address if the client needs it.
 pub(crate) fn translate_node(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
     if call.wants_wan_addresses() { wan_node(node) } else { Arc::clone(node) }
 }
@@ -63,7 +65,7 @@ fn wan_service(service: &Arc<Service>) -> Arc<Service> {
     }
 }
 
-/// The tags of what other datacenters connect to.
+/// Keys of the tagged addresses that other datacenters connect to, in order of preference.
 const WAN_TAGS: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
 
 const TRANSLATE_ADDRESSES: HeaderName = HeaderName::from_static("x-consul-translate-addresses");

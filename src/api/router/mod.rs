@@ -1,7 +1,8 @@
-//! Path × method → handler, and what is answered where there is none for the method.
+//! Routes requests to handlers by path and method.
 //!
-//! A handler is a function: `async fn(Api, Call)`, or `async fn(Api, Call, Body)` where it reads one. axum's router would
-//! wrap each in services that are cloned and boxed for every request, and cost as much as an endpoint does.
+//! A handler is an `async fn(Api, ApiCall)`, or `async fn(Api, ApiCall, Body)` if it reads the
+//! body. axum's router is not used because it clones and boxes services for every request, which
+//! costs as much as the endpoint itself.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -22,54 +23,52 @@ use crate::serve::serve_request;
 use crate::telemetry::RouteTimers;
 use crate::{Api, HttpCaller, page};
 
-/// Answers requests, whoever asks.
+/// Serves HTTP requests from direct clients and forwarding agents alike.
 pub trait HttpService: Send + Sync {
     fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture;
 
-    /// Whether `http_config.block_endpoints` covers a path; for endpoints that share a port with the API.
+    /// Returns whether `http_config.block_endpoints` covers `path`. Used by endpoints that share a
+    /// port with the API.
     fn is_blocked(&self, _path: &str) -> bool {
         false
     }
 }
 
-/// A response that is being made.
 pub type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 pub struct Router {
-    /// What handlers are handed.
     api: Api,
     routes: Routes,
-    /// Bytes of the longest path that there is an endpoint for.
+    /// Length of the longest route path.
     path_bytes_max: usize,
 }
 
-/// What is found at each path. An endpoint whose path ends in a slash answers all that is below it too, unless there is a
-/// closer one: as in Consul.
+/// Maps paths to routes. As in Consul, a path that ends in a slash also matches everything below
+/// it, and the longest match wins.
 #[derive(Default)]
 pub(crate) struct Routes(HashMap<&'static str, RouteMatch, FixedState>);
 
-/// What is found at a path.
 enum RouteMatch {
     Route(Box<Route>),
-    /// Nothing; with a slash at its end it would be one's.
+    /// The path would match a route if it had a trailing slash.
     MissingSlash,
 }
 
 pub(crate) struct Route {
     pub path: &'static str,
     pub methods: MethodRouter,
-    /// How long that took.
+    /// Request latency histograms.
     pub timers: RouteTimers,
 }
 
-/// Who answers which method.
+/// The handlers of one route, by HTTP method.
 #[derive(Clone, Default)]
 pub(crate) struct MethodRouter(Vec<(Method, Arc<DynHandler>)>);
 
-/// A handler, whatever it takes.
+/// A type-erased handler.
 pub(crate) type DynHandler = dyn Fn(Api, ApiCall, Body) -> ResponseFuture + Send + Sync;
 
-/// A function that answers calls. `T` is what it takes, so that there can be one for each.
+/// A request handler function. `T` is its argument tuple, which allows one impl per signature.
 pub(crate) trait Handler<T>: Send + Sync + 'static {
     fn handle(&self, api: Api, call: ApiCall, body: Body) -> ResponseFuture;
 }
@@ -95,12 +94,13 @@ where
 }
 
 impl Route {
-    /// Whether this is about one agent alone, so that each answers by itself. All else is a matter of the servers.
+    /// Returns whether every agent serves this route itself. All other routes are served by
+    /// servers.
     pub(crate) fn is_agent_local(&self) -> bool {
         self.endpoint_family().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
     }
 
-    /// Whether a request may name the datacenter that it is for (`?dc`).
+    /// Returns whether `?dc` selects the target datacenter on this route.
     pub(crate) fn accepts_dc_param(&self) -> bool {
         self.endpoint_family().is_some_and(|family| family != "agent")
             && !PATHS_IGNORING_DC.contains(&self.path)
@@ -121,7 +121,7 @@ impl Router {
         Self { api, routes, path_bytes_max }
     }
 
-    /// What is at a path, or else at the closest one that it is below.
+    /// Finds the exact match for `path`, or else its longest matching prefix.
     fn match_path(&self, path: &str) -> Option<&RouteMatch> {
         let Routes(routes) = &self.routes;
         if let Some(found) = routes.get(path) {
@@ -151,7 +151,7 @@ impl HttpService for Router {
         }
         let log = RequestLog::start(&request, caller.client);
         let path = request.uri().path();
-        // A path that is unknown has nothing to forbid, to time or to compress.
+        // Unknown paths skip access rules, timing and compression.
         let future: ResponseFuture = match self.match_path(path) {
             Some(RouteMatch::Route(route)) => {
                 Box::pin(serve_request(&self.api, route, request, caller))
@@ -180,7 +180,6 @@ impl Routes {
         self
     }
 
-    /// Adds those of others.
     pub(crate) fn merge(mut self, others: Self) -> Self {
         for (path, found) in others.0 {
             assert!(self.0.insert(path, found).is_none(), "two endpoints at {path}");
@@ -189,43 +188,35 @@ impl Routes {
     }
 }
 
-/// An endpoint that is read.
 pub(crate) fn get<T>(handler: impl Handler<T>) -> MethodRouter {
     MethodRouter::default().get(handler)
 }
 
-/// An endpoint that is written.
 pub(crate) fn put<T>(handler: impl Handler<T>) -> MethodRouter {
     MethodRouter::default().put(handler)
 }
 
-/// An endpoint that is asked with a body.
 pub(crate) fn post<T>(handler: impl Handler<T>) -> MethodRouter {
     MethodRouter::default().post(handler)
 }
 
-/// An endpoint at which things are deleted.
 pub(crate) fn delete<T>(handler: impl Handler<T>) -> MethodRouter {
     MethodRouter::default().delete(handler)
 }
 
 impl MethodRouter {
-    /// Has a handler answer GET too.
     pub(crate) fn get<T>(self, handler: impl Handler<T>) -> Self {
         self.add_handler(Method::GET, handler)
     }
 
-    /// Has a handler answer PUT too.
     pub(crate) fn put<T>(self, handler: impl Handler<T>) -> Self {
         self.add_handler(Method::PUT, handler)
     }
 
-    /// Has a handler answer POST too.
     pub(crate) fn post<T>(self, handler: impl Handler<T>) -> Self {
         self.add_handler(Method::POST, handler)
     }
 
-    /// Has a handler answer DELETE too.
     pub(crate) fn delete<T>(self, handler: impl Handler<T>) -> Self {
         self.add_handler(Method::DELETE, handler)
     }
@@ -236,13 +227,13 @@ impl MethodRouter {
         self
     }
 
-    /// Who answers a method.
     pub(crate) fn handler_for(&self, method: &Method) -> Option<&Arc<DynHandler>> {
         let entry = self.0.iter().find(|(registered, _)| registered == method);
         entry.map(|(_, handle)| handle)
     }
 
-    /// Tells the methods that are answered, in Consul's order, to who asks for them or for another one.
+    /// Responds to `OPTIONS` or an unsupported method with an `Allow` header that lists the methods
+    /// in Consul's order.
     pub(crate) fn allow_response(&self, method: &Method) -> Response {
         let methods = self.0.iter().map(|(registered, _)| registered.as_str());
         let allow = std::iter::once("OPTIONS").chain(methods).collect::<Vec<_>>().join(",");
@@ -253,25 +244,27 @@ impl MethodRouter {
     }
 }
 
-/// Says which methods there are instead.
+/// Builds a 405 response with an `Allow` header.
 pub(crate) fn method_not_allowed(method: &Method, allow: &str) -> Response {
     let headers = [(header::ALLOW, allow), (header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     let message = format!("method {method} not allowed");
     (StatusCode::METHOD_NOT_ALLOWED, headers, message).into_response()
 }
 
-/// The beginning of a path, however long that is; all of it is looked at as often as it has slashes.
+/// Truncates a path to at most `bytes_max` bytes. This bounds the cost of prefix matching, which
+/// does one lookup per slash.
 fn truncate_path(path: &str, bytes_max: usize) -> &str {
-    // It may be any text, and a character of up to four bytes stand there.
+    // The limit may fall inside a multi-byte character, so back up to a boundary.
     let mut ends = (0..=bytes_max.min(path.len())).rev();
     ends.find_map(|end| path.get(..end)).unwrap_or_default()
 }
 
-/// What stands behind `/v1/` in paths that each agent answers itself. No other agent may ask below `agent` over the port of
-/// the servers: it would register checks, which may run programs.
+/// The path segments after `/v1/` that every agent serves itself. `agent` must not be reachable
+/// through the server port, or another agent could register checks that run programs.
 const AGENT_LOCAL_FAMILIES: [&str; 3] = ["agent", "dns", "event"];
 
-/// Paths where `?dc` does not count, as in Consul: the body says it, or the answer is about all datacenters.
+/// Paths that ignore `?dc`, as in Consul: either the body names the datacenter, or the response
+/// covers all of them.
 const PATHS_IGNORING_DC: [&str; 5] = [
     "/v1/catalog/register",
     "/v1/catalog/deregister",

@@ -4,7 +4,7 @@ use super::*;
 use crate::fixture::test_api;
 use crate::router::{RouteMatch, Router};
 
-/// Which endpoint answers at a path.
+/// Checks which route matches `path`.
 fn check(path: &str, expected: &str) {
     let server = test_api(false, Some(1));
     let found = match server.router.match_path(path) {
@@ -45,7 +45,7 @@ fn path_is_truncated_at_a_char_boundary() {
 }
 
 impl Router {
-    /// The path of each route with each of its methods.
+    /// Returns every pair of route path and method.
     pub(crate) fn endpoints(&self) -> BTreeSet<(&str, &str)> {
         let mut all = BTreeSet::new();
         for found in self.routes.0.values() {
@@ -56,7 +56,7 @@ impl Router {
         all
     }
 
-    /// The path of the route that answers at a path.
+    /// Returns the path of the route that matches `path`.
     pub(crate) fn route_path(&self, path: &str) -> Option<&str> {
         match self.match_path(path)? {
             RouteMatch::Route(route) => Some(route.path),

@@ -1,5 +1,5 @@
-//! What the statuses of `tests/acl/endpoints.txt` do not show: the table has every route, and a caller without rights
-//! learns nothing and changes nothing.
+//! Tests what the statuses in `tests/acl/endpoints.txt` cannot show: that the table covers every
+//! route, and that a caller without permissions learns and changes nothing.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::fixture::{TestApi, render_response, test_api_with_acls};
 
 const TABLE: &str = include_str!("../../../tests/acl/endpoints.txt");
 
-/// The requests of the table, as `METHOD PATH < BODY`, each with what stands before it in its line.
+/// Splits each table line into its prefix and its request (`METHOD PATH < BODY`).
 fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let method = line[..line.find(" /v1/")?].rfind(' ')?;
@@ -20,12 +20,12 @@ fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// The requests that have cells.
+/// Returns the table's test rows, skipping the setup requests.
 fn table_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
     table_requests().filter(|(prefix, _)| !prefix.starts_with("first"))
 }
 
-/// Knows one secret, which opens everything; without it, nothing is allowed.
+/// A resolver that allows everything for the secret `master`, and nothing otherwise.
 struct MasterTokenOnly;
 
 impl TokenResolver for MasterTokenOnly {
@@ -38,7 +38,7 @@ impl TokenResolver for MasterTokenOnly {
     }
 }
 
-/// A server that holds secrets, and the members of its cluster.
+/// Builds a server whose data and cluster members contain the word `secret`.
 async fn server_with_secrets() -> TestApi {
     let server = test_api_with_acls(false, Some(1), Arc::new(MasterTokenOnly), &["secret-node"]);
     let first =
@@ -50,7 +50,8 @@ async fn server_with_secrets() -> TestApi {
     server
 }
 
-/// Asks with a token, or without one. `$session` stands for the session that is held, `$query` for the prepared query.
+/// Sends a request with an optional token. `$session` and `$query` are replaced by the IDs of the
+/// existing session and prepared query.
 async fn send(server: &TestApi, line: &str, token: Option<&str>) -> Response<Body> {
     let view = server.reader.load_full();
     let session = view.sessions().next().map(|session| session.id.to_string());
@@ -66,17 +67,17 @@ async fn send(server: &TestApi, line: &str, token: Option<&str>) -> Response<Bod
     server.send(request.body(Body::from(body.to_owned())).unwrap()).await
 }
 
-/// As [`send`]; the whole answer as text.
+/// Calls [`send`] and renders the response as text.
 async fn send_and_render(server: &TestApi, line: &str, token: Option<&str>) -> String {
     render_response(send(server, line, token).await).await
 }
 
-/// Whether a text shows what is called `secret`; `c2VjcmV0` is how JSON shows a value that begins so.
+/// Returns whether `text` contains `secret`, either literally or base64-encoded (`c2VjcmV0`).
 fn leaks_secret(text: &str) -> bool {
     text.contains("secret") || text.contains("c2VjcmV0")
 }
 
-/// What is wrong with the answer to a caller that is to have no rights, if anything.
+/// Sends a request as an unprivileged caller, and returns an error if it leaks or changes anything.
 async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), String> {
     let server = server_with_secrets().await;
     let prefix = server.reader.load().revision();
@@ -85,7 +86,7 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
         return Err(format!("{line}: changed the catalog"));
     }
     let is_answered = output.starts_with("200\n") || output.starts_with("404\n");
-    // A refusal may repeat what the client stated.
+    // A permission error may echo names from the request.
     let echoed =
         line.split(|character: char| !character.is_ascii_alphanumeric() && character != '-');
     let echoed = echoed.filter(|word| output.contains("lacks permission") && leaks_secret(word));
@@ -113,7 +114,7 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
 
 #[tokio::test]
 async fn unauthorized_caller_reads_and_writes_nothing() {
-    // These two create a token for a caller that has none.
+    // These two endpoints create a token for a caller that has none.
     let is_open = |line: &str| line.contains("/v1/acl/login") || line.contains("/v1/acl/bootstrap");
     let mut failures = Vec::new();
     for (_, line) in table_rows().filter(|(_, line)| !is_open(line)) {
@@ -201,7 +202,7 @@ async fn token_precedence_is_param_header_bearer() {
         "200"
     );
     assert_eq!(status(path, &[("Authorization", "Basic master")]).await, "403");
-    // Programs ask whether an agent works, with whatever token they have.
+    // Liveness checks call this endpoint with whatever token they have.
     let unknown = send_and_render(&server, "GET /v1/status/leader", Some("nobody")).await;
     assert!(unknown.starts_with("200\n"), "{unknown}");
     let unknown = send_and_render(&server, "GET /v1/catalog/nodes", Some("nobody")).await;

@@ -1,4 +1,4 @@
-//! What a real Consul answers otherwise, or not at all.
+//! Tests coordinate behavior that differs from Consul's or that Consul lacks.
 
 use axum::body::Body;
 use axum::http::Request;
@@ -43,7 +43,7 @@ async fn bad_coordinates_are_refused() {
     .await;
 }
 
-/// Registers nodes with `web` on each, and says where they are.
+/// Registers each node with a `web` service and a network coordinate.
 async fn register_with_coordinates(server: &TestApi, nodes: &[(&str, &str, u8)]) {
     for (node, address, position) in nodes {
         let register = format!(
@@ -57,7 +57,7 @@ async fn register_with_coordinates(server: &TestApi, nodes: &[(&str, &str, u8)])
     }
 }
 
-/// The first letters behind each place where a text has these.
+/// Collects the first character after each occurrence of `marker`.
 fn first_chars_after(text: &str, marker: &str) -> String {
     text.split(marker).skip(1).filter_map(|rest| rest.chars().next()).collect()
 }
@@ -87,7 +87,7 @@ async fn prepared_query_sorts_by_rtt() {
     assert_eq!(order("?limit=2", unknown_ip).await, "na");
     assert_eq!(order("?near=_ip", [192, 0, 2, 3]).await, "cbdna");
     assert_eq!(order("?near=B", unknown_ip).await, "bcdna");
-    // Chance orders what is near to nobody.
+    // If the client's address matches no node, the order is random.
     let shuffled = order("?near=_ip", unknown_ip).await;
     let mut letters: Vec<char> = shuffled.chars().collect();
     letters.sort_unstable();

@@ -1,5 +1,5 @@
-//! How fresh answers are on a server that has not heard its leader for a while: what is taken from here, and what the
-//! leader is asked for.
+//! Tests which reads are served locally and which consult the leader, on a server without recent
+//! leader contact.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use lictor_state::cluster::ClusterStatus;
 
 use crate::fixture::test_api_in_cluster;
 
-/// Asks a follower that heard its leader seven seconds ago, or that has lost it since; shows what is said of freshness.
+/// Sends requests to a follower whose last leader contact was seven seconds ago, and checks the
+/// freshness headers. `leader` is `None` if it has since lost the leader.
 async fn check(
     leader: Option<u64>,
     discovery_stale_max: Option<Duration>,

@@ -26,7 +26,7 @@ use expect_test::Expect;
 
 use crate::fixture::{TestApi, render_response, test_api};
 
-/// Asks line by line and shows the last answer.
+/// Sends the requests in order and checks the last response.
 async fn check(lines: &[&str], expect: Expect) {
     check_on(&test_api(false, Some(1)), lines, expect).await;
 }
@@ -39,7 +39,7 @@ async fn check_on(server: &TestApi, lines: &[&str], expect: Expect) {
     expect.assert_eq(&last);
 }
 
-/// The status and the first line of the text that a refused request is answered with.
+/// Sends each request and checks the status and the last line of its error message.
 async fn check_errors(lines: &[&str], expect: Expect) {
     let server = test_api(false, Some(1));
     let mut text = String::new();

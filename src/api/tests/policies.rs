@@ -1,4 +1,4 @@
-//! What a policy with a few rules lets see and do, as Consul's does.
+//! Tests that a policy with a few rules allows the same reads and writes as in Consul.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -29,13 +29,14 @@ const SETUP: &[&str] = &[
     r#"POST /v1/query {"Name":"q-","Template":{"Type":"name_prefix_match"},"Service":{"Service":"${name.suffix}"}}"#,
 ];
 
-/// Names that answers may tell.
+/// The names to look for in responses.
 const NAMES: &[&str] = &[
     "n1", "n2", "web", "db", "c-node", "c-web", "c-db", "c-far", "app/a", "app/b", "other",
     "l-web", "l-db", "l-node", "q-own", "q-db", "q-", "secret", "<hidden>",
 ];
 
-/// Applies a policy to the secret `user` and to callers without one, and allows everything to other secrets.
+/// Applies a policy to the secret `user` and to callers without one, and allows everything to other
+/// secrets.
 struct PolicyForUser(Authorizer);
 
 impl TokenResolver for PolicyForUser {
@@ -45,7 +46,8 @@ impl TokenResolver for PolicyForUser {
     }
 }
 
-/// Asks line by line, and shows the status and which of the names an answer tells; of other answers the text.
+/// Sends each request under `policy`. Checks the status, plus the `NAMES` in a JSON body or the
+/// text of any other body.
 async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
     let server = test_api_with_acls(
         false,
@@ -72,7 +74,7 @@ async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
         let is_list = body.starts_with(['[', '{']);
         let is_listed = |name: &&&str| body.contains(&format!("\"{name}\""));
         let names: Vec<&str> = NAMES.iter().filter(is_listed).copied().collect();
-        // Of an answer without headers and body the status is the last line too.
+        // In a response without headers or body, the last line is the status.
         let body = if body == status { "" } else { body };
         let body = if is_list { names.join(" ") } else { body.to_owned() };
         let is_filtered = output.contains("x-consul-results-filtered-by-acls: true");

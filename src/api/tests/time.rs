@@ -1,4 +1,4 @@
-//! What takes time, by a clock that is turned by hand.
+//! Tests timeouts and shutdown with a paused clock.
 
 use axum::body::{Body, Bytes};
 use axum::http::Request;
@@ -11,7 +11,7 @@ use crate::fixture::{render_response, test_api};
 #[tokio::test(start_paused = true)]
 async fn endless_body_times_out() {
     let server = test_api(false, Some(1));
-    // A byte every ten seconds, so that no single wait is long.
+    // Send one byte every ten seconds, so that no single read times out.
     let trickle = stream::unfold((), |()| async {
         tokio::time::sleep(std::time::Duration::from_secs(10)).await;
         Some((Ok::<_, std::io::Error>(Bytes::from_static(b"x")), ()))
@@ -35,7 +35,7 @@ async fn shutdown_completes_blocking_queries() {
     let (response, ()) = tokio::join!(biased; waiting, stop);
     assert_eq!(response.status(), 404);
     assert_eq!(started.elapsed(), std::time::Duration::ZERO);
-    // And nobody begins to wait any more.
+    // After shutdown, new queries do not block either.
     assert_eq!(server.request("GET /v1/kv/a?index=1&wait=10m").await.status(), 404);
     assert_eq!(started.elapsed(), std::time::Duration::ZERO);
     assert_eq!(server.reader.waiter_count(), 0);

@@ -1,5 +1,4 @@
-//! Blocking queries whose answer shows a part of what they wait for: woken by what changes the answer, and by nothing
-//! else.
+//! Tests that blocking queries with a partial scope return only when their response changes.
 
 use std::time::Duration;
 
@@ -7,7 +6,8 @@ use futures_util::poll;
 
 use crate::fixture::{render_response, test_api};
 
-/// Waits for a query's answer to change: through what leaves it as it was, until something changes it.
+/// Checks that a blocking query keeps waiting through `ignored_writes` and returns after
+/// `waking_write`.
 async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
     let server = test_api(false, Some(1));
     for line in SETUP {
@@ -80,7 +80,7 @@ async fn outdated_index_returns_immediately() {
     }
     server.request(CRITICAL_AGAIN).await;
     let started = tokio::time::Instant::now();
-    // Nobody remembers what the answer was at that index, so that it may be another one.
+    // The server does not know the response at that old index, so it must assume a change.
     server.request("GET /v1/health/service/web?passing&index=1&wait=10m").await;
     assert_eq!(started.elapsed(), Duration::ZERO);
 }
@@ -100,7 +100,7 @@ const NODE_CHECK: &str = r#"PUT /v1/catalog/register {"Node":"n2","SkipNodeUpdat
 
 const WEB_1_PORT: &str = r#"PUT /v1/catalog/register {"Node":"n1","SkipNodeUpdate":true,"Service":{"ID":"web1","Service":"web","Port":81,"Tags":["v1"]}}"#;
 
-/// Another instance that fails: its check comes with it.
+/// Registers another instance together with a critical check.
 const WEB_4: &str = r#"PUT /v1/catalog/register {"Node":"n2","SkipNodeUpdate":true,"Service":{"ID":"web4","Service":"web","Port":83,"Tags":["v2"]},"Check":{"CheckID":"c4","Name":"c","ServiceID":"web4","Status":"critical"}}"#;
 
 const DATABASE: &str = r#"PUT /v1/catalog/register {"Node":"n2","SkipNodeUpdate":true,"Service":{"ID":"db","Service":"db"}}"#;

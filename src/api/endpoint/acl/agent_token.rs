@@ -1,4 +1,4 @@
-//! `/v1/agent/token/…`: the tokens that this agent uses itself.
+//! Handles `/v1/agent/token/…`, which sets the tokens that this agent uses for its own requests.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -14,7 +14,7 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::empty;
 
-/// Has the agent use another token, or none.
+/// Sets one of the agent's tokens, or clears it if the secret is empty.
 pub(super) async fn set_agent_token(
     api: Api,
     call: ApiCall,
@@ -33,7 +33,7 @@ pub(super) async fn set_agent_token(
     let token_name = call.path_suffix()?;
     let unknown = || ApiError::NotFound(format!("Token {token_name:?} is unknown"));
     let token = AgentTokenKind::from_api_name(&token_name).ok_or_else(unknown)?;
-    // What it grants is known before the agent uses it.
+    // Resolve the token first, so that its permissions are known before the agent uses it.
     if let Some(lookup) = secret
         .as_ref()
         .and_then(|secret| api.services.tokens.fetch_token(&Principal::Token(secret.clone())))

@@ -1,4 +1,4 @@
-//! `/v1/acl/auth-method…`: other systems that say who somebody is.
+//! Handles `/v1/acl/auth-method…`, which configures the external identity providers used for login.
 
 use std::sync::Arc;
 
@@ -74,7 +74,8 @@ pub(super) async fn delete_auth_method(api: Api, call: ApiCall) -> Result<Respon
     json(call.pretty, &true)
 }
 
-/// Stores an auth method, if the other system can be asked as it says.
+/// Validates and stores an auth method. Validation includes checking that the identity provider's
+/// keys are available.
 async fn store_auth_method(
     api: &Api,
     call: &ApiCall,

@@ -1,4 +1,5 @@
-//! `/v1/acl/binding-rule…`: what a token gets for whom its owner is.
+//! Handles `/v1/acl/binding-rule…`. Binding rules map a login's verified identity to roles and
+//! service or node identities.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -91,7 +92,7 @@ pub(super) async fn delete_binding_rule(api: Api, call: ApiCall) -> Result<Respo
     json(call.pretty, &true)
 }
 
-/// Stores a binding rule that can give something.
+/// Validates and stores a binding rule.
 async fn store_binding_rule(
     api: &Api,
     call: &ApiCall,
@@ -142,14 +143,13 @@ async fn store_binding_rule(
 pub(super) struct Bindings {
     pub(super) services: Vec<ServiceIdentity>,
     pub(super) nodes: Vec<NodeIdentity>,
-    /// Names of roles, which need not be there.
+    /// Role names. The roles may not exist.
     pub(super) roles: Vec<String>,
 }
 
-/// What the rules of an auth method give for whom somebody is.
-///
+/// Returns the roles and identities that an auth method's binding rules grant to `identity`.
 /// # Errors
-/// [`ApiError::Refused`], where a name that is made of what he is can be none.
+/// Returns [`ApiError::Refused`] if a bind name computed from the identity is invalid.
 pub(super) fn apply_binding_rules<'a>(
     verifier: &LoginVerifier,
     method_kind: &str,
@@ -163,7 +163,7 @@ pub(super) fn apply_binding_rules<'a>(
             continue;
         }
         let name = BindNameTemplate::parse(&rule.name);
-        // The settings may have changed since the rule was made.
+        // The auth method's configuration may have changed since the rule was created.
         let unknown = |name: &BindNameTemplate| {
             name.variables().any(|variable| !verifier.has_field(variable))
         };
@@ -193,7 +193,6 @@ pub(super) fn apply_binding_rules<'a>(
     Ok(bindings)
 }
 
-/// Whether something can have a name.
 fn is_valid_bind_name(kind: BindingKind, name: &str) -> bool {
     match kind {
         BindingKind::Service | BindingKind::Node => is_valid_identity_name(name),
@@ -202,7 +201,7 @@ fn is_valid_bind_name(kind: BindingKind, name: &str) -> bool {
     }
 }
 
-/// Reads the filter of a rule; an empty one lets everybody pass.
+/// Parses a binding rule's selector. An empty selector matches every identity.
 fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterError> {
     let shape = if method_kind == "kubernetes" {
         FilterSchema::SERVICE_ACCOUNT

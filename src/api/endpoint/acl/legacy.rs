@@ -1,5 +1,7 @@
-//! Tokens as Consul had them before 1.4: `/v1/acl/create`, `update`, `clone`, `destroy`, `info` and `list`. They are named by
-//! their secrets, and have rules of their own.
+//! Handles the legacy token API (before Consul 1.4): `/v1/acl/create`, `update`, `clone`,
+//! `destroy`, `info` and `list`.
+//!
+//! Legacy tokens are identified by their secret and contain their own rules.
 
 use std::sync::Arc;
 
@@ -35,7 +37,7 @@ struct LegacyTokenIdJson<'a> {
 }
 
 pub(super) async fn list_legacy_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    // The list has secrets.
+    // Listing requires `acl:write` because the response contains secrets.
     require_acl_write(&api, &call)?;
     let (view, index) = read_acl_view(&api, &call).await?;
     let tokens = view.acl_tokens();
@@ -43,7 +45,7 @@ pub(super) async fn list_legacy_tokens(api: Api, call: ApiCall) -> Result<Respon
     index.json_response(&call, &items)
 }
 
-/// A token, for who knows its secret.
+/// Returns the token whose secret is in the path. Knowing the secret is sufficient authorization.
 pub(super) async fn get_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let secret = call.required_path_suffix(MISSING_ID)?;
@@ -123,7 +125,7 @@ pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Resp
     json(call.pretty, &true)
 }
 
-/// The rules of a token, in today's language.
+/// Returns a legacy token's rules, translated to the current syntax.
 pub(super) async fn translate_token_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let accessor = call.required_path_suffix("Bad request: Missing token ID")?;
     if should_read_from_primary(&api, &call).await? {
@@ -147,7 +149,8 @@ async fn is_owned_by_primary(api: &Api, secret: &str) -> bool {
     primary::owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
 }
 
-/// `body` is the request that `stated` was read from.
+/// Creates or updates a legacy token. `body` is the raw form of `input`, in case the request must
+/// be forwarded.
 async fn store_legacy_token(
     api: &Api,
     call: &ApiCall,

@@ -1,4 +1,4 @@
-//! Policies, roles and identities that a client names → those that are there.
+//! Validates ACL names, IDs and identities in requests, and resolves links to policies and roles.
 
 use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
@@ -14,7 +14,7 @@ pub(super) fn generate_id() -> Result<UuidText, ApiError> {
         .map_err(|error| ApiError::Internal(error.to_string()))
 }
 
-/// The id in a path, or what is wrong with it.
+/// Parses an ID from the request path. `kind` is used in the error message.
 pub(super) fn parse_acl_id(kind: &str, text: &str) -> Result<UuidText, ApiError> {
     let refused = |error: UuidError| {
         ApiError::Refused(format!("failed acl {kind} lookup: index error: {error}"))
@@ -22,7 +22,8 @@ pub(super) fn parse_acl_id(kind: &str, text: &str) -> Result<UuidText, ApiError>
     UuidText::new(text).map_err(refused)
 }
 
-/// Refuses an id in a body that is not the one in the path. `kind` is `Policy`, `Role` or `Token Accessor`.
+/// Rejects a body ID that differs from the ID in the path. `kind` is `Policy`, `Role` or
+/// `Token Accessor`.
 pub(super) fn require_matching_id(
     kind: &str,
     body_id: &str,
@@ -34,7 +35,7 @@ pub(super) fn require_matching_id(
     Err(ApiError::Invalid(format!("Bad request: {kind} ID in URL and payload do not match")))
 }
 
-/// Refuses an id for something new: it gets one.
+/// Rejects an ID in the body of a create request, because the server generates the ID.
 pub(super) fn require_no_id(kind: &str, body_id: &str) -> Result<(), ApiError> {
     if body_id.is_empty() {
         return Ok(());
@@ -42,7 +43,7 @@ pub(super) fn require_no_id(kind: &str, body_id: &str) -> Result<(), ApiError> {
     Err(ApiError::Invalid(format!("Bad request: Cannot specify the ID when creating a new {kind}")))
 }
 
-/// The ids of named policies, each once.
+/// Resolves policy links (by ID or name) to policy IDs, without duplicates.
 pub(super) fn resolve_policy_links(
     view: &View,
     links: &[AclLinkInput],
@@ -53,7 +54,7 @@ pub(super) fn resolve_policy_links(
     })
 }
 
-/// The ids of named roles, each once.
+/// Resolves role links (by ID or name) to role IDs, without duplicates.
 pub(super) fn resolve_role_links(
     view: &View,
     links: &[AclLinkInput],
@@ -86,7 +87,8 @@ fn resolve_links(
     Ok(ids)
 }
 
-/// Refuses identities that no service or node can have. `owner` is `token` or `role`.
+/// Validates service identities, node identities and templated policies. `owner` (`token` or
+/// `role`) is used in error messages.
 pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Result<(), ApiError> {
     for identity in &identities.services {
         let name = &identity.service;
@@ -131,7 +133,7 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
     Ok(())
 }
 
-/// Refuses a name that no policy, role or auth method can have. `kind` is `Policy`, `Role` or `Auth Method`.
+/// Validates the name of an ACL object. `kind` is `Policy`, `Role` or `Auth Method`.
 pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() {
@@ -143,7 +145,8 @@ pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Whether a service or node can have this name, as Consul wants it here: lower case, and no sign at either end.
+/// Checks a service or node identity name against Consul's rules: lowercase, with no `-` or `_` at
+/// either end.
 pub(super) fn is_valid_identity_name(name: &str) -> bool {
     let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_inner = |byte: u8| is_alphanumeric(byte) || matches!(byte, b'-' | b'_');
@@ -161,5 +164,5 @@ fn fail_validation(text: String) -> Result<(), ApiError> {
 
 const ALLOWED_CHARS_HINT: &str = "Only alphanumeric characters, '-' and '_' are allowed";
 
-/// The longest name of a policy or role; Consul's.
+/// Maximum length of a policy or role name, as in Consul.
 const NAME_BYTES_MAX: usize = 128;

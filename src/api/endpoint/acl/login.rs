@@ -1,4 +1,5 @@
-//! `/v1/acl/login`, `/v1/acl/logout`: a token for who another system knows, and its end.
+//! Handles `/v1/acl/login`, which exchanges an external bearer token for an ACL token, and
+//! `/v1/acl/logout`, which deletes that token.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -31,11 +32,12 @@ use crate::relay::forward_to_datacenter;
 use crate::request::call::{ApiCall, ReadFreshness};
 use crate::response::json;
 
-/// The verifiers of auth methods that somebody logged in by: they keep the keys of other systems.
+/// Caches one verifier per auth method, so that the identity provider's keys are reused across
+/// logins.
 #[derive(Default)]
 pub(crate) struct VerifierCache(RwLock<BTreeMap<String, CachedVerifier>>);
 
-/// A verifier, and the auth method that it was made for.
+/// A verifier and the auth method it was created from.
 type CachedVerifier = (Arc<AuthMethod>, Arc<LoginVerifier>);
 
 impl VerifierCache {
@@ -62,7 +64,7 @@ impl VerifierCache {
     }
 }
 
-/// The View that a login is decided by.
+/// Loads an up-to-date view, so that a login is not evaluated against stale ACL data.
 async fn load_fresh_view(api: &Api) -> Result<Arc<View>, ApiError> {
     ensure_freshness(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
@@ -84,7 +86,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let view = load_fresh_view(&api).await?;
     let method = view.auth_method(&input.method).cloned().ok_or(TokenError::Unknown)?;
     let refused = |error: LoginError| match error {
-        // What is wrong there is the operator's matter.
+        // The details concern only the operator, so log them and return a generic error.
         LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
             tracing::warn!("nobody can log in by the auth method `{}`: {reason}", method.name);
             let node = &api.options.node;
@@ -97,7 +99,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let verifier = api.verifiers.get_or_create(&view, &method).map_err(refused)?;
     let now = api.services.backend.now();
     let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
-    // The other system may have taken its time.
+    // Reload the view, because verification by the identity provider may have been slow.
     let view = load_fresh_view(&api).await?;
     let name = method.folded_name();
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);
@@ -137,7 +139,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     stored_token_response(&api, &call, &accessor, SecretVisibility::Visible)
 }
 
-/// What a token says of itself: that it is of a login, and what the client remarks.
+/// Builds the description of a login token, which includes the metadata supplied by the client.
 fn login_token_description(meta: &BTreeMap<String, String>) -> Result<String, ApiError> {
     let meta_suffix =
         if meta.is_empty() { String::new() } else { format!(": {}", serde_json::json!(meta)) };
@@ -148,7 +150,7 @@ fn login_token_description(meta: &BTreeMap<String, String>) -> Result<String, Ap
     Ok(format!("token created via login{meta_suffix}"))
 }
 
-/// Deletes the caller's token, if he got it by logging in.
+/// Deletes the caller's token. Only tokens created by a login can be deleted this way.
 pub(super) async fn log_out(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     call.check_datacenter(&api.options)?;

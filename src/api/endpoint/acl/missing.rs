@@ -1,4 +1,7 @@
-//! `/v1/acl/missing`: the rules that tokens need before the default can be `deny`. Consul has no such endpoint.
+//! Handles `/v1/acl/missing`, which lists the rules that tokens need before the default policy can
+//! be set to `deny`.
+//!
+//! Consul has no such endpoint.
 
 use axum::response::Response;
 use lictor_base::model::limits::MISSING_RULES_MAX;
@@ -28,7 +31,8 @@ pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Respon
     response::json(call.pretty, &report)
 }
 
-/// The rules that one token still lacks; nothing where it was given them all, or was deleted.
+/// Returns the rules that one token still lacks, or `None` if they have all been granted or the
+/// token was deleted.
 fn token_missing_rules(
     options: &ApiOptions,
     view: &View,
@@ -39,7 +43,7 @@ fn token_missing_rules(
     let grants = token.as_ref().map(|token| view.grants_for_token(token));
     let is_still_missing =
         |MissingRule { rule, .. }: &&MissingRule| match &grants {
-            // Whoever wrote `deny` has decided.
+            // An explicit `deny` is intentional, so it does not count as a missing rule.
             Some(grants) => grants.deciding_rule(&options.datacenter, &rule.subject).is_none_or(
                 |(granted, _)| AccessLevel::Deny < granted.access && granted.access < rule.access,
             ),

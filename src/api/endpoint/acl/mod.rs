@@ -1,5 +1,8 @@
-//! `/v1/acl/*`, `/v1/agent/token/*`, `/v1/internal/acl/authorize`: tokens, policies and roles. As long as ACLs are off, each
-//! says so with a status and a text by which clients tell it.
+//! Handles `/v1/acl/*`, `/v1/agent/token/*` and `/v1/internal/acl/authorize`, which manage tokens,
+//! policies and roles.
+//!
+//! If ACLs are disabled, every endpoint responds with the status and message that clients use to
+//! detect this.
 
 mod agent_token;
 
@@ -105,21 +108,20 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/internal/acl/authorize", post(authorize_batch))
 }
 
-/// Refuses where ACLs are off.
-///
+/// Checks that ACLs are enabled.
 /// # Errors
-/// [`ApiError::AclsDisabled`].
+/// Returns [`ApiError::AclsDisabled`] if they are disabled.
 fn require_acls_enabled(api: &Api) -> Result<(), ApiError> {
     if api.services.tokens.is_acl_enabled() { Ok(()) } else { Err(ApiError::AclsDisabled) }
 }
 
-/// Lets pass who may see tokens, policies and roles.
+/// Checks that ACLs are enabled and that the caller has `acl:read`.
 fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
     require_acls_enabled(api)?;
     call.acl.can_read_acl().or_deny("acl:read", "")
 }
 
-/// The View for a reader of tokens, policies and roles.
+/// Checks for `acl:read`, then performs a (possibly blocking) read of the ACL tables.
 async fn read_acl_view(
     api: &Api,
     call: &ApiCall,
@@ -129,7 +131,8 @@ async fn read_acl_view(
     read_view(api, options, vec![Topic::Acl], |view| view.tables().acl).await
 }
 
-/// Lets pass who may change tokens, policies and roles.
+/// Checks that ACLs are enabled, that the caller has `acl:write`, and that the request is for this
+/// datacenter.
 fn require_acl_write(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
     require_acls_enabled(api)?;
     call.acl.can_write_acl().or_deny("acl:write", "")?;
@@ -150,7 +153,8 @@ struct ReplicationStatusJson {
     last_error: &'static str,
 }
 
-/// Reports that replication is off: global tokens are looked up at the primary, and no replication token is used.
+/// Reports that replication is disabled: global tokens are looked up in the primary datacenter, and
+/// no replication token is used.
 async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let never = "0001-01-01T00:00:00Z";
@@ -168,7 +172,7 @@ async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, Api
     json(call.pretty, &status)
 }
 
-/// Rules of before Consul 1.4 → today's.
+/// Translates legacy ACL rules (before Consul 1.4) to the current syntax.
 async fn translate_rules(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acl_read(&api, &call)?;
     let rules = read_json(body).await?;
@@ -188,7 +192,7 @@ struct AuthorizationJson<'a> {
     allow: bool,
 }
 
-/// What the caller's token may do, asked thing by thing.
+/// Checks a list of resource and access level pairs against the caller's token.
 async fn authorize_batch(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let value = parse_json(&read_json(body).await?)?;
@@ -210,7 +214,7 @@ struct AccessDecisionJson {
     reason: String,
 }
 
-/// Which rule decides whether the caller's token may do something.
+/// Reports whether the caller's token has the requested access, and which rule determines that.
 async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let param = |name: &str| call.params.non_empty(name).unwrap_or_default();
@@ -244,10 +248,9 @@ async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &AccessDecisionJson { allow, reason })
 }
 
-/// Whether something may be done, in the words of rules.
-///
+/// Checks access to a resource. `resource` and `access` are keywords of the ACL rule syntax.
 /// # Errors
-/// [`ApiError::Invalid`], where there is no such thing or right.
+/// Returns [`ApiError::Invalid`] if the resource or the access level is unknown.
 fn is_allowed(
     acl: &Authorizer,
     resource: &str,

@@ -1,4 +1,4 @@
-//! `/v1/acl/policy…`: rules that tokens share.
+//! Handles `/v1/acl/policy…`. A policy is a named set of rules that tokens can share.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -42,7 +42,8 @@ pub(super) async fn get_policy_by_name(api: Api, call: ApiCall) -> Result<Respon
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
-/// Newer versions of Consul say so; 1.8 refuses, which clients take for a token that may not read.
+/// Returns a 404 error, like newer Consul versions. Consul 1.8 denies the request, which clients
+/// mistake for a missing permission.
 fn policy_not_found() -> ApiError {
     ApiError::NotFound("ACL not found".to_owned())
 }
@@ -101,7 +102,7 @@ pub(super) async fn delete_policy(api: Api, call: ApiCall) -> Result<Response, A
     json(call.pretty, &true)
 }
 
-/// Stores a policy, and shows it as it was stored.
+/// Validates and stores a policy, and responds with the stored version.
 async fn store_policy(
     api: &Api,
     call: &ApiCall,

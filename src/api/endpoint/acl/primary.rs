@@ -28,7 +28,8 @@ pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
     api.options.primary_datacenter.is_some()
 }
 
-/// Whether the primary owns the token that `find` looks for: this is a secondary, and has at most a restored copy.
+/// Returns whether the primary datacenter owns the token that `find` looks up. That is the case if
+/// this is a secondary datacenter that has at most a restored copy of it.
 pub(super) async fn owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<AclToken>>) -> bool {
     is_missing_in_secondary(api, |view| {
         find(view).is_some_and(|token| !view.is_restored_global_token(&token))
@@ -36,17 +37,19 @@ pub(super) async fn owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<Acl
     .await
 }
 
-/// Whether this is a secondary that lacks a row, even after it has caught up with its leader.
+/// Returns whether this is a secondary datacenter in which `is_stored` is false even after catching
+/// up with the leader.
 pub(super) async fn is_missing_in_secondary(api: &Api, is_stored: impl Fn(&View) -> bool) -> bool {
     if !is_secondary_datacenter(api) || is_stored(&api.services.reader.load()) {
         return false;
     }
-    // Without a leader, the current view has to do.
+    // If there is no leader, fall back to the current view.
     let _ = api.services.proposer.read_barrier(ReadConsistency::Lease).await;
     !is_stored(&api.services.reader.load())
 }
 
-/// Forwards the deletion of a token. A restored copy is deleted first, so that revoking it here works during an outage.
+/// Forwards a token deletion to the primary datacenter. A restored local copy is deleted first, so
+/// that local revocation works during an outage.
 pub(super) async fn forward_token_delete(
     api: &Api,
     call: &ApiCall,
@@ -63,7 +66,8 @@ pub(super) async fn forward_token_delete(
     forward_to_primary(api, call, method, Bytes::new()).await
 }
 
-/// Waits until `is_ready`, or until replication has had enough time. Returns at once in the primary datacenter.
+/// Waits until `is_ready` returns true or `REPLICATION_TIMEOUT` elapses. Returns immediately in the
+/// primary datacenter.
 pub(super) async fn await_replication(api: &Api, is_ready: impl Fn(&View) -> bool) {
     if !is_secondary_datacenter(api) {
         return;
@@ -78,14 +82,15 @@ pub(super) async fn await_replication(api: &Api, is_ready: impl Fn(&View) -> boo
     let _ = timeout(REPLICATION_TIMEOUT, ready).await;
 }
 
-/// The kinds of rows that a secondary replicates.
+/// The ACL objects that a secondary datacenter replicates from the primary.
 #[derive(Clone, Copy)]
 pub(super) enum ReplicatedAclKind {
     Policy,
     Role,
 }
 
-/// The part of the primary's response that identifies a write.
+/// The fields of the primary datacenter's response that identify the written object and its
+/// revision.
 #[derive(Deserialize)]
 struct PrimaryWriteResponse {
     #[serde(rename = "ID")]
@@ -95,14 +100,16 @@ struct PrimaryWriteResponse {
 }
 
 impl ReplicatedAclKind {
-    /// Whether the primary owns a row: this is a secondary, and did not create it itself.
+    /// Returns whether this is a secondary datacenter and the policy or role was not created
+    /// locally.
     pub(super) fn is_owned_by_primary(self, api: &Api, id: &UuidText) -> bool {
         let description = self.stored_description(&api.services.reader.load(), id);
         is_secondary_datacenter(api)
             && description.is_none_or(|it| replicated_revision(&it).is_some())
     }
 
-    /// Forwards a write, and waits for its replica so that the client can read and link it here.
+    /// Forwards a write to the primary datacenter, then waits for replication so that the client
+    /// can read and link the object locally.
     pub(super) async fn forward_put(
         self,
         api: &Api,
@@ -121,7 +128,8 @@ impl ReplicatedAclKind {
         Ok(Response::from_parts(head, body.into()))
     }
 
-    /// Forwards a deletion, and waits until the replica is gone.
+    /// Forwards a deletion to the primary datacenter, then waits until the local replica is
+    /// deleted.
     pub(super) async fn forward_delete(
         self,
         api: &Api,
@@ -134,7 +142,8 @@ impl ReplicatedAclKind {
         }
         let is_gone = |view: &View| self.stored_description(view, &id).is_none();
         await_replication(api, is_gone).await;
-        // Replication keeps the replicas of a primary that has lost its data.
+        // Replication does not delete replicas if the primary has lost its data, so delete this one
+        // directly.
         if !is_gone(&api.services.reader.load()) {
             let command = match self {
                 Self::Policy => Command::AclPolicyDelete(AclDelete { id }),
@@ -153,5 +162,5 @@ impl ReplicatedAclKind {
     }
 }
 
-/// How long a request waits for a change at the primary to arrive here.
+/// How long a request waits for a change to be replicated from the primary datacenter.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! `/v1/acl/role…`: policies and identities that tokens share.
+//! Handles `/v1/acl/role…`. A role is a named set of policies and identities that tokens can share.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -92,7 +92,7 @@ pub(super) async fn delete_role(api: Api, call: ApiCall) -> Result<Response, Api
     json(call.pretty, &true)
 }
 
-/// Stores a role, and shows it as it was stored.
+/// Validates and stores a role, and responds with the stored version.
 async fn store_role(
     api: &Api,
     call: &ApiCall,

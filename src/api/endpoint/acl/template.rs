@@ -1,4 +1,5 @@
-//! `/v1/acl/templated-polic…`: the templates that tokens and roles may have policies from.
+//! Handles `/v1/acl/templated-polic…`, which lists and previews the policy templates that tokens
+//! and roles can use.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub(super) async fn get_policy_template(api: Api, call: ApiCall) -> Result<Respo
     json(call.pretty, &PolicyTemplateJson::new(template_from_path(&call)?))
 }
 
-/// The policy that a template makes for a name.
+/// Renders a policy template with the name in the request body and returns the resulting policy.
 pub(super) async fn preview_policy_template(
     api: Api,
     call: ApiCall,

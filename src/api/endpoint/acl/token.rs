@@ -1,4 +1,4 @@
-//! `/v1/acl/token…`, `/v1/acl/bootstrap`: secrets, and what they allow.
+//! Handles `/v1/acl/token…` and `/v1/acl/bootstrap`, which manage ACL tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ use crate::request::body::read_json;
 use crate::request::call::ApiCall;
 use crate::response::json;
 
-/// Newer clients may choose the secret of the first token.
+/// Creates the initial management token. Newer clients may supply its secret in the request body.
 pub(super) async fn bootstrap_acl(
     api: Api,
     call: ApiCall,
@@ -87,13 +87,14 @@ pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, Api
     index.json_response(&call, &items)
 }
 
-/// Whether the owner of a token logged in by an auth method.
+/// Returns whether the token was created by a login with the auth method `method`
+/// (case-insensitive).
 fn has_auth_method(token: &AclToken, method: &str) -> bool {
     let name = method.to_lowercase();
     token.method.as_ref().is_some_and(|method| method.to_lowercase() == name)
 }
 
-/// The token that the caller shows.
+/// Returns the token that the request was made with.
 pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let options = call.read_options(&api.options)?;
@@ -112,7 +113,7 @@ pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, 
         return forward_to_datacenter(&api, &call, primary.folded(), Method::GET, Bytes::new())
             .await;
     }
-    // Who shows none learns which token the agent uses for him, but not its secret.
+    // A caller without a token may see which token the agent uses by default, but not its secret.
     let visibility = if call.client_secret().is_some() {
         SecretVisibility::Visible
     } else {
@@ -132,7 +133,8 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
     index.json_response(&call, &TokenJson::new(&view, &token, secret_visibility(&call)))
 }
 
-/// Whether a read of the token whose accessor is in the path has to go to the primary datacenter.
+/// Returns whether a read of the token in the request path must be forwarded to the primary
+/// datacenter.
 pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Result<bool, ApiError> {
     if !primary::is_secondary_datacenter(api) {
         return Ok(false);
@@ -143,7 +145,7 @@ pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Resul
     Ok(primary::is_missing_in_secondary(api, |view| view.acl_token(&accessor).is_some()).await)
 }
 
-/// Who may change tokens may use them all.
+/// Reveals token secrets only to callers with `acl:write`.
 pub(super) fn secret_visibility(call: &ApiCall) -> SecretVisibility {
     if call.acl.can_write_acl() { SecretVisibility::Visible } else { SecretVisibility::Hidden }
 }
@@ -167,7 +169,7 @@ pub(super) async fn create_token(
     store_token(&api, &call, token, input).await
 }
 
-/// Changes a token, or makes another one like it (`/clone`).
+/// Updates a token, or clones it if the path ends in `/clone`.
 pub(super) async fn update_or_clone_token(
     api: Api,
     call: ApiCall,
@@ -200,7 +202,7 @@ pub(super) async fn update_or_clone_token(
         return clone_token(&api, &call, &existing, input).await;
     }
     require_matching_id("Token Accessor", &input.accessor, &accessor)?;
-    // Clients that may not see a secret send back what stands in its place.
+    // Clients that may not read secrets send back the `<hidden>` placeholder.
     if !["", "<hidden>", existing.secret.as_str()].contains(&input.secret.as_str()) {
         return Err(ApiError::Refused("Changing a tokens SecretID is not permitted".to_owned()));
     }
@@ -249,7 +251,7 @@ async fn clone_token(
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)
 }
 
-/// A token with the ids and the time that a client asks for.
+/// Builds a token with the requested accessor, secret and expiry. Missing IDs are generated.
 fn new_token(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
     let view = api.services.reader.load();
     let already_in_use =
@@ -277,31 +279,32 @@ fn new_token(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
     })
 }
 
-/// The secret that a client asks for, or a new one.
+/// Validates the secret supplied by the client, or generates one if `input` is empty.
 fn parse_or_generate_secret(input: &str) -> Result<TokenSecret, ApiError> {
     match input {
         "" => Ok(TokenSecret::new(generate_id()?.as_str())),
-        // Its letters count as they are written.
+        // Secrets are case-sensitive, so keep the original string instead of the parsed UUID.
         secret if UuidText::new(secret).is_ok() => Ok(TokenSecret::new(secret)),
         _ => Err(ApiError::Refused("Invalid Token: SecretID is not a valid UUID".to_owned())),
     }
 }
 
-/// Whether a client wants a token to expire at another time than it does. One that sends back what it read does not.
+/// Returns whether an update tries to change the token's expiry. Sending back the current value is
+/// not a change.
 fn is_expiry_changed(input: &TokenInput, existing: &AclToken) -> Result<bool, ApiError> {
     let time =
         (!input.expires.is_empty()).then(|| parse_expiration_time(&input.expires)).transpose()?;
     Ok(!input.ttl.is_zero() || time.is_some_and(|time| Some(time) != existing.expires))
 }
 
-/// A moment in RFC 3339.
+/// Parses an RFC 3339 timestamp.
 fn parse_expiration_time(text: &str) -> Result<Now, ApiError> {
     let invalid = |_| ApiError::Refused("Invalid Token: ExpirationTime is no time".to_owned());
     let time = OffsetDateTime::parse(text, &Rfc3339).map_err(invalid)?;
     Ok(Now(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)))
 }
 
-/// From when on a new token opens nothing.
+/// Returns the expiry requested for a new token, or `None` if it never expires.
 fn requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, ApiError> {
     let ttl = if input.expires.is_empty() {
         input.ttl
@@ -326,7 +329,8 @@ fn requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, ApiErro
     Ok(Some(now.after(ttl)))
 }
 
-/// Stores a token with what a client states of it, and shows it as it was stored.
+/// Applies the description, links and identities from `input` to the token, stores it, and responds
+/// with the stored version.
 async fn store_token(
     api: &Api,
     call: &ApiCall,
@@ -356,7 +360,7 @@ async fn store_token(
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)
 }
 
-/// Refuses a list of datacenters for a token that is of one.
+/// Rejects identities that list datacenters, because a local token is only valid in one datacenter.
 fn reject_datacenter_lists(identities: &AclIdentities) -> Result<(), ApiError> {
     let services = identities.services.iter();
     let services = services.map(|item| ("Service identity", &item.service, &item.datacenters));
@@ -381,7 +385,8 @@ pub(super) fn stored_token_response(
     json(call.pretty, &TokenJson::new(&view, &token, visibility))
 }
 
-/// Whoever came first would get a token here that the operator knows nothing of.
+/// Error for bootstrapping a secondary datacenter, where the first caller would get a token that
+/// the operator does not know about.
 const BOOTSTRAP_IN_PRIMARY: &str =
     "Permission denied: create the first token in the primary datacenter, whose tokens count here";
 

@@ -1,4 +1,5 @@
-//! `/v1/agent/checks`, `/v1/agent/check/*`: the checks that this agent states, and the word of TTL checks.
+//! Handles `/v1/agent/checks` and `/v1/agent/check/*`, which manage this agent's checks and update
+//! the status of TTL checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::request::filter::FilterSchema;
 use crate::response::{self, empty};
 use lictor_agent::{AgentError, LocalCheck};
 
-/// All checks by id.
+/// Returns the local checks that the caller may read, keyed by ID.
 pub(crate) async fn list_local_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let local = api.services.agent.local();
@@ -53,7 +54,7 @@ pub(crate) async fn register_check(
     Ok(empty())
 }
 
-/// States a check no more. One that is not there is gone already, as in Consul up to 1.10.
+/// Deregisters a check. An unknown check is not an error, as in Consul up to 1.10.
 pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     if text.is_empty() {
@@ -67,22 +68,20 @@ pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response
     }
 }
 
-/// Says that a TTL check passes.
 pub(crate) async fn pass_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     set_ttl_status_with_note(&api, &call, HealthStatus::Passing).await
 }
 
-/// Says that a TTL check warns.
 pub(crate) async fn warn_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     set_ttl_status_with_note(&api, &call, HealthStatus::Warning).await
 }
 
-/// Says that a TTL check is critical.
 pub(crate) async fn fail_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     set_ttl_status_with_note(&api, &call, HealthStatus::Critical).await
 }
 
-/// Says what a TTL check is, with an output of any length.
+/// Sets a TTL check's status and output from the request body, which allows longer output than the
+/// `note` parameter.
 pub(crate) async fn update_ttl_check(
     api: Api,
     call: ApiCall,
@@ -114,7 +113,7 @@ async fn set_ttl_status(
     status: HealthStatus,
     output: &str,
 ) -> Result<Response, ApiError> {
-    // A check that is not there has no TTL either: that is what Consul says of it.
+    // Like Consul, report an unknown check as having no TTL.
     let no_ttl = || ApiError::Agent(AgentError::NotTtl(id.to_owned()));
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
     authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;

@@ -1,4 +1,5 @@
-//! `/v1/agent/health/service/*`: the health of local services as a status code, for load balancers.
+//! Handles `/v1/agent/health/service/*`, which reports the health of local services as an HTTP
+//! status code, for load balancers.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -16,12 +17,12 @@ use crate::response::{REASON, json_with_headers, plain_text};
 use crate::{Api, ApiOptions};
 use lictor_agent::{LocalService, LocalView};
 
-/// What is said of a service; ordered from good to bad.
+/// The overall status of a service, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum AggregatedStatus {
-    /// What its checks say.
+    /// The worst status among the service's and the node's checks.
     Checks(HealthStatus),
-    /// It, or its node, was taken out of the answers.
+    /// The service or its node is in maintenance mode.
     Maintenance,
 }
 
@@ -44,7 +45,6 @@ impl AggregatedStatus {
     }
 }
 
-/// The health of one service.
 pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = call.path_suffix()?;
     if id.is_empty() {
@@ -63,7 +63,8 @@ pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response
     health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
 }
 
-/// The health of all local services of a name: the worst of them decides.
+/// Returns the health of all local services with the given name. The worst of them determines the
+/// status code.
 pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let name = call.path_suffix()?;
     if name.is_empty() {
@@ -86,7 +87,8 @@ pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Respon
     }
 }
 
-/// What is said of a service, and all that decides about it: its own checks and the node's.
+/// Aggregates a service's status from its own checks and the node's checks, and builds the response
+/// entry.
 fn evaluate_service_health<'a>(
     local: &'a LocalView,
     service: &'a LocalService,

@@ -1,4 +1,7 @@
-//! `/v1/agent/history`: what happened, as far as this agent and the servers remember. Consul has no such endpoint.
+//! Handles `/v1/agent/history`, which reports the recent state changes recorded by this agent and
+//! the servers.
+//!
+//! Consul has no such endpoint.
 
 use axum::response::Response;
 use lictor_base::model::check::SERF_HEALTH;
@@ -10,7 +13,7 @@ use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};
 
-/// The changes of the last `?since=8h`, one by one and summed up.
+/// Returns the changes within the `?since` period (24 hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let period = parse_duration(call.params.non_empty("since").unwrap_or("24h"));
@@ -19,7 +22,7 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
     let ((history, unreachable), now) = (program.history().await, program.now());
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
-        // The changes of the member say the same as its `serfHealth`.
+        // `serfHealth` entries are omitted because they duplicate the member's own status changes.
         now.since(entry.time) <= period
             && entry.id != SERF_HEALTH
             && call.can_see_node(&entry.node)

@@ -1,4 +1,4 @@
-//! `/v1/agent/*`: what this machine says is true, and what it is told to do.
+//! Handles `/v1/agent/*`, which reports the local agent's state and controls the agent.
 
 pub(crate) mod services;
 
@@ -61,7 +61,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/health/service/id/", get(health::get_health_by_id))
 }
 
-/// Who this agent is.
+/// Returns this agent's configuration, gossip member entry and statistics.
 async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = &api.options;
     call.acl.can_read_agent(&options.node).or_deny("agent:read", options.node.as_str())?;
@@ -91,26 +91,24 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json(call.pretty, &output)
 }
 
-/// Where this machine is in the network: at the origin, until it is known better.
+/// Returns this node's network coordinate, or the origin if none is stored yet.
 fn local_coordinate(view: &View, node: &NodeName) -> Coordinate {
     let coordinates = view.node_coordinates(node.folded());
     let coordinate = coordinates.and_then(|coordinates| coordinates.segments.get(""));
     coordinate.copied().unwrap_or_else(Coordinate::origin)
 }
 
-/// Which machine this is.
 async fn get_host_info(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
     json(call.pretty, &api.services.backend.host_info())
 }
 
-/// Which version this is.
 async fn get_version(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     json(call.pretty, &VersionJson::current())
 }
 
-/// Whom the gossip sees.
+/// Lists the members of the LAN gossip pool, or of the WAN pool with `?wan`.
 async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     if call.params.non_empty("segment").is_some_and(|segment| segment != "_all") {
         let message = "Network segments are not supported in this version of lictor";
@@ -118,14 +116,14 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     }
     let filter = call.parse_filter(FilterSchema::MEMBER)?;
     let program = &api.services.backend;
-    // A switch needs a value here, as in Consul.
+    // As in Consul, `wan` only takes effect here if it has a value.
     let is_wan = call.params.non_empty("wan").is_some();
     let members = if is_wan { program.wan_members() } else { program.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
     json_list(&call, &filter.retain_matching(output.map(MemberJson::new))?)
 }
 
-/// Takes the whole node out of the answers, or puts it back.
+/// Enables or disables maintenance mode, which excludes the whole node from service discovery.
 async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let reason = parse_maintenance_params(&call)?;
     call.acl.can_write_node(&api.options.node).or_deny("node:write", api.options.node.as_str())?;
@@ -133,7 +131,6 @@ async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiEr
     Ok(empty())
 }
 
-/// Reads the configuration again.
 async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -142,8 +139,11 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty())
 }
 
-/// What the files stated that the agent runs with, or with `?next` what they state now. It is no parameter of `reload`,
-/// which an older agent would ignore, and reload.
+/// Returns an outline of the running configuration, or with `?next` of the configuration files as
+/// they are now.
+///
+/// This is not a parameter of `reload`, because an older agent would ignore the parameter and
+/// reload.
 async fn get_config_outline(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -164,7 +164,7 @@ async fn leave_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty())
 }
 
-/// Joins the pool of another agent.
+/// Joins the gossip pool of the agent whose address is in the path.
 async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -176,7 +176,8 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty())
 }
 
-/// Declares a failed member gone. One that is alive comes back at once, so nothing is done about it.
+/// Marks a failed member as having left. A live member is not changed, because it would rejoin
+/// immediately.
 async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let name = call.path_suffix()?;
@@ -197,7 +198,8 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty())
 }
 
-/// Needs only `agent:write`, because without a cluster only the agent recovery token can be resolved.
+/// Abandons the previous cluster. Requires only `agent:write`, because without a cluster only the
+/// agent recovery token can be resolved.
 async fn request_start_over(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -206,7 +208,8 @@ async fn request_start_over(api: Api, call: ApiCall) -> Result<Response, ApiErro
     Ok(empty())
 }
 
-/// What `enable` and `reason` say: `Some(reason)` enters maintenance, `None` leaves it.
+/// Parses the `enable` and `reason` parameters. Returns `Some(reason)` to enter maintenance mode
+/// and `None` to leave it.
 fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> {
     let Some(enable) = call.params.first("enable") else {
         return Err(ApiError::Invalid("Missing value for enable".to_owned()));
@@ -217,5 +220,4 @@ fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> 
     Ok(is_enabled.then(|| reason.to_owned()))
 }
 
-/// What a maintenance check notes when nobody said why.
 const DEFAULT_MAINTENANCE_REASON: &str = "Maintenance mode was enabled without a reason.";

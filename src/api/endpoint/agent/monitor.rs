@@ -1,4 +1,5 @@
-//! `/v1/agent/monitor`: the agent's log as it grows, at a level of the client's choice.
+//! Handles `/v1/agent/monitor`, which streams the agent's log at the level that the client
+//! requests.
 
 use axum::Extension;
 use axum::body::Body;
@@ -12,7 +13,7 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::{Api, EndlessStream};
 
-/// Sends log lines until the client goes or the program ends.
+/// Streams log lines until the client disconnects or the agent shuts down.
 pub(crate) async fn stream_logs(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let level = match call.params.non_empty("loglevel") {

@@ -1,4 +1,5 @@
-//! `/v1/agent/services`, `/v1/agent/service/*`: the services that this agent states.
+//! Handles `/v1/agent/services` and `/v1/agent/service/*`, which manage the services registered
+//! with this agent.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::request::guard::deny_unless;
 use crate::response::{self, CONTENT_HASH, empty, json_with_headers, to_json_bytes};
 use lictor_agent::{AgentError, LocalView};
 
-/// All services by id.
+/// Returns the local services that the caller may read, keyed by ID.
 pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::SERVICE)?;
     let local = api.services.agent.local();
@@ -34,7 +35,8 @@ pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Respo
     response::json_list(&call, &by_id)
 }
 
-/// One service, with a number that changes with its content. Who names the number in `hash` waits for another one.
+/// Returns a local service and its content hash. With `?hash`, blocks until the hash differs from
+/// the given one.
 pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     let block = call.hash_blocking_options(&api.options)?;
@@ -44,7 +46,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let service_name =
         agent.local().services.get(&id).map(|service| service.definition.name.clone());
     deny_unless(service_name.is_none_or(|name| call.acl.can_read_service(&name)))?;
-    // Made before the first look, so that no change falls between the two.
+    // Subscribe before comparing the hash, so that no change is missed in between.
     let mut watcher = agent.watch_local_view();
     if let Some((client_hash, wait)) = block {
         let changed = async {
@@ -69,7 +71,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     json_with_headers(call.pretty, StatusCode::OK, headers, &visible)
 }
 
-/// The number of a service's content, if it is there.
+/// Returns the content hash of a local service, or `None` if it is not registered.
 fn content_hash(
     local: &LocalView,
     id: &ServiceId,
@@ -91,14 +93,15 @@ pub(crate) async fn register_service(
     let replace_checks = call.bool_param("replace-existing-checks")?;
     authorize_service_registration(&call.acl, &api.services.agent.local(), &definition)?;
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
-        // Who may register a service here may do so in the catalog.
+        // Reuse the caller's token for the catalog sync: a token that may register the service
+        // locally may also do so in the catalog.
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }
     api.services.agent.register_service(definition, replace_checks).await?;
     Ok(empty())
 }
 
-/// States a service no more. One that is not there is gone already, as in Consul up to 1.10.
+/// Deregisters a service. An unknown service is not an error, as in Consul up to 1.10.
 pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
     if text.is_empty() {
@@ -112,7 +115,7 @@ pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Respon
     }
 }
 
-/// Takes a service out of the answers, or puts it back.
+/// Enables or disables maintenance mode, which excludes the service from discovery.
 pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.required_path_suffix("Missing service ID")?;
     let reason = parse_maintenance_params(&call)?;
@@ -123,7 +126,7 @@ pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<R
     Ok(empty())
 }
 
-/// FNV-1a with 64 bits: the same content has the same number in every version of the program.
+/// Computes the 64-bit FNV-1a hash, which is stable across lictor versions.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

@@ -1,4 +1,5 @@
-//! `/v1/agent/tasks`: what runs in this process, in the place of Go's list of goroutines.
+//! Handles `/v1/agent/tasks`, which lists this process's tasks and threads. It replaces Go's
+//! goroutine dump.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -31,12 +32,13 @@ pub(super) async fn list_tasks(api: Api, call: ApiCall) -> Result<Response, ApiE
     response::json(call.pretty, &report)
 }
 
-/// A thread by its folder in proc(5); nothing where it has just ended.
+/// Reads a thread's statistics from its proc(5) directory. Returns `None` if the thread has just
+/// exited.
 fn read_thread_stats(dir: &Path) -> Option<Value> {
     let read = |name| fs_err::read_to_string(dir.join(name)).ok();
     let stat = read("stat")?;
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    // Time in the program and in the kernel, in hundredths of a second.
+    // User plus kernel CPU time, in hundredths of a second.
     let ticks: u64 = rest.split(' ').skip(11).take(2).filter_map(|it| it.parse::<u64>().ok()).sum();
     Some(
         json!({ "Name": name, "State": rest.get(..1), "WaitsIn": read("wchan"), "CPUMilliseconds": ticks * 10 }),

@@ -1,4 +1,5 @@
-//! `/v1/operator/autopilot/*`: what the leader does with servers by itself, and how they are.
+//! Handles `/v1/operator/autopilot/*`, which configures the leader's automatic server management
+//! and reports server health.
 
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ pub(crate) async fn get_autopilot_config(api: Api, call: ApiCall) -> Result<Resp
     json(call.pretty, &AutopilotConfigJson::new(view.autopilot().map(|entry| &**entry)))
 }
 
-/// Changes the settings. What is not stated becomes nothing, as in Consul.
+/// Replaces the autopilot configuration. As in Consul, omitted fields are reset to their zero
+/// value.
 pub(crate) async fn set_autopilot_config(
     api: Api,
     call: ApiCall,
@@ -89,7 +91,8 @@ fn parse_autopilot_config(body: &[u8]) -> Result<AutopilotConfig, ApiError> {
     })
 }
 
-/// How the servers are: 429 where one is not well, for those who only look at the status.
+/// Reports server health. Responds with 429 if any server is unhealthy, for clients that only check
+/// the status code.
 pub(crate) async fn get_autopilot_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
     call.check_datacenter(&api.options)?;
@@ -98,14 +101,13 @@ pub(crate) async fn get_autopilot_health(api: Api, call: ApiCall) -> Result<Resp
     json_with_headers(call.pretty, status, HeaderMap::new(), &health)
 }
 
-/// The same as newer clients ask for it.
+/// Reports server health in the format that newer clients use.
 pub(crate) async fn get_autopilot_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
     call.check_datacenter(&api.options)?;
     json(call.pretty, &AutopilotStateJson::new(evaluate_cluster_health(&api)))
 }
 
-/// What is known of the servers.
 fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
     let view = api.services.reader.load();
     let context = ServerHealthContext {
@@ -124,17 +126,18 @@ fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
     AutopilotHealthJson::new(servers, &health)
 }
 
-/// What there is to judge servers by.
+/// The inputs for evaluating server health.
 struct ServerHealthContext<'a> {
     api: &'a Api,
     cluster: ClusterStatus,
-    /// Whom the gossip sees.
+    /// Members of the LAN gossip pool.
     members: Vec<Member>,
     now: Now,
 }
 
 impl ServerHealthContext<'_> {
-    /// How one server is. One that did not answer lately has zeros.
+    /// Builds one server's health entry. Without a recent report from the server, its statistics
+    /// are zero.
     fn server_health(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);

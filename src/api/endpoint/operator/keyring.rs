@@ -1,7 +1,8 @@
-//! `/v1/operator/keyring`: the keys that the gossip is encrypted with, on all agents of all datacenters.
+//! Handles `/v1/operator/keyring`, which manages the gossip encryption keys on all agents in all
+//! datacenters.
 //!
-//! A server asks the pool of all servers and that of its own datacenter, and has one server of each other datacenter ask
-//! the pool there.
+//! The server that handles a request queries the WAN pool and its own LAN pool. It also forwards
+//! the request to one server in each other datacenter, which queries the LAN pool there.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -22,7 +23,8 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::{empty, json};
 
-/// The keys and how many agents have them, or that there are none, in the words that scripts look for.
+/// Lists the keys and how many agents have each. If there are no keys, the error uses the wording
+/// that scripts match on.
 pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_keyring().or_deny("keyring:read", "")?;
     let is_local_only = parse_local_only(&call)?;
@@ -48,7 +50,7 @@ pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response
     json(call.pretty, &pools)
 }
 
-/// Has all agents understand a further key.
+/// Adds a key to every agent's keyring, so that the agents can decrypt with it.
 pub(crate) async fn install_gossip_key(
     api: Api,
     call: ApiCall,
@@ -57,7 +59,7 @@ pub(crate) async fn install_gossip_key(
     change_keyring(&api, &call, body, &Method::POST, KeyringOperation::Install).await
 }
 
-/// Has all agents encrypt with a key.
+/// Makes a key the primary (encryption) key on every agent.
 pub(crate) async fn use_gossip_key(
     api: Api,
     call: ApiCall,
@@ -66,7 +68,7 @@ pub(crate) async fn use_gossip_key(
     change_keyring(&api, &call, body, &Method::PUT, KeyringOperation::Use).await
 }
 
-/// Has all agents forget a key.
+/// Removes a key from every agent's keyring.
 pub(crate) async fn remove_gossip_key(
     api: Api,
     call: ApiCall,
@@ -114,18 +116,20 @@ async fn change_keyring(
     errors.into_result().map(|()| empty())
 }
 
-/// Whether each pool to ask is that of all datacenters.
+/// Returns the gossip pools to query: `true` for the WAN pool, `false` for the LAN pool.
 fn pools_to_query(call: &ApiCall, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
     let includes_wan = !is_local_only && !is_from_remote_datacenter(call);
     [true, false].into_iter().filter(move |is_wan| !is_wan || includes_wan)
 }
 
-/// Whether a server of another datacenter asks. It asks the pool of all servers and the other datacenters itself.
+/// Returns whether a server in another datacenter forwarded the request. That server queries the
+/// WAN pool and the other datacenters itself.
 fn is_from_remote_datacenter(call: &ApiCall) -> bool {
     call.is_cross_dc()
 }
 
-/// Has the other datacenters do the same in their own pools, and returns what they say.
+/// Forwards the request to every other datacenter and returns the bodies of the successful
+/// responses.
 async fn query_remote_datacenters(
     api: &Api,
     call: &ApiCall,
@@ -166,7 +170,7 @@ async fn query_remote_datacenters(
     responses
 }
 
-/// How many members have each key.
+/// Counts how many members of a pool have each key.
 fn summarize_keyring(api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) -> KeyringJson {
     let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
     for MemberKeyringReport { report, .. } in responses {
@@ -187,7 +191,7 @@ fn summarize_keyring(api: &Api, is_wan: bool, responses: &[MemberKeyringReport])
     }
 }
 
-/// What `?local-only` says, after `?relay-factor`, of which nothing comes.
+/// Parses `?local-only`. Validates `?relay-factor` first, although it has no effect.
 fn parse_local_only(call: &ApiCall) -> Result<bool, ApiError> {
     if let Some(text) = call.params.non_empty("relay-factor") {
         let invalid = |error: std::num::ParseIntError| {
@@ -214,12 +218,12 @@ fn bad_request(text: &str) -> ApiError {
     ApiError::Invalid(format!("Bad request: {text}"))
 }
 
-/// What went wrong, told as Consul does.
+/// Collects keyring errors and formats them like Consul.
 #[derive(Default)]
 struct KeyringErrors(Vec<String>);
 
 impl KeyringErrors {
-    /// Notes the members of a pool that did not do what they were told.
+    /// Records an error for each pool member that reported a failure.
     fn record_failures(&mut self, api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) {
         let failures = responses.iter().filter_map(|response| {
             response.report.refusal.as_ref().map(|reason| format!("{}: {reason}", response.node))
@@ -249,5 +253,5 @@ fn pool_name(api: &Api, is_wan: bool) -> String {
     if is_wan { "WAN".to_owned() } else { format!("{} (LAN)", api.options.datacenter) }
 }
 
-/// How many others may pass an answer on (Serf's bound).
+/// Maximum number of other members that may relay a response (Serf's limit).
 const RELAY_FACTOR_MAX: i64 = 5;

@@ -1,4 +1,4 @@
-//! `/v1/operator/*`: who agrees on the catalog, what the leader does with them by itself, how much there is.
+//! Handles `/v1/operator/*`: Raft membership, autopilot, the gossip keyring and usage counts.
 
 pub(crate) mod raft;
 
@@ -34,7 +34,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/operator/keyring", keyring)
 }
 
-/// The servers, in the order of the cluster's own list.
+/// Returns the Raft servers in the same order as `cluster.peers`.
 pub(crate) fn raft_servers(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<RaftServerJson> {
     let local = (&api.options.node, api.options.node_id.as_str());
     let server = |peer: &RaftPeer| RaftServerJson {
@@ -48,5 +48,6 @@ pub(crate) fn raft_servers(api: &Api, cluster: &ClusterStatus, view: &View) -> V
     cluster.peers.iter().map(server).collect()
 }
 
-/// The version of Consul's protocol whose rules hold here: servers are known by ids.
+/// The Consul Raft protocol version to report. In version 3, as in lictor, servers are identified
+/// by ID.
 const RAFT_PROTOCOL: &str = "3";

@@ -1,4 +1,5 @@
-//! `/v1/operator/raft/*`: the servers, and orders about them.
+//! Handles `/v1/operator/raft/*`, which lists the Raft servers, removes a server or transfers
+//! leadership.
 
 use axum::response::Response;
 use lictor_state::cluster::PeerChange;
@@ -22,7 +23,7 @@ pub(crate) async fn get_raft_configuration(api: Api, call: ApiCall) -> Result<Re
     json(call.pretty, &RaftConfigurationJson { servers, index: cluster.membership_index })
 }
 
-/// Takes a server out of the cluster.
+/// Removes the server given by `?id` or `?address` from the Raft configuration.
 pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let bad_request = |message: &str| Err(ApiError::Invalid(format!("Bad request: {message}")));
@@ -49,15 +50,14 @@ pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, Api
     Ok(crate::response::empty())
 }
 
-/// What a transfer of leadership came to.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct LeaderTransferJson {
-    /// Whether it was ordered.
+    /// Whether the transfer was initiated.
     success: bool,
 }
 
-/// Lets another server lead.
+/// Transfers leadership to another server, optionally selected by `?id`.
 pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     call.check_datacenter(&api.options)?;
@@ -73,7 +73,7 @@ pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response,
     json(call.pretty, &LeaderTransferJson { success: true })
 }
 
-/// The number of the first server that fits.
+/// Returns the numeric Raft ID of the first server that matches `predicate`.
 fn find_peer_id(api: &Api, predicate: impl Fn(&RaftServerJson) -> bool) -> Option<u64> {
     let cluster = api.services.proposer.cluster_status();
     let servers = raft_servers(api, &cluster, &api.services.reader.load());

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much there is.
+//! Handles `/v1/operator/usage`, which reports the size of the catalog.
 
 use std::collections::BTreeMap;
 

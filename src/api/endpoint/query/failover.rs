@@ -1,6 +1,6 @@
-//! A prepared query without instances here → those of the first other datacenter that has some.
+//! Fails a prepared query over to other datacenters if it finds no local instances.
 //!
-//! That datacenter does not know the query, which is sent along.
+//! The remote datacenter does not store the query, so the request includes its definition.
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Method};
@@ -18,7 +18,7 @@ use crate::relay::{RelayingAgent, forward_via, local_relaying_agent};
 use crate::request::body::read_json;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
-/// What another datacenter is to find.
+/// The body of a failover request to another datacenter.
 #[derive(Serialize, Deserialize)]
 struct FailoverQuery {
     query: PreparedQuery,
@@ -27,7 +27,10 @@ struct FailoverQuery {
     failovers: usize,
 }
 
-/// The answer of the first datacenter that has instances, else of the last one; nothing where none is to be asked.
+/// Queries the failover datacenters in order and returns the first response that has instances.
+///
+/// If all responses are empty, returns the last one. Returns `None` if there is no datacenter to
+/// query or every request fails.
 pub(super) async fn fail_over(
     api: &Api,
     call: &ApiCall,
@@ -48,7 +51,7 @@ pub(super) async fn fail_over(
             failovers: attempt + 1,
         };
         let body = serde_json::to_vec(&failover_query).unwrap_or_default();
-        // Those that it goes to do not hand it on.
+        // Mark the request as cross-datacenter, so that the receiver does not forward it again.
         let agent = RelayingAgent { is_cross_dc: true, ..agent.clone() };
         let Some(relay) = datacenters.relay_to(datacenter.folded()) else { continue };
         match forward_via(call, (relay, agent), Method::PUT, body.into()).await {
@@ -71,7 +74,7 @@ pub(super) async fn fail_over(
     last
 }
 
-/// Executes a query of another datacenter.
+/// Executes a failover request received from another datacenter.
 pub(super) async fn execute_failover_query(
     api: &Api,
     call: &ApiCall,
@@ -80,7 +83,7 @@ pub(super) async fn execute_failover_query(
     let failover_query: FailoverQuery = serde_json::from_slice(&read_json(body).await?)
         .map_err(|error| ApiError::Invalid(format!("Invalid prepared query: {error}")))?;
     let FailoverQuery { query, near, limit, failovers } = failover_query;
-    // It is better to find what was there a moment ago than nothing.
+    // Allow stale reads: slightly outdated instances are better than none.
     let freshness = ReadFreshness::Mode(ReadConsistency::Stale);
     let (view, index) =
         read_without_blocking(api, ReadOptions { freshness, blocking: None }).await?;
@@ -94,5 +97,5 @@ pub(super) async fn execute_failover_query(
     Ok(executed.response)
 }
 
-/// Says that an answer has no instances.
+/// Marks a failover response that contains no instances.
 const EMPTY_RESULT_HEADER: HeaderName = HeaderName::from_static("x-lictor-empty");

@@ -1,4 +1,4 @@
-//! `/v1/query`: prepared queries, stored and asked.
+//! Handles `/v1/query`, which stores and executes prepared queries.
 
 mod failover;
 
@@ -52,7 +52,7 @@ async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     index.json_response(&call, &items)
 }
 
-/// Stores a query under a new id.
+/// Stores a prepared query under a newly generated ID.
 async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let uuid = Uuid::new_v4().to_string();
@@ -69,7 +69,7 @@ async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     json(call.pretty, &QueryCreatedJson { id: id.as_str() })
 }
 
-/// One query, what comes of it (`/execute`), or what it means (`/explain`).
+/// Returns, executes (`/execute`) or explains (`/explain`) a prepared query, depending on the path.
 async fn dispatch_query_get(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     match QueryAction::split_path(&path) {
@@ -89,7 +89,8 @@ async fn dispatch_query_get(api: Api, call: ApiCall) -> Result<Response, ApiErro
     }
 }
 
-/// Puts a query in the place of the one with the path's id.
+/// Replaces the query whose ID is in the path. Also receives failover requests (`/execute`) from
+/// other datacenters.
 async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     let (id, action) = QueryAction::split_path(&path);
@@ -102,7 +103,8 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
     let id = PreparedQueryId::new(id);
-    // What cannot be read is said before what cannot be found; an empty body is a query without anything.
+    // Report an invalid body before an invalid or unknown ID. An empty body is parsed as an empty
+    // query.
     let body_id = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
     let body_id = body_id.map_err(|error| ApiError::Internal(error.to_string()))?;
     let body = if body.is_empty() { &b"null"[..] } else { &body };
@@ -119,7 +121,6 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
     Ok(empty())
 }
 
-/// Takes a query away.
 async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     let (id, QueryAction::None) = QueryAction::split_path(&path) else {
@@ -139,12 +140,12 @@ async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiE
         PreparedQueryId::new(id).map_err(|error| ApiError::Refused(invalid_id_message(error)))?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::PreparedQuery(id.clone())];
-    // There is nothing to wait for in a query that is gone: its id never comes back.
+    // IDs are never reused, so a blocking query for a deleted query must return immediately.
     let gone = Revision(u64::MAX);
     let revision = |view: &View| view.prepared_query(&id).map_or(gone, |q| q.modify_revision);
     let (view, index) = read_view(api, options, topics, revision).await?;
     let query = view.prepared_query(&id).ok_or_else(query_not_found)?;
-    // Who knows the id of a query without a name may see it.
+    // For an unnamed query, knowing its ID is sufficient authorization.
     deny_unless(query.acl_name().is_none() || call.can_see_query(query))?;
     index.json_response(call, &[PreparedQueryJson::new(query, call)])
 }
@@ -164,7 +165,7 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     let near = call.params.non_empty("near").unwrap_or(&query.service.near);
     let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;
-    // There is no mesh anywhere.
+    // Mesh queries do not fail over, because no datacenter has a service mesh.
     if executed.is_empty
         && !is_mesh
         && let Some(response) = failover::fail_over(api, call, &execution).await
@@ -174,23 +175,21 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     Ok(executed.response)
 }
 
-/// What is to be found, and for whom.
+/// The parameters of one execution of a prepared query.
 struct QueryExecution<'a> {
     query: &'a PreparedQuery,
-    /// Which instances are meant.
     filter: &'a InstanceFilter,
-    /// The node that they shall be near to, if any.
+    /// The node to sort the instances by distance from, or empty for none.
     near: &'a str,
-    /// How many are told at most.
+    /// Maximum number of instances to return.
     limit: usize,
-    /// How many datacenters were asked besides the first one.
+    /// Number of remote datacenters queried so far.
     failovers: usize,
 }
 
-/// What came of it.
 struct QueryResponse {
     response: Response,
-    /// Whether no instance was found.
+    /// True if no instance was found.
     is_empty: bool,
 }
 
@@ -203,7 +202,7 @@ impl QueryExecution<'_> {
         index: &QueryMeta,
     ) -> Result<QueryResponse, ApiError> {
         let query = self.query;
-        // A query's own token decides, if it has one.
+        // If the query has its own token, it is used instead of the caller's.
         let query_auth = Principal::from_secret(Some(&query.token));
         let has_token = query_auth != Principal::Anonymous;
         if let Some(lookup) = api.services.tokens.fetch_token(&query_auth).filter(|_| has_token) {
@@ -240,7 +239,7 @@ impl QueryExecution<'_> {
 }
 
 async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
-    // It limits nothing here, and has to be a number all the same, as for Consul.
+    // `?limit` has no effect here, but Consul still rejects a non-numeric value.
     parse_limit(call)?;
     let (view, index) = read_without_blocking(api, call.read_options(&api.options)?).await?;
     let query = resolve_query(&view, name)?.query;
@@ -252,19 +251,18 @@ async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     )
 }
 
-/// What the path asks for beside the query itself.
+/// The optional action at the end of a prepared query's path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum QueryAction {
     None,
-    /// What comes of it.
     Execute,
     Explain,
 }
 
 impl QueryAction {
-    /// The verb at the end of a path, and what stands before it.
+    /// Splits a path into the query's name or ID and the trailing action.
     fn split_path(path: &str) -> (&str, Self) {
-        // As in Consul, a verb alone is a query's name too.
+        // As in Consul, a path that consists only of an action also uses it as the query name.
         let (name, action) = path.rsplit_once('/').unwrap_or((path, path));
         match action {
             "execute" => (name, Self::Execute),
@@ -274,7 +272,7 @@ impl QueryAction {
     }
 }
 
-/// The View, which is not waited for, as fresh as the read asks for.
+/// Loads a view with the requested consistency, ignoring any blocking parameters.
 async fn read_without_blocking(
     api: &Api,
     options: ReadOptions,
@@ -288,13 +286,12 @@ fn resolve_query(view: &View, name: &str) -> Result<ResolvedQuery, ApiError> {
     view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(query_not_found)
 }
 
-/// The query that is to be changed.
 fn find_existing_query(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, ApiError> {
     let found = api.services.reader.load().prepared_query(id).cloned();
     found.ok_or_else(|| ApiError::Rejected(Rejection::PreparedQueryUnknown(id.clone())))
 }
 
-/// What must be true before a query is proposed.
+/// Validates a prepared query and its template before it is proposed to Raft.
 fn validate_query(input: PreparedQueryInput) -> Result<PreparedQuery, ApiError> {
     let query = input.query;
     query
@@ -309,7 +306,8 @@ fn validate_query(input: PreparedQueryInput) -> Result<PreparedQuery, ApiError> 
     Ok(query)
 }
 
-/// How many instances are told at most.
+/// Parses `?limit`, the maximum number of instances to return. A missing, zero or negative value
+/// means no limit.
 fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
     let Some(text) = call.params.non_empty("limit") else { return Ok(usize::MAX) };
     let limit: i64 = text.parse().map_err(|_| {

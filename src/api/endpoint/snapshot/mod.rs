@@ -1,8 +1,9 @@
-//! `/v1/snapshot`: the whole state as a file, and a file as the whole state.
+//! Handles `/v1/snapshot`, which saves the whole state to a file and restores it from one.
 //!
-//! Packing and unpacking happen on threads that may block; pieces go through channels that hold a few of them. So
-//! a save takes the memory of some pieces and of the View that it shows, a restore that of the backup and of the
-//! catalog that is in it, once while it is looked at and once while it takes its place.
+//! Packing and unpacking run on blocking threads, and chunks pass through small bounded channels. A
+//! save therefore needs memory for a few chunks and for the view being saved. A restore needs
+//! memory for the backup and for the catalog in it, once during validation and once during
+//! installation.
 
 mod save;
 
@@ -24,11 +25,11 @@ pub(crate) fn routes() -> Routes {
     Routes::default().route("/v1/snapshot", get(save_snapshot).put(restore_snapshot))
 }
 
-/// How many snapshots may be under way.
+/// Limits the number of concurrent saves and restores.
 #[derive(Clone)]
 pub(crate) struct SnapshotLimiter {
     saves: Arc<Semaphore>,
-    /// Restores: one. Two would only take each other's place.
+    /// Has one permit, because concurrent restores would only overwrite each other.
     restores: Arc<Semaphore>,
 }
 

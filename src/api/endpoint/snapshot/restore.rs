@@ -1,5 +1,7 @@
-//! A snapshot → the whole state: looked at while it arrives, then set aside in the catalog part by part, then put
-//! in place by one Command.
+//! Restores the whole state from a snapshot.
+//!
+//! The snapshot is validated while it is uploaded, staged in the catalog in parts, and then
+//! committed by a single command.
 
 use std::io::{self, Read as _};
 use std::time::Duration;
@@ -31,7 +33,8 @@ use crate::request::guard::PermissionExt as _;
 use crate::response::empty;
 use crate::telemetry::record_elapsed;
 
-/// Puts a snapshot in the place of everything. Nothing is touched before all of it was found good.
+/// Replaces the whole state with the uploaded snapshot. Nothing is changed until the entire
+/// snapshot has been validated.
 pub(crate) async fn restore_snapshot(
     api: Api,
     call: ApiCall,
@@ -52,7 +55,7 @@ pub(crate) async fn restore_snapshot(
         tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, is_forced));
     let pumped = pump_body(&api, body, sender).await;
     let decoded = decoder.await.map_err(|error| ApiError::Internal(error.to_string()))?;
-    // What ails the body is the reason for what ails the file.
+    // Report an upload error first, because it also makes decoding fail.
     pumped?;
     let ValidatedSnapshot { index, provenance, parts } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
@@ -60,7 +63,7 @@ pub(crate) async fn restore_snapshot(
     let started = Instant::now();
     let restored = stage_and_commit(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
-        // Otherwise the leader clears away what is left, after a while.
+        // Drop the staged parts now. If this fails too, the leader removes them after a timeout.
         let command = Command::DropStaged(AbortRestore { restore: id });
         let _ = api.services.proposer.propose(&call.principal, command).await;
     }
@@ -76,7 +79,8 @@ pub(crate) async fn restore_snapshot(
     Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
 }
 
-/// Announces that a secondary datacenter is about to drop the global tokens that it has restored.
+/// Returns a warning if this is a secondary datacenter that will drop the global tokens it has just
+/// restored.
 fn global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
@@ -85,15 +89,15 @@ fn global_tokens_warning(api: &Api) -> Option<String> {
     })
 }
 
-/// A snapshot that was found good.
 struct ValidatedSnapshot {
     index: u64,
     provenance: ArchiveProvenance,
-    /// Its catalog as a backup, in parts as large as one Command carries.
+    /// The catalog in backup format, split into parts that each fit in one command.
     parts: Vec<Bytes>,
 }
 
-/// Reads a snapshot from pieces. Its catalog is dropped here, before the servers make theirs of the parts.
+/// Decodes and validates a snapshot from a stream of chunks. The decoded catalog is dropped on
+/// return, before the servers build theirs from the parts.
 fn decode_snapshot(
     api: &Api,
     mut receiver: mpsc::Receiver<io::Result<Bytes>>,
@@ -117,7 +121,8 @@ fn decode_snapshot(
     }
 }
 
-/// Hands a body over piece by piece, until nobody wants more of it.
+/// Sends the request body to the decoder in chunks, until the body ends or the decoder stops
+/// reading.
 async fn pump_body(
     api: &Api,
     body: Body,
@@ -129,7 +134,7 @@ async fn pump_body(
     let error = loop {
         let chunk_deadline = deadline.min(Instant::now() + SNAPSHOT_CHUNK_TIMEOUT);
         let chunk = tokio::select! {
-            // A stop does not wait for a slow client.
+            // Shutdown does not wait for a slow client.
             biased;
             () = api.services.stop.cancelled() => break ApiError::Propose(ProposeError::Stopping),
             chunk = tokio::time::timeout_at(chunk_deadline, stream.next()) => chunk,
@@ -146,7 +151,7 @@ async fn pump_body(
             break ApiError::TooLarge(message);
         }
         if sender.send(Ok(chunk)).await.is_err() {
-            // It was refused already.
+            // The decoder has already rejected the snapshot.
             return Ok(());
         }
     };
@@ -154,7 +159,8 @@ async fn pump_body(
     Err(error)
 }
 
-/// Has the parts set aside everywhere, then put in place. One after the other: each follows on the one before.
+/// Stages the parts through Raft, then commits the restore. Parts are proposed one at a time
+/// because each must follow the previous one.
 async fn stage_and_commit(
     api: &Api,
     call: &ApiCall,
@@ -196,5 +202,5 @@ async fn propose_restore_command(
     }
 }
 
-/// Pieces that arrived and are not looked at.
+/// Maximum number of received chunks waiting for the decoder.
 const BUFFERED_CHUNKS_MAX: usize = 4;

@@ -1,6 +1,6 @@
-//! A snapshot of Consul's × this cluster → a refusal, where its restore looks like a mistake in a move.
+//! Rejects a Consul snapshot if restoring it into this cluster looks like a migration mistake.
 //!
-//! lictor's own snapshots are not looked at: whoever restores a backup means to go back to it.
+//! lictor's own snapshots are not checked, because restoring a backup is a deliberate rollback.
 
 use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
 use lictor_base::model::name::Datacenter;
@@ -38,12 +38,14 @@ pub(super) fn validate_consul_restore(
     )))
 }
 
-/// Something that a client has written since the last restore, or ever. Agents register their services again.
+/// Describes one item that a client wrote since the last restore (or ever, if there was none).
+/// Services are ignored, because agents register them again.
 fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.tables().restored;
     let mut pairs = view.pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
-        // Nobody renews the sessions of a rehearsal, and their end touches the keys that they locked.
+        // After a trial restore, the restored sessions expire and thereby modify the keys they had
+        // locked. Ignore such keys if their content is unchanged.
         let is_preserved = incoming
             .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
@@ -51,9 +53,11 @@ fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
             && (!is_preserved || pair.session.is_some())
     });
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);
-    // Before the first restore, rights were only given to get the new cluster going.
+    // Ignore ACL objects written before the first restore, which only served to set up the new
+    // cluster.
     let is_new = |revision| 0 < restored.0 && restored < revision;
-    // Replicas come back from the primary datacenter.
+    // Replicated policies and roles are not at risk, because they are fetched again from the
+    // primary datacenter.
     let is_local = |description: &str| replicated_revision(description).is_none();
     let policy = view
         .acl_policies()

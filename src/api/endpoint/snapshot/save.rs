@@ -1,4 +1,4 @@
-//! View → a snapshot, sent while it is made.
+//! Streams a snapshot of the current view to the client while it is being encoded.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::request::guard::PermissionExt as _;
 use crate::response::QueryMeta;
 use crate::telemetry::record_elapsed;
 
-/// The state as a file: confirmed by a majority, unless `stale`.
+/// Responds with a snapshot of the whole state. The read is linearizable unless `?stale` is set.
 pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_snapshot().or_deny("acl:write", "")?;
     call.check_datacenter(&api.options)?;
@@ -32,7 +32,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     api.services.proposer.read_barrier(consistency).await?;
     let saves = Arc::clone(&api.snapshot_limiter.saves);
     let permit = saves.acquire_owned().await.map_err(|_| ProposeError::Stopping)?;
-    // After the wait for a place: it holds what it shows for no longer than it is sent.
+    // Load the view only after acquiring the permit, so that it is kept in memory only while it is
+    // being sent.
     let view = api.services.reader.load_full();
     if !view.is_ready() {
         return Err(ApiError::Propose(ProposeError::NoLeader));
@@ -60,7 +61,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         let mut writer = BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, writer);
         let written = archive::write(&view, &api.options.datacenter, description, now, &mut writer)
             .and_then(|()| writer.flush());
-        // Dropping the writer would write what it holds once more.
+        // Take the `BufWriter` apart, because dropping it would try to flush its buffer again.
         let (mut writer, _buffered) = writer.into_parts();
         match written.and_then(|()| writer.send(SnapshotFrame::End)) {
             Ok(()) => {
@@ -77,7 +78,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         match receiver.recv().await {
             Some(SnapshotFrame::Bytes(bytes)) => Some((Ok(bytes), Some(receiver))),
             Some(SnapshotFrame::End) => None,
-            // The body ends as broken: its reader must not take it for whole.
+            // End the body with an error, so that the client does not mistake a truncated snapshot
+            // for a complete one.
             None => Some((Err(io::Error::from(io::ErrorKind::BrokenPipe)), None)),
         }
     });
@@ -85,18 +87,17 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     Ok((index.headers(&call), content_type, Body::from_stream(chunks)).into_response())
 }
 
-/// What goes to a client.
+/// A message from the encoding thread to the response body.
 enum SnapshotFrame {
-    /// So much of it.
     Bytes(Bytes),
-    /// That it is whole.
+    /// Marks the snapshot as complete.
     End,
 }
 
-/// The way to a client, for a thread that may block.
+/// A `Write` adapter through which a blocking thread sends the response body.
 struct SnapshotBodyWriter {
     sender: mpsc::Sender<SnapshotFrame>,
-    /// Where the time is kept.
+    /// The runtime whose timer drives the send timeout.
     handle: Handle,
 }
 
@@ -122,5 +123,5 @@ impl Write for SnapshotBodyWriter {
     }
 }
 
-/// Pieces that are made and not sent.
+/// Maximum number of encoded chunks waiting to be sent.
 const BUFFERED_CHUNKS_MAX: usize = 4;

@@ -1,4 +1,4 @@
-//! Bodies → what clients state of tokens, policies and roles, with Consul's words for what is wrong.
+//! Parses the request bodies for tokens, policies and roles, using Consul's error messages.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 use crate::request::body::read_json;
 
-/// A policy or role, by its id or its name.
+/// A reference to a policy or role, by ID or by name.
 pub(crate) struct AclLinkInput {
     pub(crate) id: String,
     pub(crate) name: String,
@@ -25,11 +25,11 @@ pub(crate) struct TokenInput {
     pub(crate) roles: Vec<AclLinkInput>,
     pub(crate) identities: AclIdentities,
     pub(crate) is_local: bool,
-    /// The auth method by which its owner logged in, as clients send it back.
+    /// The auth method that created the token. Clients send it back when they update the token.
     pub(crate) method: String,
-    /// How long it is to live; for ever, if zero.
+    /// The token's lifetime. Zero means that it does not expire.
     pub(crate) ttl: Duration,
-    /// The same as a moment (RFC 3339); empty where it is not stated.
+    /// The expiry as an RFC 3339 timestamp, an alternative to `ttl`. Empty if not set.
     pub(crate) expires: String,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct RoleInput {
     pub(crate) identities: AclIdentities,
 }
 
-/// A token of before Consul 1.4.
+/// A token in the legacy format (before Consul 1.4).
 pub(crate) struct LegacyTokenInput {
     pub(crate) id: String,
     pub(crate) name: String,
@@ -57,7 +57,6 @@ pub(crate) struct LegacyTokenInput {
     pub(crate) rules: String,
 }
 
-/// Reads the body of a token.
 pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
     let value = read_acl_body(body, "Token").await?;
     with_decode_context("Token", || {
@@ -80,14 +79,14 @@ pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
     })
 }
 
-/// Reads the secret that a client chooses for the first token; empty where it states none.
+/// Reads the secret that the client chose for the bootstrap token. Returns an empty string if there
+/// is none.
 pub(crate) async fn read_bootstrap_secret(body: Body) -> Result<String, ApiError> {
     let value = read_body_or_null(body).await?;
     let object = JsonObject::from_value(&value, "structs.ACLInitialTokenBootstrapRequest")?;
     Ok(object.get_str("BootstrapSecret")?.to_owned())
 }
 
-/// Reads the body of a policy.
 pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
     let value = read_acl_body(body, "Policy").await?;
     with_decode_context("Policy", || {
@@ -103,7 +102,6 @@ pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
     })
 }
 
-/// Reads the body of a role.
 pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
     let value = read_acl_body(body, "Role").await?;
     with_decode_context("Role", || {
@@ -118,14 +116,15 @@ pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
     })
 }
 
-/// Reads the name for which a templated policy is to be shown; empty where none is stated.
+/// Reads the `Name` variable for a templated policy preview. Returns an empty string if it is not
+/// set.
 pub(crate) async fn read_name_variable(body: Body) -> Result<String, ApiError> {
     let value = read_body_or_null(body).await?;
     let object = JsonObject::from_value(&value, "structs.ACLTemplatedPolicyVariables")?;
     Ok(object.get_str("Name")?.to_owned())
 }
 
-/// Reads the body of a token of before Consul 1.4, which may be empty.
+/// Parses the body of a legacy token request (before Consul 1.4). The body may be empty.
 pub(crate) async fn read_legacy_token(body: Body) -> Result<LegacyTokenInput, ApiError> {
     let value = read_body_or_null(body).await?;
     let object = JsonObject::from_value(&value, "structs.ACLRequest")?;
@@ -137,7 +136,7 @@ pub(crate) async fn read_legacy_token(body: Body) -> Result<LegacyTokenInput, Ap
     })
 }
 
-/// Reads a body that may be empty.
+/// Parses a JSON body, treating an empty body as `null`.
 pub(super) async fn read_body_or_null(body: Body) -> Result<Value, ApiError> {
     let bytes = read_json(body).await?;
     if bytes.is_empty() { Ok(Value::Null) } else { parse_json(&bytes) }
@@ -148,7 +147,7 @@ pub(super) async fn read_acl_body(body: Body, kind: &str) -> Result<Value, ApiEr
     with_decode_context(kind, || parse_json(&bytes))
 }
 
-/// Says whose body it is that cannot be decoded.
+/// Runs `read` and prefixes any decoding error with `kind`, the type of object being decoded.
 pub(super) fn with_decode_context<T>(
     kind: &str,
     read: impl FnOnce() -> Result<T, ApiError>,
@@ -208,7 +207,8 @@ fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiE
     Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
-/// What a token may have. Clients send back what they read.
+/// The fields accepted in a token body. Read-only fields are included because clients send back
+/// what they read.
 const TOKEN_KEYS: &[&str] = &[
     "ID",
     "AccessorID",

@@ -1,4 +1,5 @@
-//! Auth methods, binding rules and logins: as they are shown, and what clients state of them.
+//! Serializes auth methods and binding rules, and parses the request bodies for them and for
+//! logins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,7 +54,7 @@ impl<'a> AuthMethodJson<'a> {
         }
     }
 
-    /// The same in a list, which leaves out how the other system is asked.
+    /// Builds the form used in list responses, which omits the identity provider's configuration.
     pub(crate) fn list_entry(method: &'a AuthMethod) -> Self {
         Self {
             max_token_ttl: None,
@@ -105,7 +106,7 @@ pub(crate) struct AuthMethodInput {
     pub(crate) description: String,
     pub(crate) token_ttl: Duration,
     pub(crate) locality: String,
-    /// JSON, its keys in their order.
+    /// The configuration as JSON with sorted keys.
     pub(crate) config: String,
 }
 
@@ -118,11 +119,11 @@ pub(crate) struct BindingRuleInput {
     pub(crate) name: String,
 }
 
-/// Who wants a token, as another system knows him.
+/// The body of a login request.
 pub(crate) struct LoginInput {
     pub(crate) method: String,
     pub(crate) bearer: String,
-    /// Remarks that the token keeps.
+    /// Client-supplied metadata, stored in the token's description.
     pub(crate) meta: BTreeMap<String, String>,
 }
 
@@ -168,7 +169,7 @@ pub(crate) async fn read_login(body: Body) -> Result<LoginInput, ApiError> {
         JsonObject::from_value(&value, "structs.ACLLoginParams")?.allow_only(LOGIN_KEYS)?;
     Ok(LoginInput {
         method: object.get_str("AuthMethod")?.to_owned(),
-        // Some programs break long lines.
+        // Strip whitespace, because some programs wrap long tokens across lines.
         bearer: object.get_str("BearerToken")?.split_whitespace().collect(),
         meta: object.get_string_map("Meta")?,
     })

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles as they are shown. What clients state is read in [`input`].
+//! Serializes ACL tokens, policies and roles. Request bodies are parsed in [`input`].
 
 pub(crate) mod login;
 
@@ -22,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::json::non_empty_list;
 
-/// A policy or role that something has.
+/// A link to a policy or role.
 #[derive(Serialize)]
 pub(crate) struct AclLinkJson {
     #[serde(rename = "ID")]
@@ -100,13 +100,14 @@ impl<'a> IdentitiesJson<'a> {
     }
 }
 
-/// How much of a token is shown.
+/// Controls how a token's secret appears in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecretVisibility {
-    /// All, with the secret under the old name too, as after a bootstrap.
+    /// Includes the secret, and repeats it in the legacy `ID` field, as the bootstrap response
+    /// does.
     Bootstrap,
     Visible,
-    /// All, with something in the secret's place.
+    /// Replaces the secret with a placeholder.
     Hidden,
 }
 
@@ -187,7 +188,8 @@ pub(crate) struct PolicyJson<'a> {
     modify_index: Revision,
 }
 
-/// Where a policy applies. Lists have `null` where it does everywhere, and other answers no field.
+/// The datacenters in which a policy applies. If it applies in all of them, the field is `null` in
+/// list responses and omitted otherwise.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum PolicyDatacentersJson<'a> {
@@ -205,7 +207,7 @@ impl<'a> PolicyJson<'a> {
         }
     }
 
-    /// The same in a list, which leaves the rules out.
+    /// Builds the form used in list responses, which omits the rules.
     pub(crate) fn list_entry(policy: &'a AclPolicy) -> Self {
         let description = public_description(&policy.description);
         let parts = (&policy.name, description, &policy.text, &policy.datacenters);
@@ -257,14 +259,13 @@ impl<'a> RoleJson<'a> {
     }
 }
 
-/// A template of policies.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct PolicyTemplateJson {
     template_name: &'static str,
-    /// Which variables it takes, as JSON Schema.
+    /// JSON Schema of the template's variables.
     schema: &'static str,
-    /// Its rules, with `{{.Name}}` where a name is put in.
+    /// The rules, with `{{.Name}}` as the placeholder for the name.
     template: String,
 }
 
@@ -278,14 +279,14 @@ impl PolicyTemplateJson {
     }
 }
 
-/// Rules as people write them.
+/// Formats rules in the policy syntax, one per line.
 pub(crate) fn format_rules(rules: &[AclRule]) -> String {
     rules.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 const NAME_VARIABLE_SCHEMA: &str = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
 
-/// A token as Consul showed it before 1.4, under its secret.
+/// A token in the legacy format (before Consul 1.4), in which the ID is the secret.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct LegacyTokenJson<'a> {
@@ -299,7 +300,7 @@ pub(crate) struct LegacyTokenJson<'a> {
 }
 
 impl<'a> LegacyTokenJson<'a> {
-    /// Nothing for a token that the old form cannot show.
+    /// Returns `None` if the token cannot be represented in the legacy format.
     pub(crate) fn new(token: &'a AclToken) -> Option<Self> {
         let has_global_management =
             token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT_ID);
@@ -324,7 +325,7 @@ fn policy_links(view: &View, ids: &[UuidText]) -> Vec<AclLinkJson> {
     policies.map(link).collect()
 }
 
-/// A moment as Go writes it.
+/// Formats a timestamp like Go (RFC 3339). An unset timestamp becomes Go's zero time.
 fn format_timestamp(timestamp: Now) -> String {
     if timestamp == Now::default() {
         return "0001-01-01T00:00:00Z".to_owned();
@@ -333,11 +334,12 @@ fn format_timestamp(timestamp: Now) -> String {
     format!("{date}T{time}.{:03}Z", timestamp.0 % 1_000)
 }
 
-/// Another text for another content: all that clients use it for.
+/// Hashes an object's content. Clients only use the hash to detect changes, so it need not match
+/// Consul's.
 fn content_hash<T: Serialize>(content: &T) -> String {
     let bytes = serde_json::to_vec(content).unwrap_or_default();
     BASE64_STANDARD.encode(Sha256::digest(bytes))
 }
 
-/// What stands in the place of a secret; Consul's.
+/// Consul's placeholder for a secret that the caller may not read.
 pub(super) const HIDDEN_SECRET: &str = "<hidden>";

@@ -1,4 +1,4 @@
-//! What has to be true of a JWT's claims, and what is taken from them.
+//! Validates the claims of a JWT and maps them to identity fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,21 +9,20 @@ use serde_json::{Map, Value};
 use crate::login::settings::AuthMethodSettings;
 use crate::login::{LoginError, VerifiedIdentity};
 
-/// Who must have issued a token, for whom, and when.
+/// Constraints on a token's issuer, audience and validity period.
 pub(in crate::login::jwt) struct ClaimRules {
-    /// Anybody, if it is empty.
+    /// The required issuer. If empty, any issuer is accepted.
     issuer: String,
-    /// One of them must be among those that the token is for.
+    /// The token's `aud` claim must contain at least one of these.
     audiences: Vec<String>,
-    /// How long a token lives that does not say so.
+    /// Assumed lifetime of a token without `exp`.
     expiration_leeway: Duration,
-    /// How long before its end a token counts that does not say from when on.
+    /// How long before `exp` a token without `nbf` and `iat` becomes valid.
     not_before_leeway: Duration,
-    /// How much clocks may differ.
     clock_skew: Duration,
 }
 
-/// Claims → names by which binding rules know them.
+/// Maps claims to the names that binding rules use.
 pub(in crate::login::jwt) struct ClaimMappings {
     values: BTreeMap<String, String>,
     lists: BTreeMap<String, String>,
@@ -42,8 +41,8 @@ impl ClaimRules {
         })
     }
 
-    /// Checks claims. `provider` is who must have issued them where it says so itself. Such a token has an end, and need
-    /// not be meant for us unless the settings say so.
+    /// Validates the claims. `oidc_issuer` is the issuer found by OIDC discovery, if any. In that
+    /// case `exp` is required, and `aud` is checked only if audiences are configured.
     pub(in crate::login::jwt) fn validate(
         &self,
         claims: &Map<String, Value>,
@@ -125,12 +124,12 @@ impl ClaimMappings {
         Ok(Self { values: read("ClaimMappings")?, lists: read("ListClaimMappings")? })
     }
 
-    /// Whether a single text is taken under a name.
+    /// Returns whether a single-valued claim is mapped to `name`.
     pub(in crate::login::jwt) fn has_field(&self, name: &str) -> bool {
         self.values.values().any(|mapped| mapped == name)
     }
 
-    /// What claims say of their owner.
+    /// Builds an identity from the mapped claims.
     pub(in crate::login::jwt) fn map_claims(
         &self,
         claims: &Map<String, Value>,
@@ -158,7 +157,7 @@ impl ClaimMappings {
     }
 }
 
-/// A claim by its name, or by the way to it (RFC 6901) if that begins with `/`.
+/// Looks up a claim by name, or by JSON Pointer (RFC 6901) if `claim` starts with `/`.
 fn find_claim<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<&'a Value> {
     let found = match claim.strip_prefix('/') {
         None => claims.get(claim),
@@ -176,7 +175,6 @@ fn find_claim<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<&'a Val
     found.filter(|value| !value.is_null())
 }
 
-/// A single value as text.
 fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -186,7 +184,7 @@ fn scalar_to_string(value: &Value) -> Option<String> {
     }
 }
 
-/// Seconds, whole or not; zero is as good as nothing.
+/// Parses a time in seconds, which may be fractional. Zero is treated as absent.
 fn parse_numeric_date(claim: Option<&Value>) -> Result<Option<Now>, &'static str> {
     let Some(claim) = claim.filter(|claim| !claim.is_null()) else { return Ok(None) };
     let seconds = claim.as_f64().filter(|seconds| 0.0 <= *seconds);
@@ -198,8 +196,8 @@ fn parse_numeric_date(claim: Option<&Value>) -> Result<Option<Now>, &'static str
 
 const EXPIRED: &str = "validation failed, token is expired (exp)";
 
-/// How long a token lives that says only its beginning or its end; Consul's.
+/// Assumed lifetime of a token that has only a start or only an expiry time. Same as in Consul.
 const LEEWAY_DEFAULT: Duration = Duration::from_secs(150);
 
-/// How much clocks may differ where nothing is stated; Consul's.
+/// Same default as in Consul.
 const CLOCK_SKEW_DEFAULT: Duration = Duration::from_secs(60);

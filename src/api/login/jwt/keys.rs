@@ -1,5 +1,7 @@
-//! Public keys, in PEM or as JSON Web Keys (RFC 7517), and whether one made a signature. Keys are compared with the
-//! algorithm that a token names, so that none is taken for a secret or for a key of another kind.
+//! Parses public keys from PEM or JWK (RFC 7517) and verifies signatures with them.
+//!
+//! The token's algorithm must fit the key type, so a public key is never used as an HMAC secret or
+//! as a key of another type.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -14,9 +16,9 @@ use crate::login::LoginError;
 use crate::login::jwt::UnverifiedJwt;
 
 pub(in crate::login::jwt) struct JwtPublicKey {
-    /// By which tokens name it; empty where it has no name.
+    /// The key ID (`kid`); empty if the key has none.
     id: String,
-    /// The only algorithm that it is for; empty where it does not say.
+    /// The only algorithm that the key may be used with; empty if unrestricted.
     algorithm: String,
     material: KeyMaterial,
 }
@@ -26,14 +28,14 @@ enum KeyMaterial {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// A point on a curve.
+    /// An encoded curve point.
     P256(Vec<u8>),
     P384(Vec<u8>),
     Ed25519(Vec<u8>),
 }
 
 impl JwtPublicKey {
-    /// Whether a token has this key's signature.
+    /// Returns whether this key verifies the token's signature.
     pub(in crate::login::jwt) fn has_signed(&self, token: &UnverifiedJwt<'_>) -> bool {
         let differ = |claimed: &str, expected: &str| {
             !claimed.is_empty() && !expected.is_empty() && claimed != expected
@@ -64,7 +66,7 @@ impl JwtPublicKey {
         }
     }
 
-    /// Reads a JSON Web Key. Nothing where it is of a kind that signs no tokens here.
+    /// Parses a JSON Web Key. Returns `None` if it is malformed or not a supported signing key.
     pub(in crate::login::jwt) fn from_jwk(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
         let bytes =
@@ -84,7 +86,7 @@ impl JwtPublicKey {
             ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(bytes("x")?),
             _ => return None,
         };
-        // RFC 7517 §4.2: another one encrypts.
+        // RFC 7517 §4.2: skip keys that are not meant for signatures.
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
@@ -92,7 +94,7 @@ impl JwtPublicKey {
         Some(Self { id: field_or_empty("kid"), algorithm: field_or_empty("alg"), material })
     }
 
-    /// Reads a key, or that of a certificate, in DER.
+    /// Parses a DER-encoded public key, or extracts the key from a certificate.
     fn from_der(label: &str, der: &[u8]) -> Option<Self> {
         let certificate;
         let key = if label == "CERTIFICATE" {
@@ -122,7 +124,6 @@ impl JwtPublicKey {
     }
 }
 
-/// Reads keys in PEM form.
 pub(in crate::login::jwt) fn parse_pem_keys(
     pems: &[String],
 ) -> Result<Vec<JwtPublicKey>, LoginError> {
@@ -139,7 +140,6 @@ pub(in crate::login::jwt) fn parse_pem_keys(
     pems.iter().enumerate().map(read).collect()
 }
 
-/// How an algorithm signs with RSA.
 fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
     match algorithm {
         "RS256" => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -152,19 +152,18 @@ fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
     }
 }
 
-/// A number without the zeros before it.
 fn strip_leading_zeros(number: &[u8]) -> Vec<u8> {
     number.iter().copied().skip_while(|byte| *byte == 0).collect()
 }
 
-/// What settings may name.
+/// The algorithms that `JWTSupportedAlgs` may list.
 pub(in crate::login::jwt) const ALGORITHMS: &[&str] =
     &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
 
-/// The shortest modulus of an RSA key whose signature counts.
+/// Minimum size of an RSA modulus.
 const RSA_BYTES_MIN: usize = 2_048 / 8;
 
-/// Begins a point of which both sides follow.
+/// Prefix byte of an uncompressed curve point, followed by both coordinates.
 const UNCOMPRESSED_POINT: u8 = 4;
 
 const P256_OID: &str = "1.2.840.10045.3.1.7";

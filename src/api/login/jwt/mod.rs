@@ -1,4 +1,5 @@
-//! JWT (RFC 7519): whose signature it has to have, what has to be true of it, and what is taken from it.
+//! Verifies JWTs (RFC 7519): checks the signature, validates the claims and maps them to an
+//! identity.
 
 mod claims;
 
@@ -17,10 +18,10 @@ use self::remote::{JwtKeySet, RemoteKeyCache};
 use crate::login::settings::AuthMethodSettings;
 use crate::login::{LoginError, VerifiedIdentity};
 
-/// Knows who may sign, and what is taken from what they sign.
+/// The trusted keys, claim rules and claim mappings of a `jwt` auth method.
 pub(in crate::login) struct JwtVerifier {
     keys: VerifierKeys,
-    /// The only algorithms that count; if there are none, any that fits a key.
+    /// Accepted signature algorithms. If empty, any algorithm that fits a key is accepted.
     algorithms: Vec<String>,
     rules: ClaimRules,
     mappings: ClaimMappings,
@@ -31,11 +32,11 @@ enum VerifierKeys {
     Remote(RemoteKeyCache),
 }
 
-/// A JWT whose signature nobody has checked yet.
+/// A parsed JWT whose signature has not been checked yet.
 pub(in crate::login) struct UnverifiedJwt<'a> {
-    /// `alg`: how it is signed.
+    /// The `alg` header.
     algorithm: String,
-    /// `kid`: with which key; empty where it does not say.
+    /// The `kid` header; empty if absent.
     key_id: String,
     signing_input: &'a str,
     signature: Vec<u8>,
@@ -90,7 +91,7 @@ impl JwtVerifier {
         Ok(Self { keys, algorithms, rules, mappings })
     }
 
-    /// Finds out whether keys are to be had.
+    /// Checks that remote keys can be fetched.
     pub(in crate::login) async fn check_keys(&self, now: Now) -> Result<(), LoginError> {
         match &self.keys {
             VerifierKeys::Static(_) => Ok(()),
@@ -98,7 +99,7 @@ impl JwtVerifier {
         }
     }
 
-    /// Whether a claim is taken under a name.
+    /// Returns whether a claim is mapped to `name`.
     pub(in crate::login) fn has_field(&self, name: &str) -> bool {
         self.mappings.has_field(name)
     }
@@ -143,10 +144,10 @@ impl JwtVerifier {
     }
 }
 
-/// Takes a JWT apart.
+/// Parses a JWT without verifying it.
 ///
 /// # Errors
-/// What is wrong with it, for people.
+/// Returns a human-readable reason if the token is malformed.
 pub(in crate::login) fn parse_jwt(text: &str) -> Result<UnverifiedJwt<'_>, &'static str> {
     let mut parts = text.split('.');
     let (Some(header), Some(payload), Some(signature), None) =
@@ -163,7 +164,7 @@ pub(in crate::login) fn parse_jwt(text: &str) -> Result<UnverifiedJwt<'_>, &'sta
     else {
         return Err("its parts are no JSON objects in base 64");
     };
-    // RFC 7515 §4.1.11: what must be understood, and is not, makes it invalid.
+    // RFC 7515 §4.1.11: a token with unsupported critical headers is invalid.
     if header.contains_key("crit") {
         return Err("it has critical headers, which are not understood");
     }
@@ -187,17 +188,16 @@ fn reject<T>(text: &str) -> Result<T, LoginError> {
     Err(LoginError::Rejected(text.to_owned()))
 }
 
-/// An algorithm that settings may name beside others, but that no signature here is checked with.
+/// Settings may list this algorithm alongside others, but signatures that use it are never
+/// accepted.
 const UNSUPPORTED_ALGORITHM: &str = "ES512";
 
-/// A way to keys that another system publishes.
+/// The names of the settings that configure one kind of remote key source.
 #[derive(Clone, Copy)]
 struct KeySourceSettings {
-    /// The setting that says where.
     url_key: &'static str,
-    /// The setting with the authorities of its certificate.
     ca_cert_key: &'static str,
-    /// Whether it is a provider of OpenID Connect, which says where its keys are.
+    /// Whether the URL is an OpenID Connect provider, whose discovery document points to the keys.
     is_discovery: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Keys that another system publishes: fetched when somebody needs them, and again when a token names one that is new.
+//! Caches an identity provider's keys. They are fetched on first use, and again when a token refers
+//! to an unknown key.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,39 +16,39 @@ use crate::login::{KEYS_AGE_MAX, KEYS_REFETCH_INTERVAL, LoginError};
 pub(in crate::login::jwt) struct RemoteKeyCache {
     source: Arc<KeySource>,
     cached: ArcSwapOption<JwtKeySet>,
-    /// When they were last asked for, and what comes of it. Whoever waits for that drives it on, so that one who hangs up
-    /// stops nothing, and all wait for the same.
+    /// Start time and result of the latest fetch. All waiters share and poll the future, so one
+    /// client's disconnect does not cancel it.
     last_fetch: Mutex<Option<(Now, KeyFetchFuture)>>,
 }
 
 type KeyFetchFuture = Shared<BoxFuture<'static, Result<Arc<JwtKeySet>, LoginError>>>;
 
 struct KeySource {
-    /// Whether the URL is a provider of OpenID Connect, rather than its keys.
+    /// Whether `url` is an OpenID Connect provider rather than a JWKS document.
     is_discovery: bool,
     url: String,
     client: HttpsClient,
 }
 
-/// Keys as they were published.
+/// A key set as fetched from the provider.
 pub(in crate::login::jwt) struct JwtKeySet {
     pub(in crate::login::jwt) keys: Vec<JwtPublicKey>,
-    /// Who issues the tokens that they sign, where that is known.
+    /// The issuer from OIDC discovery; `None` for a plain JWKS URL.
     pub(in crate::login::jwt) issuer: Option<String>,
-    /// The algorithms that it says it uses.
+    /// The signature algorithms that the provider advertises.
     algorithms: Vec<String>,
     fetched_at: Now,
 }
 
 impl JwtKeySet {
-    /// Whether a token may be signed so.
+    /// Returns whether the provider advertises `algorithm`. A plain JWKS allows any algorithm.
     pub(in crate::login::jwt) fn allows_algorithm(&self, algorithm: &str) -> bool {
         self.issuer.is_none() || self.algorithms.iter().any(|allowed| allowed == algorithm)
     }
 }
 
 impl RemoteKeyCache {
-    /// Nothing where the authorities hold no certificate.
+    /// Returns `None` if `ca_pem` is neither blank nor valid.
     pub(in crate::login::jwt) fn new(
         is_discovery: bool,
         url: String,
@@ -58,7 +59,8 @@ impl RemoteKeyCache {
         Some(Self { source, cached: ArcSwapOption::empty(), last_fetch: Mutex::new(None) })
     }
 
-    /// The keys, if they fit.
+    /// Returns a key set that satisfies `is_match`, refetching if the cached one does not or has
+    /// expired.
     pub(in crate::login::jwt) async fn find_key_set(
         &self,
         now: Now,
@@ -70,7 +72,7 @@ impl RemoteKeyCache {
         }
         let set = match (self.shared_fetch(now).await, cached) {
             (Ok(set), _) => set,
-            // Nobody is locked out because the other system is down.
+            // Fall back to stale keys, so that a provider outage does not lock users out.
             (Err(LoginError::Unreachable(_)), Some(cached))
                 if now.since(cached.fetched_at) < KEYS_STALE_MAX =>
             {
@@ -82,7 +84,7 @@ impl RemoteKeyCache {
         Ok(Some(set).filter(|set| is_match(set)))
     }
 
-    /// What comes of the last time that they were asked for, or of another one if that is long ago.
+    /// Returns the latest fetch if it is recent, and starts a new one otherwise.
     fn shared_fetch(&self, now: Now) -> KeyFetchFuture {
         let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |(started, fetch): &&(Now, KeyFetchFuture)| {
@@ -149,7 +151,7 @@ impl KeySource {
     }
 }
 
-/// That keys are not to be had from where a setting says.
+/// Converts a fetch error into a login error that names the URL's setting.
 fn key_fetch_error(
     setting: &str,
     FetchError { reason, is_unavailable }: &FetchError,
@@ -158,11 +160,10 @@ fn key_fetch_error(
     if *is_unavailable { LoginError::Unreachable(text) } else { LoginError::InvalidConfig(text) }
 }
 
-/// How long keys count while the system that published them is down.
+/// How long cached keys remain usable while the provider is down.
 const KEYS_STALE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long after keys were asked for in vain they are not asked for again.
+/// Minimum delay before a failed key fetch is retried.
 const FAILURE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often a provider may send on.
 const REDIRECTS_MAX: usize = 3;

@@ -1,5 +1,5 @@
-//! Who is let in, who is not, and what is said then: with keys that are stated. Keys and accounts that another system
-//! knows are in `remote`.
+//! Tests login verification and its error messages with static keys. Tests with an identity
+//! provider are in `remote`.
 
 mod remote;
 
@@ -15,10 +15,9 @@ use serde_json::{Value, json};
 
 use crate::login::LoginVerifier;
 
-/// The moment of these tests, in seconds.
+/// The current time in these tests, in Unix seconds.
 const NOW: u64 = 1_800_000_000;
 
-/// Somebody who signs tokens.
 struct JwtSigner {
     pair: EcdsaKeyPair,
     pem: String,
@@ -40,7 +39,6 @@ impl JwtSigner {
         format!("{signed}.{}", BASE64.encode(signature))
     }
 
-    /// The public key as a JSON Web Key.
     fn to_jwk(&self, id: &str) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
         let (x, y) = (BASE64.encode(x), BASE64.encode(y));
@@ -48,7 +46,7 @@ impl JwtSigner {
     }
 }
 
-/// What comes of a bearer token, in a line.
+/// Verifies a bearer token and returns the identity as JSON, or the error message.
 async fn login_outcome(verifier: &LoginVerifier, bearer: &str, now: u64) -> String {
     match verifier.verify_token(bearer, Now(now * 1_000)).await {
         Ok(applicant) => serde_json::to_string(&applicant).unwrap(),
@@ -56,7 +54,7 @@ async fn login_outcome(verifier: &LoginVerifier, bearer: &str, now: u64) -> Stri
     }
 }
 
-/// The example tokens of RFC 7515, A.2 and A.3, which ended in 2011.
+/// The example tokens of RFC 7515 A.2 and A.3, which expired in 2011.
 const HEADERS: [&str; 2] = ["eyJhbGciOiJSUzI1NiJ9", "eyJhbGciOiJFUzI1NiJ9"];
 
 const CLAIMS: &str = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
@@ -106,7 +104,7 @@ async fn rfc7515_examples_verify_only_with_the_right_key() {
             .await,
             unknown_key
         );
-        // Whoever knows only the public key makes no token of it.
+        // A token that uses the public key as an HMAC secret must be rejected.
         let secret =
             ring::hmac::Key::new(ring::hmac::HMAC_SHA256, PUBLIC_KEYS[key_index].as_bytes());
         let signed = format!("{}.{CLAIMS}", BASE64.encode(r#"{"alg":"HS256"}"#));
@@ -119,7 +117,8 @@ async fn rfc7515_examples_verify_only_with_the_right_key() {
     }
 }
 
-/// Shows what comes of claims, each under settings.
+/// Verifies a token for each pair of settings and claims, and compares the outcomes with
+/// `expected`.
 async fn check_claims(cases: &[(Value, Value)], expected: &Expect) {
     let signer = JwtSigner::new();
     let mut output = String::new();

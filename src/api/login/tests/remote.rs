@@ -1,4 +1,5 @@
-//! Keys and accounts that another system knows: a server on this machine that counts what it is asked.
+//! Tests remote keys and Kubernetes accounts against a local fake provider that records its
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,14 +20,15 @@ type ResponsesByPath = Arc<Mutex<BTreeMap<String, Value>>>;
 
 type ReceivedRequests = Arc<Mutex<Vec<String>>>;
 
-/// Another system: what it answers by path (`null` is a fault of its own), and what it was asked.
+/// A fake identity provider. It serves a fixed response per path (`null` means 500) and records all
+/// requests.
 struct FakeProvider {
     url: String,
-    /// The authority of its certificate.
+    /// The provider's self-signed certificate.
     pem: String,
     responses: ResponsesByPath,
     requests: ReceivedRequests,
-    /// Ends with this value.
+    /// Dropping this stops the server.
     _server: JoinSet<()>,
 }
 
@@ -127,7 +129,7 @@ async fn key_refetch_is_rate_limited() {
     assert_eq!(login_outcome(&verifier, &sign_with(&old, "1", NOW), NOW + 5).await, identity);
     assert_eq!(idp.take_requests(), ["/keys", "/keys"]);
 
-    // The system changes its key. Strangers have it asked once in a second, whatever they show.
+    // The provider rotates its key. Unknown keys trigger at most one fetch per second.
     for _ in 0..10 {
         assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", NOW), NOW).await, bad_signature);
     }
@@ -137,14 +139,14 @@ async fn key_refetch_is_rate_limited() {
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "1", NOW), NOW + 11).await, bad_signature);
     assert_eq!(idp.take_requests(), ["/keys"]);
 
-    // It withdraws the old one: that is noticed without a stranger.
+    // The provider revokes the old key, which is noticed when the cache expires.
     idp.set_response("/keys", json!({ "keys": [new.to_jwk("2")] }));
     let later = NOW + 11 + 10 * 60;
     assert_eq!(login_outcome(&verifier, &sign_with(&old, "1", later), later).await, bad_signature);
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", later), later).await, identity);
     assert_eq!(idp.take_requests(), ["/keys"]);
 
-    // It is down, and what is known of it goes on.
+    // The provider is down, so the cached keys stay in use.
     idp.set_response("/keys", Value::Null);
     let later = later + 3_600;
     let down = "error checking JWKSURL: it answered 500 Internal Server Error";
@@ -153,7 +155,7 @@ async fn key_refetch_is_rate_limited() {
     let tomorrow = later + 24 * 3_600;
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", tomorrow), tomorrow).await, down);
 
-    // It is there again, without its keys.
+    // The provider is back, but no longer serves its keys.
     idp.responses.lock().unwrap().clear();
     let later = tomorrow + 60;
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", later), later).await, absent);

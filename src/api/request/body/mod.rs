@@ -1,4 +1,4 @@
-//! Request body → bytes, read up to a limit, never buffered beyond it, and never waited for without end.
+//! Reads request bodies, subject to a size limit, a shared memory budget and a timeout.
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use futures_util::StreamExt as _;
@@ -12,9 +12,8 @@ use crate::error::ApiError;
 /// Reads a JSON body.
 ///
 /// # Errors
-/// [`ApiError::TooLarge`] beyond [`HTTP_BODY_BYTES_MAX`], [`ApiError::Decode`] where it is cut short,
-/// [`ApiError::BodyTimeout`] where it has not arrived within [`HTTP_BODY_TIMEOUT`], [`ApiError::Busy`] where others left it no
-/// room for as long.
+/// Returns an error if the body exceeds [`HTTP_BODY_BYTES_MAX`] or is truncated, or if
+/// [`HTTP_BODY_TIMEOUT`] expires while waiting for data or for the memory budget.
 pub(crate) async fn read_json(body: Body) -> Result<Bytes, ApiError> {
     read_limited(&BODY_BUDGET, body, HTTP_BODY_BYTES_MAX, "").await
 }
@@ -22,23 +21,21 @@ pub(crate) async fn read_json(body: Body) -> Result<Bytes, ApiError> {
 /// Reads the body of a transaction.
 ///
 /// # Errors
-/// As [`read_json`], but [`ApiError::TooLarge`] beyond `bytes_max`.
+/// See [`read_json`]; the size limit is `bytes_max`.
 pub(crate) async fn read_transaction(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.txn_max_req_len`.";
     read_limited(&BODY_BUDGET, body, bytes_max, hint).await
 }
 
-/// Reads the value of a key. It owns its bytes and no more than these, since it will be kept.
+/// Reads a KV value into an allocation of its own, since the value will be stored.
 ///
 /// # Errors
-/// [`ApiError::TooLarge`] beyond `bytes_max`, [`ApiError::Decode`] where it is cut short,
-/// [`ApiError::BodyTimeout`] where it has not arrived within [`HTTP_BODY_TIMEOUT`], [`ApiError::Busy`] where others left it no
-/// room for as long.
+/// See [`read_json`]; the size limit is `bytes_max`.
 pub(crate) async fn read_kv_value(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.kv_max_value_size`.";
     let bytes = read_limited(&BODY_BUDGET, body, bytes_max, hint).await?;
-    // What arrived in one piece is a part of the connection's read buffer: a kept value of twenty bytes would
-    // hold the eight thousand around it.
+    // A single-chunk body is a slice of the connection's read buffer. Without a copy, a stored
+    // 20-byte value would keep 8 KB alive.
     Ok(Bytes::copy_from_slice(&bytes))
 }
 
@@ -59,7 +56,8 @@ async fn read_limited(
     {
         return too_large(content_length);
     }
-    // One deadline for all of it: with one for each piece, a byte now and then would go on for ever.
+    // Use one deadline for the whole body. A per-chunk timeout would let a client trickle bytes
+    // forever.
     let deadline = tokio::time::Instant::now() + HTTP_BODY_TIMEOUT;
     let seconds = HTTP_BODY_TIMEOUT.as_secs();
     let bytes = content_length.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(bytes_max);
@@ -81,7 +79,7 @@ async fn read_limited(
         if bytes_max < bytes {
             return too_large(to_u64(bytes));
         }
-        // Most bodies arrive in one piece, which is then shared instead of copied.
+        // Most bodies arrive in one chunk, which is returned without copying.
         match first.take() {
             None if joined.is_empty() => first = Some(chunk),
             None => joined.extend_from_slice(&chunk),
@@ -98,18 +96,18 @@ fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// Waits until a body of so many bytes may be held. All of them at once, before the first is read: bodies that each
-/// held a part and waited for more would wait for each other.
+/// Waits for `bytes` of budget; small bodies are exempt. The whole size is reserved before reading,
+/// because bodies with partial reservations could deadlock.
 async fn reserve(budget: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
     if bytes <= HTTP_BODY_EXEMPT_BYTES {
         return None;
     }
-    // Nobody closes it.
+    // The semaphore is never closed.
     budget.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await.ok()
 }
 
-/// What all bodies may hold together, until they are whole: from then on their commands count, which have a budget
-/// of their own.
+/// Memory budget shared by all bodies that are being read. Once a body is complete, its command is
+/// charged to a separate budget.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(HTTP_BODIES_BUFFERED_BYTES_MAX);
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use futures_util::FutureExt as _;
 
 use super::*;
 
-/// Reads a body where there is so much room: one of the test's own, since tests run beside each other.
+/// Reads a body under the test's own budget, since tests run concurrently.
 async fn read_all(budget: &Semaphore, body: Body) -> Result<Bytes, ApiError> {
     read_limited(budget, body, HTTP_BODY_BYTES_MAX, "").await
 }
@@ -30,6 +30,6 @@ async fn exhausted_budget_rejects_body_after_timeout() {
     let budget = Semaphore::new(0);
     let error = read_all(&budget, Body::from(vec![b' '; 100_000])).await.unwrap_err();
     assert_eq!(error.to_string(), "Request bodies of others left no room within 60 seconds");
-    // One that holds little is read all the same.
+    // Small bodies are exempt from the budget.
     assert_eq!(read_all(&budget, Body::from("{}")).await.unwrap(), "{}");
 }

@@ -1,34 +1,37 @@
-//! `Cache-Control` of a request → how old an answer may be that was not asked of the leader.
+//! Parses a request's `Cache-Control` header, which limits the age of a `?cached` response.
 //!
-//! An agent's View is itself the cache, kept up to date all the time; so there is one age for all answers: for how long
-//! the leader was not heard. A HIT was answered from what is here, a MISS after the leader was asked.
+//! The agent's View is the cache and is updated continuously, so all responses have the same age:
+//! the time since the last leader contact. A HIT is served from local state, a MISS after
+//! consulting the leader.
 
 use std::time::Duration;
 
 use axum::http::HeaderValue;
 
-/// How old a cached answer may be.
+/// The client's limits on the age of a cached response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CacheControl {
-    /// The oldest that will do; any, where nothing was said. Zero is what `must-revalidate` says: the leader is asked.
+    /// `max-age`; `None` allows any age. Zero, which `must-revalidate` also sets, always consults
+    /// the leader.
     pub age_max: Option<Duration>,
-    /// How much older it may be if the leader cannot be asked.
+    /// Additional age that is allowed if the leader is unreachable.
     pub stale_if_error: Duration,
 }
 
-/// Whether the leader was asked for an answer with `?cached`.
+/// Whether a `?cached` read was served without consulting the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CacheStatus {
     Miss,
-    /// What is here was taken, which is this old.
+    /// Served from local state.
     Hit {
-        /// For how long the leader was not heard.
+        /// Time since the last leader contact.
         age: Duration,
     },
 }
 
 impl CacheControl {
-    /// Reads the header; directives that say nothing about ages are left alone. Nothing where a number is none.
+    /// Parses the header, ignoring directives that are unrelated to age. Returns `None` if a number
+    /// is invalid.
     pub(crate) fn parse(header: Option<&HeaderValue>) -> Option<Self> {
         let mut parsed = Self::default();
         let Some(header) = header else { return Some(parsed) };
@@ -49,20 +52,20 @@ impl CacheControl {
         Some(parsed)
     }
 
-    /// Whether an answer of this age will do without asking the leader.
+    /// Returns whether a response of this age can be served without consulting the leader.
     pub(crate) fn allows_age(&self, age: Duration) -> bool {
-        // What must be younger than nothing has to be asked for, also on the leader itself.
+        // A maximum age of zero always revalidates, even on the leader itself.
         self.age_max.is_none_or(|age_max| !age_max.is_zero() && age <= age_max)
     }
 
-    /// Whether it will do after the leader was asked in vain.
+    /// Returns whether a response of this age can be served if the leader is unreachable.
     pub(crate) fn allows_age_on_error(&self, age: Duration) -> bool {
         let age_max = self.age_max.unwrap_or(Duration::MAX);
         !self.stale_if_error.is_zero() && age <= age_max.saturating_add(self.stale_if_error)
     }
 }
 
-/// Whole seconds; less than none is none (Go reads negative ones, and Consul takes them).
+/// Parses whole seconds. Negative values, which Consul accepts, are treated as zero.
 fn parse_seconds(text: &str) -> Option<Duration> {
     let seconds: i64 = text.parse().ok()?;
     Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))

@@ -5,7 +5,7 @@ use expect_test::{Expect, expect};
 
 use super::CacheControl;
 
-/// Shows what a header says, and whether answers that are 0, 5 and 50 seconds old will do.
+/// Parses a header and checks its decision for responses that are 0, 5 and 50 seconds old.
 fn check(header: &str, expect: &Expect) {
     let output = match CacheControl::parse(Some(&HeaderValue::from_str(header).unwrap())) {
         None => "refused".to_owned(),

@@ -1,4 +1,4 @@
-//! Draft × Shape → Comparison: selectors, operators and values checked and turned into what is compared.
+//! Type-checks the selectors, operators and values of a parsed filter against a schema.
 
 use std::fmt;
 
@@ -15,42 +15,37 @@ use crate::request::filter::expression::{
 use crate::request::filter::literal::parse_number;
 use crate::request::filter::shape::{FieldKind, FilterField, FilterSchema};
 
-/// A comparison that fits the shape of the items.
+/// A comparison that has been type-checked against a schema.
 #[derive(Clone, Debug)]
 pub(in crate::request::filter) struct CompiledComparison {
-    /// As it was written.
+    /// The source form, retained for `Display`.
     parsed: ParsedComparison,
-    /// The way to what is compared.
+    /// The path to the compared value.
     pub steps: Vec<SelectorStep>,
-    /// What it is compared with.
     pub predicate: FilterPredicate,
-    /// Whether the contrary is asked for.
     pub is_negated: bool,
 }
 
-/// One name of a selector.
+/// One segment of a selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) struct SelectorStep {
-    /// The name of a field, or a key.
+    /// A field name or map key.
     pub name: String,
-    /// What the comparison comes to where there is nothing of this name: of a field, as if it was empty; of a key,
-    /// as for something that is unlike everything.
+    /// The comparison's result if this segment is absent. A missing field counts as its zero value,
+    /// and a missing key as unequal to every value.
     pub result_if_absent: bool,
 }
 
-/// What something is compared with.
+/// The test that is applied to the selected value.
 #[derive(Clone, Debug)]
 pub(in crate::request::filter) enum FilterPredicate {
-    /// Equal to a text.
     EqualsString(String),
-    /// Equal to a number.
     EqualsNumber(i64),
-    /// Equal to a truth.
     EqualsBool(bool),
-    /// Has it as an element, a key or a part.
+    /// The value contains this list element, map key or substring.
     Contains(String),
     Empty,
-    /// Has a part that a regular expression describes.
+    /// The regular expression matches somewhere in the value.
     Matches(Regex),
 }
 
@@ -60,10 +55,10 @@ impl fmt::Display for CompiledComparison {
     }
 }
 
-/// Checks an expression against the shape of items.
+/// Type-checks an expression against `schema`.
 ///
 /// # Errors
-/// [`FilterError`], the first in the order of the text.
+/// Returns the first error in source order.
 pub(in crate::request::filter) fn compile(
     parsed: FilterExpr<ParsedComparison>,
     schema: FilterSchema,
@@ -86,7 +81,7 @@ fn compile_comparison(
     let kind = segments.last().map_or(FieldKind::Object(schema.fields()), |segment| segment.kind);
     let predicate = compile_predicate(&parsed, kind)?;
     let is_negated = parsed.operator.is_negated;
-    // A map has no such key: that is unlike everything, and empty.
+    // A missing map key is empty, and fails every other predicate.
     let result_if_no_key = matches!(predicate, FilterPredicate::Empty) != is_negated;
     let mut result_if_absent = predicate.matches_zero_value(kind) != is_negated;
     let mut steps = Vec::with_capacity(segments.len());
@@ -98,7 +93,7 @@ fn compile_comparison(
                 result_if_no_key
             }
             (false, false, FieldKind::ObjectList(_)) => false,
-            // It is empty, or an object of which everything is.
+            // A missing value is empty, and so are all fields of a missing object.
             (false, ..) => result_if_absent,
         };
         steps.push(SelectorStep { name: segment.name.clone(), result_if_absent });
@@ -107,12 +102,11 @@ fn compile_comparison(
     Ok(CompiledComparison { parsed, steps, predicate, is_negated })
 }
 
-/// What a name of a selector led to.
+/// A selector segment and the type that it resolves to.
 struct ResolvedSegment {
     name: String,
-    /// Whether it is a key of a map.
+    /// Whether the segment is a map key rather than a field name.
     is_key: bool,
-    /// The type of what is there.
     kind: FieldKind,
 }
 
@@ -200,7 +194,7 @@ fn compile_regex(text: &str) -> Result<Regex, FilterError> {
         .build();
     built.map_err(|error| {
         let message = error.to_string();
-        // The reason stands in the last line, below a drawing of the place.
+        // The reason is on the last line, below a diagram of the error's position.
         let last = message.lines().last().unwrap_or_default();
         let reason = last.strip_prefix("error: ").unwrap_or(last).to_owned();
         FilterError::InvalidPattern { pattern: text.to_owned(), reason }
@@ -208,11 +202,12 @@ fn compile_regex(text: &str) -> Result<Regex, FilterError> {
 }
 
 impl FilterPredicate {
-    /// What it comes to for something empty of a type: no text, zero, a list without elements.
+    /// Evaluates the predicate on the zero value of `kind`, such as an empty string, 0 or an empty
+    /// list.
     fn matches_zero_value(&self, kind: FieldKind) -> bool {
         match self {
             Self::EqualsString(text) => text.is_empty(),
-            // Every text has the empty one as a part, but no list as an element.
+            // An empty string contains the empty substring, but an empty list contains no element.
             Self::Contains(text) => text.is_empty() && kind == FieldKind::Str,
             Self::EqualsNumber(number) => *number == 0,
             Self::EqualsBool(flag) => !flag,

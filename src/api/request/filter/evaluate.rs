@@ -1,5 +1,5 @@
-//! Item × Comparison → whether it is met: a serde serializer that goes down one path of an item and compares what is
-//! there. What is beside the path is not serialised at all.
+//! Evaluates a comparison with a serde serializer that follows one path through an item. Fields off
+//! that path are never serialized.
 
 use std::fmt;
 
@@ -8,10 +8,11 @@ use serde::{Serialize, Serializer};
 
 use crate::request::filter::compile::{CompiledComparison, FilterPredicate, SelectorStep};
 
-/// Whether an item meets a comparison.
+/// Returns whether an item satisfies a comparison.
 ///
 /// # Errors
-/// [`SchemaMismatchError`], where what is there is of another type than was expected: a bug in a shape.
+/// Returns an error if the selected value has an unexpected type, which indicates a bug in the
+/// schema.
 pub(in crate::request::filter) fn evaluate_comparison<T: Serialize>(
     item: &T,
     comparison: &CompiledComparison,
@@ -22,7 +23,7 @@ pub(in crate::request::filter) fn evaluate_comparison<T: Serialize>(
     })
 }
 
-/// That an item is not of the shape that a filter was read for.
+/// An item does not match the schema that the filter was compiled for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaMismatchError(String);
 
@@ -40,26 +41,24 @@ impl serde::ser::Error for SchemaMismatchError {
     }
 }
 
-/// A walk through an item.
+/// A serializer that follows a selector and tests the value at its end.
 #[derive(Clone, Copy)]
 struct FilterEvaluator<'c> {
-    /// The names that are still to be found.
+    /// The selector segments that remain to be followed.
     steps: &'c [SelectorStep],
-    /// What is asked of what is there.
     goal: EvaluationGoal<'c>,
 }
 
-/// What is asked at the end of a walk.
+/// The test to apply to the value at the end of the selector.
 #[derive(Clone, Copy)]
 enum EvaluationGoal<'c> {
-    /// Whether it meets a comparison.
     Satisfies(&'c CompiledComparison),
-    /// Whether it is this text: an element of a list, or the key of a map.
+    /// The value, a list element or map key, must equal this string.
     Equals(&'c str),
 }
 
 impl<'c> FilterEvaluator<'c> {
-    /// Turns what a test came to into what was asked.
+    /// Inverts `outcome` if the comparison is negated.
     fn apply_negation(self, outcome: bool) -> bool {
         match self.goal {
             EvaluationGoal::Satisfies(comparison) => outcome != comparison.is_negated,
@@ -96,7 +95,7 @@ impl<'c> FilterEvaluator<'c> {
         }
     }
 
-    /// What JSON shows as `null`: nothing was stated.
+    /// Handles a value that serializes to JSON `null`, which is treated as absent.
     fn visit_null(self) -> Result<bool, SchemaMismatchError> {
         match (self.steps, self.goal) {
             ([step, ..], _) => Ok(step.result_if_absent),
@@ -116,7 +115,8 @@ impl<'c> FilterEvaluator<'c> {
         CompoundEvaluator { evaluator: self, found: false, outcome: None, count: 0 }
     }
 
-    /// Whether a text is the one that a list or map shall have.
+    /// Returns whether a list element or map key is the one that a `Contains` predicate searches
+    /// for.
     fn is_searched_element<T: Serialize + ?Sized>(
         self,
         found: &T,
@@ -137,20 +137,21 @@ fn schema_mismatch<T>(found_type: &str) -> Result<T, SchemaMismatchError> {
     Err(SchemaMismatchError(found_type.to_owned()))
 }
 
-/// A walk inside of a list, a map or an object.
+/// Evaluation state inside a list, map or struct.
 struct CompoundEvaluator<'c> {
     evaluator: FilterEvaluator<'c>,
-    /// Whether what was looked for was found among elements or keys; of a map with steps to go: whether the key that
-    /// was just met is the next of them.
+    /// Whether an element or key has matched. For a map with selector steps remaining: whether the
+    /// current key is the next step.
     found: bool,
-    /// What came of the step that was found.
+    /// The result for the field or entry that the next selector step names, once it has been
+    /// visited.
     outcome: Option<bool>,
-    /// How many elements or entries there are.
+    /// The number of elements or entries seen so far.
     count: usize,
 }
 
 impl CompoundEvaluator<'_> {
-    /// What a list or map as a whole comes to.
+    /// Applies the predicate to the list or map as a whole.
     fn evaluate_collection(&self) -> Result<bool, SchemaMismatchError> {
         match self.evaluator.goal {
             EvaluationGoal::Satisfies(comparison) => match comparison.predicate {
@@ -187,7 +188,7 @@ impl SerializeSeq for CompoundEvaluator<'_> {
     }
 
     fn end(self) -> Result<bool, SchemaMismatchError> {
-        // Any of the elements.
+        // With selector steps remaining, the list matches if any element does.
         if self.evaluator.steps.is_empty() { self.evaluate_collection() } else { Ok(self.found) }
     }
 }
@@ -253,7 +254,7 @@ impl SerializeStruct for CompoundEvaluator<'_> {
     }
 }
 
-/// Whole numbers of all widths, as one.
+/// Implements the integer serializer methods by converting to `i64`.
 macro_rules! numbers {
     ($($method:ident: $number:ty),*) => {$(
         fn $method(self, number: $number) -> Result<bool, SchemaMismatchError> {
@@ -262,7 +263,7 @@ macro_rules! numbers {
     )*};
 }
 
-/// What no item of ours has.
+/// Implements the serializer methods for types that no filterable item contains, as errors.
 macro_rules! strangers {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, SchemaMismatchError> {

@@ -1,22 +1,23 @@
-//! Expression: comparisons joined by `and`, `or` and `not`, and the words of the language.
+//! Defines the syntax tree of a filter: comparisons combined with `and`, `or` and `not`.
 
 use std::fmt;
 
 use crate::request::filter::literal::quote;
 
-/// Comparisons, joined. `C` is a comparison: as it was written, or checked against a shape.
+/// A boolean expression. `C` is the comparison type, either parsed or compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum FilterExpr<C> {
-    /// All of them, two at least.
+    /// Has at least two operands.
     And(Vec<Self>),
-    /// Any of them, two at least.
+    /// Has at least two operands.
     Or(Vec<Self>),
     Not(Box<Self>),
     Comparison(C),
 }
 
 impl<C> FilterExpr<C> {
-    /// Whether it holds, given what says so of comparisons. Recurses as deep as the text was nested.
+    /// Evaluates the expression, using `evaluate_comparison` for its leaves. Recursion depth is
+    /// bounded by the source's nesting depth.
     pub(in crate::request::filter) fn evaluate<E>(
         &self,
         evaluate_comparison: &impl Fn(&C) -> Result<bool, E>,
@@ -43,7 +44,7 @@ impl<C> FilterExpr<C> {
         }
     }
 
-    /// The same with other comparisons.
+    /// Converts every comparison with `map`, preserving the structure.
     pub(in crate::request::filter) fn try_map<D, E>(
         self,
         map: &mut impl FnMut(C) -> Result<D, E>,
@@ -79,13 +80,12 @@ impl<C: fmt::Display> fmt::Display for FilterExpr<C> {
     }
 }
 
-/// A comparison as it was written.
+/// A comparison before type checking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) struct ParsedComparison {
-    /// What of an item is looked at.
     pub selector: FieldSelector,
     pub operator: MatchOperator,
-    /// What it is compared with; empty where the operator needs nothing.
+    /// The operand to compare with; empty for unary operators.
     pub value: String,
 }
 
@@ -111,12 +111,12 @@ impl fmt::Display for ParsedComparison {
     }
 }
 
-/// The way to a part of an item: names of fields and keys, one at least.
+/// A non-empty path of field names and map keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) struct FieldSelector(pub Vec<String>);
 
 impl FieldSelector {
-    /// How it can be written in a filter.
+    /// Formats the selector in filter syntax.
     fn to_source(&self) -> String {
         let step = |(index, name): (usize, &String)| match (index, is_identifier(name)) {
             (0, _) => name.clone(),
@@ -127,35 +127,31 @@ impl FieldSelector {
     }
 }
 
-/// How errors name it, and what it means where a value stands.
+/// Joins the segments with dots. This form appears in errors, and is the value of a selector used
+/// as an operand.
 impl fmt::Display for FieldSelector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.0.join("."))
     }
 }
 
-/// How a part of an item is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) struct MatchOperator {
     pub kind: OperatorKind,
-    /// Whether its contrary is asked for.
     pub is_negated: bool,
 }
 
-/// The tests of the language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum OperatorKind {
-    /// `==`
     Equal,
-    /// `in`, and `contains` the other way round: an element of a list, a key of a map, a part of a text.
+    /// `in`, or `contains` with swapped operands. Tests for a list element, map key or substring.
     In,
-    /// `is empty`
     Empty,
-    /// `matches`, by a regular expression.
+    /// Regular expression match.
     Matches,
 }
 
-/// How errors name it: Consul's words.
+/// Formats the operator's name as it appears in Consul's error messages.
 impl fmt::Display for MatchOperator {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keyword = match (self.kind, self.is_negated) {
@@ -172,7 +168,7 @@ impl fmt::Display for MatchOperator {
     }
 }
 
-/// Whether a name can be written as it is.
+/// Returns whether `name` can be written without quotes.
 fn is_identifier(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')

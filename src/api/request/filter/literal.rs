@@ -1,6 +1,7 @@
-//! Values as Go reads them: quoted text, whole numbers.
+//! Parses quoted strings and integers the way Go does.
 
-/// What Go's `strconv.Unquote` makes of what stands between double quotes; nothing where that is no text.
+/// Unescapes the contents of a double-quoted string like Go's `strconv.Unquote`. Returns `None` if
+/// they are invalid.
 pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(contents.len());
     let mut rest = contents;
@@ -15,7 +16,7 @@ pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Takes what stands behind a backslash; the rest of the text.
+/// Decodes the escape sequence after a backslash into `bytes`, and returns the remaining input.
 fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
     let escape = text.chars().next()?;
     let rest = text.get(escape.len_utf8()..)?;
@@ -50,18 +51,18 @@ fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
     Some(rest)
 }
 
-/// A number of exactly so many digits, and the rest of the text.
+/// Parses exactly `count` digits, and returns their value and the remaining input.
 fn parse_digits(text: &str, count: usize, base: u32) -> Option<(u32, &str)> {
     let (digits, rest) = text.split_at_checked(count)?;
     let is_digits = digits.chars().all(|digit| digit.is_digit(base));
     is_digits.then(|| u32::from_str_radix(digits, base).ok())?.map(|code| (code, rest))
 }
 
-/// A text in double quotes that a filter reads as the same text.
+/// Quotes and escapes a string so that the filter parser reads it back unchanged.
 pub(in crate::request::filter) fn quote(text: &str) -> String {
     let escape = |c: char| match c {
         '\\' => "\\\\".to_owned(),
-        // A quote ends the text, also behind a backslash.
+        // The parser ends a string at any double quote, even after a backslash.
         '"' => "\\x22".to_owned(),
         ' '..='~' => c.to_string(),
         other => format!("\\U{:08x}", u32::from(other)),
@@ -69,7 +70,8 @@ pub(in crate::request::filter) fn quote(text: &str) -> String {
     format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }
 
-/// What Go's `strconv.ParseInt` makes of a text, its base taken from its beginning. The error is Go's.
+/// Parses an integer like Go's `strconv.ParseInt`, inferring the base from the prefix. Error
+/// messages match Go's.
 pub(in crate::request::filter) fn parse_number(text: &str) -> Result<i64, String> {
     let error = |reason| format!("strconv.ParseInt: parsing {text:?}: {reason}");
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -83,7 +85,7 @@ pub(in crate::request::filter) fn parse_number(text: &str) -> Result<i64, String
             Some(_) | None => (10, lower.as_str()),
         },
     };
-    // An underscore stands between digits, or between what names the base and the first of them.
+    // An underscore is allowed between digits, or between the base prefix and the first digit.
     let has_base = digits.len() < lower.len();
     let between = if has_base { digits.strip_prefix('_').unwrap_or(digits) } else { digits };
     let is_number = between

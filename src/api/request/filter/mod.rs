@@ -1,20 +1,21 @@
-//! `?filter=`: text → Expression → which items of an answer stay. Consul's language (go-bexpr), sans I/O.
+//! Implements `?filter=` expressions in Consul's filter language (go-bexpr), without I/O.
 //!
 //! ```text
 //! Service.Port == 80 and (Checks.Status != passing or "v1" in Service.Tags) and Node.Meta["odd-key"] matches `^r`
 //! ```
 //! Invariants
-//! - What an endpoint's items have is written down once, as a [`FilterSchema`]; a selector that it does not have, an operator
-//!   that its type does not know, and a value of another type are refused before anything is looked at.
-//! - Items are not copied to be looked at: [`evaluate`] goes down their serialisation, so that a filter sees what the
-//!   client would.
-//! - A list of objects stands for any of its objects, also under `!=` and `not in`; a key that a map has not is unlike
-//!   everything, contains nothing, and is empty.
+//! - A [`FilterSchema`] declares the fields of an endpoint's items. Unknown selectors, and
+//!   operators or values that do not fit a field's type, are rejected before any item is evaluated.
+//! - Items are not copied. [`evaluate`] walks their serialization, so a filter sees exactly what
+//!   the client would.
+//! - A list of objects matches if any of its objects does, even for `!=` and `not in`. A missing
+//!   map key is unequal to every value, contains nothing, and is empty.
 //!
-//! Limits: [`FILTER_BYTES_MAX`], [`FILTER_DEPTH_MAX`], [`FILTER_COMPARISONS_MAX`], [`FILTER_PATTERNS_MAX`]. Parsing is
-//! linear, and so is matching (the `regex` crate).
+//! Limits: [`FILTER_BYTES_MAX`], [`FILTER_DEPTH_MAX`], [`FILTER_COMPARISONS_MAX`],
+//! [`FILTER_PATTERNS_MAX`]. Parsing and matching (the `regex` crate) take linear time.
 //!
-//! Deliberately absent: JSON pointers as selectors, which newer versions of the language have.
+//! JSON Pointer selectors, which newer versions of the language have, are deliberately not
+//! implemented.
 //!
 //! [`FILTER_BYTES_MAX`]: lictor_base::model::limits::FILTER_BYTES_MAX
 //! [`FILTER_DEPTH_MAX`]: lictor_base::model::limits::FILTER_DEPTH_MAX
@@ -46,44 +47,44 @@ pub use self::error::{FilterError, FilterPosition};
 pub use self::evaluate::SchemaMismatchError;
 pub use self::shape::FilterSchema;
 
-/// Which items of an answer stay.
+/// A compiled `?filter` expression.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// What they have to be like; all stay where nothing was said.
+    /// `None` matches every item.
     expression: Option<FilterExpr<CompiledComparison>>,
 }
 
 impl Filter {
-    /// The filter that keeps everything.
+    /// The filter that matches every item.
     pub(crate) const NONE: Self = Self { expression: None };
 
-    /// Reads a filter for items of a shape.
+    /// Parses a filter and checks it against `schema`.
     ///
     /// # Errors
-    /// [`FilterError`], with the position where the text is no filter.
+    /// Returns an error if the expression is invalid, with the position for syntax errors.
     pub fn parse(text: &str, schema: FilterSchema) -> Result<Self, FilterError> {
         let parsed = parser::parse(text)?;
         Ok(Self { expression: Some(compile(parsed, schema)?) })
     }
 
-    /// Whether it may drop anything.
+    /// Returns whether the filter can exclude any item.
     pub(crate) fn is_active(&self) -> bool {
         self.expression.is_some()
     }
 
-    /// Whether an item stays.
+    /// Returns whether the item passes the filter.
     ///
     /// # Errors
-    /// [`SchemaMismatchError`], where the item is not of the shape that the filter was read for.
+    /// Returns an error if the item does not match the schema that the filter was compiled for.
     pub fn matches<T: Serialize>(&self, item: &T) -> Result<bool, SchemaMismatchError> {
         let Some(expression) = &self.expression else { return Ok(true) };
         expression.evaluate(&|comparison| evaluate::evaluate_comparison(item, comparison))
     }
 
-    /// The items that stay.
+    /// Collects the items that pass the filter.
     ///
     /// # Errors
-    /// As [`Filter::matches`].
+    /// See [`Filter::matches`].
     pub(crate) fn retain_matching<T: Serialize>(
         &self,
         items: impl Iterator<Item = T>,
@@ -97,8 +98,8 @@ impl Filter {
     }
 }
 
-/// The filter as it was understood, with every group in parentheses and every value in quotes; it reads as the same
-/// filter again.
+/// Formats the filter with every group parenthesized and every value quoted. The output parses to
+/// the same filter.
 impl fmt::Display for Filter {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.expression {

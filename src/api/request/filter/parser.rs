@@ -1,5 +1,7 @@
-//! Text → Expression, by recursive descent. What may begin in two ways is read in the first that fits, so that time
-//! grows with the text's length; only `not` can make a second attempt, over a few words.
+//! Parses filter expressions by recursive descent.
+//!
+//! The first matching alternative wins, so parsing takes linear time. Only `not` can backtrack, and
+//! only over a few words.
 
 use lictor_base::model::limits::{FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTER_DEPTH_MAX};
 
@@ -9,10 +11,10 @@ use crate::request::filter::expression::{
 };
 use crate::request::filter::literal::unquote;
 
-/// Reads a filter.
+/// Parses a filter expression.
 ///
 /// # Errors
-/// [`FilterError`], where the text is none, or goes beyond a limit.
+/// Returns an error if the syntax is invalid or a limit is exceeded.
 pub(in crate::request::filter) fn parse(
     text: &str,
 ) -> Result<FilterExpr<ParsedComparison>, FilterError> {
@@ -33,25 +35,23 @@ pub(in crate::request::filter) fn parse(
 
 struct FilterParser<'t> {
     text: &'t str,
-    /// Bytes that were read.
+    /// Current byte offset in `text`.
     offset: usize,
-    /// The furthest place at which something else was expected, and what.
+    /// The furthest offset at which parsing failed, and what was expected there.
     furthest: (usize, &'static str),
-    /// Groups and `not`s that are open.
+    /// Current nesting depth of parentheses and `not`.
     depth: usize,
-    /// Comparisons that were read.
+    /// The number of comparisons parsed so far.
     comparisons: usize,
 }
 
-/// Why something was not read.
 enum ParseFailure {
-    /// Something else stands there; another rule may fit.
+    /// This rule does not match, but another one may.
     Mismatch,
-    /// No rule can fit.
+    /// No rule can match, so parsing stops.
     Fatal(FilterError),
 }
 
-/// What was read, or why it was not.
 type ParseResult<T> = Result<T, ParseFailure>;
 
 impl FilterParser<'_> {
@@ -66,7 +66,6 @@ impl FilterParser<'_> {
         }
     }
 
-    /// Alternatives, joined by `or`.
     fn parse_or(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
         let mut operands = vec![self.parse_and()?];
         while self.eat_conjunction("or")? {
@@ -75,7 +74,6 @@ impl FilterParser<'_> {
         Ok(join_operands(operands, FilterExpr::Or))
     }
 
-    /// Conditions, joined by `and`.
     fn parse_and(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
         let mut operands = vec![self.parse_not()?];
         while self.eat_conjunction("and")? {
@@ -84,7 +82,8 @@ impl FilterParser<'_> {
         Ok(join_operands(operands, FilterExpr::And))
     }
 
-    /// Whether a word in white space follows. White space alone may also stand before a bracket or the end.
+    /// Consumes `word` and the whitespace around it, if present. Otherwise consumes nothing, since
+    /// whitespace may also precede `)` or the end of input.
     fn eat_conjunction(&mut self, word: &str) -> ParseResult<bool> {
         let start = self.offset;
         if !(self.skip_whitespace() && self.eat(word)) {
@@ -100,11 +99,11 @@ impl FilterParser<'_> {
         if self.eat("not") && self.skip_whitespace() {
             let inner = self.parse_nested(Self::parse_not);
             match inner {
-                // Twice not is not at all.
+                // A double negation cancels out.
                 Ok(FilterExpr::Not(operand)) => return Ok(*operand),
                 Ok(operand) => return Ok(FilterExpr::Not(Box::new(operand))),
                 Err(ParseFailure::Fatal(error)) => return Err(ParseFailure::Fatal(error)),
-                // `not` may be a selector or a value too.
+                // `not` can also be a selector or a value, so backtrack.
                 Err(ParseFailure::Mismatch) => {}
             }
         }
@@ -126,7 +125,8 @@ impl FilterParser<'_> {
         }
     }
 
-    /// Reads something inside of something; the limit of this is that of all recursion.
+    /// Runs `read` one nesting level deeper. The depth limit checked here bounds all recursion in
+    /// the parser.
     fn parse_nested<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> ParseResult<T>,
@@ -162,7 +162,8 @@ impl FilterParser<'_> {
         Ok(comparison)
     }
 
-    /// What follows a selector: an operator and a value, or the selector was a value itself.
+    /// Parses the operator and value after a selector. In `a in b`, the leading selector turns out
+    /// to be the value.
     fn parse_after_selector(&mut self, selector: FieldSelector) -> ParseResult<ParsedComparison> {
         let start = self.offset;
         for (words, kind) in BINARY_OPERATORS {
@@ -185,7 +186,7 @@ impl FilterParser<'_> {
         self.parse_in_comparison(selector.to_string())
     }
 
-    /// What follows a value that stands in front.
+    /// Parses `[not] in SELECTOR` after a leading value.
     fn parse_in_comparison(&mut self, value: String) -> ParseResult<ParsedComparison> {
         let start = self.offset;
         for is_negated in [false, true] {
@@ -207,7 +208,8 @@ impl FilterParser<'_> {
         self.mismatch("an operator")
     }
 
-    /// Reads an operator with the white space around it: a word needs some, a sign does not.
+    /// Consumes an operator and its surrounding whitespace, which is required for keywords and
+    /// optional for symbols.
     fn eat_operator(&mut self, word: &str, is_negated: bool) -> bool {
         match (word, is_negated) {
             ("==", _) => {
@@ -223,7 +225,7 @@ impl FilterParser<'_> {
         }
     }
 
-    /// Reads words, each behind white space.
+    /// Consumes a sequence of keywords, each preceded by whitespace.
     fn eat_keywords(&mut self, words: &[&str]) -> bool {
         let is_match = words.iter().all(|word| self.skip_whitespace() && self.eat(word));
         if !is_match {
@@ -265,7 +267,7 @@ impl FilterParser<'_> {
         Ok(self.eat_while(|c| c.is_ascii_alphanumeric() || c == '_').to_owned())
     }
 
-    /// What stands in square brackets.
+    /// Parses the quoted key and the closing bracket after `[`.
     fn parse_index(&mut self) -> ParseResult<String> {
         self.skip_whitespace();
         if !self.remaining().starts_with(['"', '`']) {
@@ -307,7 +309,7 @@ impl FilterParser<'_> {
         Ok(self.text.get(start..self.offset).unwrap_or_default().to_owned())
     }
 
-    /// A text in double quotes, with escapes, or in backticks, without.
+    /// Parses a double-quoted string with escapes, or a raw string in backticks.
     fn parse_string(&mut self) -> ParseResult<String> {
         let start = self.offset;
         let (delimiter, is_raw) =
@@ -317,7 +319,7 @@ impl FilterParser<'_> {
             return self.syntax_error(self.text.len(), "string", "Unterminated string literal");
         };
         let contents = contents.get(..length).unwrap_or_default();
-        // Go takes carriage returns out of raw texts.
+        // Go strips carriage returns from raw strings.
         let value = if is_raw { Some(contents.replace('\r', "")) } else { unquote(contents) };
         let Some(value) = value else {
             return self.syntax_error(start, "string", "invalid syntax");
@@ -326,7 +328,7 @@ impl FilterParser<'_> {
         Ok(value)
     }
 
-    /// Reads white space; whether there was some.
+    /// Skips whitespace and returns whether there was any.
     fn skip_whitespace(&mut self) -> bool {
         !self.eat_while(is_space).is_empty()
     }
@@ -335,7 +337,7 @@ impl FilterParser<'_> {
         if self.skip_whitespace() { Ok(()) } else { self.mismatch("white space") }
     }
 
-    /// Reads a word, if it stands here.
+    /// Consumes `word` if the remaining input starts with it.
     fn eat(&mut self, word: &str) -> bool {
         let is_match = self.remaining().starts_with(word);
         if is_match {
@@ -359,7 +361,8 @@ impl FilterParser<'_> {
         Err(ParseFailure::Mismatch)
     }
 
-    /// Remembers what would have fitted here, unless reading once came further.
+    /// Records what was expected at the current offset, unless parsing has already failed further
+    /// on.
     fn record_expected(&mut self, expected: &'static str) {
         if self.furthest.0 <= self.offset {
             self.furthest = (self.offset, expected);
@@ -377,7 +380,7 @@ impl FilterParser<'_> {
     }
 }
 
-/// Several parts joined, or the only one as it is.
+/// Combines the operands with `join`, or returns a single operand unchanged.
 fn join_operands(
     mut operands: Vec<FilterExpr<ParsedComparison>>,
     join: fn(Vec<FilterExpr<ParsedComparison>>) -> FilterExpr<ParsedComparison>,
@@ -395,13 +398,13 @@ fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\r' | '\n')
 }
 
-/// Operators between a selector and a value, in the order in which they are tried; `!=` is the contrary of `==`.
+/// Binary operators, in the order in which they are tried. `!=` is parsed as a negated `==`.
 const BINARY_OPERATORS: &[(&str, OperatorKind)] = &[
     ("==", OperatorKind::Equal),
     ("contains", OperatorKind::In),
     ("matches", OperatorKind::Matches),
 ];
 
-/// Operators behind a selector alone, and whether they are contraries.
+/// The keywords of each postfix operator, and whether it is negated.
 const UNARY_OPERATORS: &[(&[&str], bool)] =
     &[(&["is", "empty"], false), (&["is", "not", "empty"], true)];

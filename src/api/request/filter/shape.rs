@@ -1,54 +1,50 @@
-//! What the items of each filterable endpoint have: the names that a selector may use, and their types. Consul's, the
-//! mesh's included, which are always empty here.
+//! Declares the fields that selectors may use on each filterable endpoint, and their types.
+//!
+//! The fields match Consul's, including the service mesh fields, which are always empty here.
 
-/// What the items of an endpoint have.
+/// The filterable fields of an endpoint's items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterSchema(&'static [FilterField]);
 
-/// Something that an item has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) struct FilterField {
-    /// Its name in JSON.
+    /// The field's name in JSON.
     pub name: &'static str,
     pub kind: FieldKind,
 }
 
-/// The type of something that an item has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum FieldKind {
     Str,
     Number,
     Bool,
-    /// A list of texts.
     StrList,
     StrMap,
-    /// Lists of texts by key.
     StrListMap,
     Object(&'static [FilterField]),
-    /// A list of objects, of which any counts.
+    /// A list of objects; a comparison matches if any of them does.
     ObjectList(&'static [FilterField]),
     ObjectMap(&'static [FilterField]),
 }
 
 impl FilterSchema {
-    /// Nodes: `/v1/catalog/nodes`.
+    /// Schema for `/v1/catalog/nodes`.
     pub const NODE: Self = Self(NODE);
-    /// Instances with their node: `/v1/catalog/service/:s` and, before they are counted, `/v1/catalog/services`.
+    /// Schema for `/v1/catalog/service/:s`, and for `/v1/catalog/services` before aggregation.
     pub const CATALOG_SERVICE: Self = Self(CATALOG_SERVICE);
-    /// Services of a node, and of an agent.
+    /// Schema for the services of a node or an agent.
     pub const SERVICE: Self = Self(SERVICE);
-    /// Checks, of the catalog and of an agent.
+    /// Schema for health checks, in the catalog or on an agent.
     pub const CHECK: Self = Self(CHECK);
-    /// Instances with their node and checks: `/v1/health/service/:s` and, before they are summed up,
-    /// `/v1/internal/ui/services`.
+    /// Schema for `/v1/health/service/:s`, and for `/v1/internal/ui/services` before aggregation.
     pub const INSTANCE: Self = Self(INSTANCE);
-    /// Nodes with their services and checks: `/v1/internal/ui/nodes`.
+    /// Schema for `/v1/internal/ui/nodes`.
     pub const NODE_DUMP: Self = Self(NODE_DUMP);
-    /// Members: `/v1/agent/members`.
+    /// Schema for `/v1/agent/members`.
     pub const MEMBER: Self = Self(MEMBER);
-    /// What a JWT says of its owner: selectors of binding rules.
+    /// Schema for binding rule selectors on JWT claims.
     pub const CLAIMS: Self = Self(CLAIMS);
-    /// What Kubernetes says of a service account: the same.
+    /// Schema for binding rule selectors on a Kubernetes service account.
     pub const SERVICE_ACCOUNT: Self = Self(SERVICE_ACCOUNT);
 
     pub(in crate::request::filter) fn fields(self) -> &'static [FilterField] {
@@ -57,7 +53,6 @@ impl FilterSchema {
 }
 
 impl FilterField {
-    /// The field of a name.
     pub(in crate::request::filter) fn find(fields: &'static [Self], name: &str) -> Option<Self> {
         fields.iter().find(|field| field.name == name).copied()
     }

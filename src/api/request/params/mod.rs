@@ -1,4 +1,4 @@
-//! Query string → Params: names and values as Go's `url.Values` has them, decoded once.
+//! Decodes a query string into names and values, like Go's `url.Values`.
 
 use std::borrow::Cow;
 
@@ -6,24 +6,23 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::ApiError;
 
-/// The parameters of a request, in the order in which they were given.
+/// A request's query parameters, in their original order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueryParams {
-    /// Names and values; a name without `=` has an empty value.
+    /// A parameter without `=` has an empty value.
     pairs: Vec<(String, String)>,
 }
 
 impl QueryParams {
-    /// Parses what stands behind the `?`. Its length is bounded by that of the request's head.
+    /// Parses a query string. Its length is bounded by the size limit of the request head.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`], where a `%` is not followed by two hexadecimal digits, or the decoded bytes
-    /// are no UTF-8.
+    /// Returns an error if a percent escape is malformed or the decoded bytes are not UTF-8.
     pub(crate) fn parse(query: &str) -> Result<Self, ApiError> {
         let raw_pairs = query.split('&').filter(|pair| !pair.is_empty());
         let pairs = raw_pairs.map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // WHATWG URL §5.1: a plus is a space, in a query string only.
+            // WHATWG URL §5.1: `+` encodes a space, but only in a query string.
             let decode = |text: &str| decode_percent(&text.replace('+', " "), "query string");
             let name = decode(name)?;
             let value = if FREE_TEXT_PARAMS.contains(&name.as_str()) {
@@ -37,27 +36,26 @@ impl QueryParams {
         Ok(Self { pairs: pairs.collect::<Result<_, ApiError>>()? })
     }
 
-    /// Whether a name was given, with or without a value.
+    /// Returns whether the parameter is present, with or without a value.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.pairs.iter().any(|(key, _)| key == name)
     }
 
-    /// The first value of a name.
     pub(crate) fn first(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
 
-    /// The first value of a name that is not empty.
+    /// Returns the parameter's first value, unless that value is empty.
     pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
         self.first(name).filter(|value| !value.is_empty())
     }
 
-    /// All values of a name.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The parameters as a query string, ordered by name: how Consul names those that conflict.
+    /// Formats the parameters as a query string sorted by name, as Consul does when it reports
+    /// conflicting flags.
     pub(crate) fn to_query_string(&self) -> String {
         let mut pairs: Vec<&(String, String)> = self.pairs.iter().collect();
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
@@ -68,20 +66,20 @@ impl QueryParams {
     }
 }
 
-/// Decodes percent-encoding. `part` says in an error where the text stood.
+/// Percent-decodes a string. `context` names the part of the URL in error messages.
 ///
 /// # Errors
-/// [`ApiError::Invalid`], as [`QueryParams::parse`].
+/// See [`QueryParams::parse`].
 pub(crate) fn decode_percent(text: &str, context: &str) -> Result<String, ApiError> {
     String::from_utf8(decode_percent_bytes(text, context)?).map_err(|_| {
         ApiError::Invalid(format!("Invalid {context}: the decoded bytes are no UTF-8"))
     })
 }
 
-/// Decodes percent-encoding to any bytes. `part` says in an error where the text stood.
+/// Percent-decodes to raw bytes. `context` names the part of the URL in error messages.
 ///
 /// # Errors
-/// [`ApiError::Invalid`], where a `%` is not followed by two hexadecimal digits.
+/// Returns an error if a `%` is not followed by two hexadecimal digits.
 pub(crate) fn decode_percent_bytes(text: &str, context: &str) -> Result<Vec<u8>, ApiError> {
     let mut rest = text;
     while let Some((_, tail)) = rest.split_once('%') {
@@ -96,17 +94,17 @@ pub(crate) fn decode_percent_bytes(text: &str, context: &str) -> Result<Vec<u8>,
     Ok(Cow::from(percent_decode_str(text)).into_owned())
 }
 
-/// Decodes percent-encoding as far as there is any.
+/// Percent-decodes a string, leaving malformed escapes as they are and replacing invalid UTF-8.
 pub(crate) fn decode_lossy(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
-/// A number as Go's `strconv.ParseUint` reads it.
+/// Parses a number like Go's `strconv.ParseUint`.
 ///
 /// # Errors
-/// [`ApiError::Refused`], in Go's words.
+/// Returns [`ApiError::Refused`] with Go's error message.
 pub(crate) fn parse_number(text: &str) -> Result<u64, ApiError> {
-    // Rust's parser takes a plus sign, Go's does not.
+    // Rust's parser accepts a leading plus sign, but Go's does not.
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match text.parse() {
         Ok(number) if is_number => Ok(number),
@@ -114,16 +112,16 @@ pub(crate) fn parse_number(text: &str) -> Result<u64, ApiError> {
     }
 }
 
-/// Encodes as Go's `url.QueryEscape`.
+/// Encodes a string like Go's `url.QueryEscape`.
 fn query_escape(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")
 }
 
-/// Parameters that people and programs speak in, whatever their encoding: bytes that are no UTF-8 become replacement
-/// characters, as in Go. A check whose note was refused would run out of time.
+/// Free-text parameters, in which invalid UTF-8 becomes replacement characters, as in Go. Rejecting
+/// the note of a check update would let the check's TTL expire.
 const FREE_TEXT_PARAMS: [&str; 2] = ["note", "reason"];
 
-/// What is escaped in a query string (RFC 3986 §2.3: all but the unreserved characters).
+/// The characters to escape in a query string: all but the unreserved ones (RFC 3986 §2.3).
 const ESCAPED: &percent_encoding::AsciiSet =
     &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 

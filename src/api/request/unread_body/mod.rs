@@ -1,8 +1,7 @@
-//! Request bodies that handlers answer without reading: what is left of them is read all the same, so that the
-//! connection can carry the next request.
+//! Drains request bodies that handlers leave unread, so that the connection can be reused.
 //!
-//! A refusal often comes before the body does. Hyper then closes the connection, and a client that keeps it for its
-//! next request finds out by an error.
+//! An error response is often ready before the body has arrived. hyper would then close the
+//! connection, and a client that reuses it would get an error on its next request.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,22 +14,25 @@ use futures_util::StreamExt as _;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
-/// Where a body comes back to when its handler is done with it.
+/// Receives a request body back once its handler has dropped it.
 pub(crate) struct UnreadBody {
-    /// The body, as soon as it is back. A server that answers for this agent may be sent more of it for a moment.
+    /// Resolves when the body is dropped. That can be shortly after the response if the body is
+    /// being forwarded to a server.
     body: oneshot::Receiver<Body>,
-    /// Whether the client waits to be told to send it. It has sent nothing yet, and reading would tell it.
+    /// Whether the client is waiting for `100 Continue`. Reading the body would send that response
+    /// and start the upload.
     expects_continue: bool,
 }
 
-/// A body that comes back.
+/// A body wrapper that sends the inner body back when dropped.
 struct ReclaimableBody {
     body: Body,
-    /// Where to, until it has.
+    /// `None` once the body has been sent back.
     return_to: Option<oneshot::Sender<Body>>,
 }
 
-/// Lends a request's body to its handler; nothing comes back where there is none.
+/// Wraps a request body so that it can be drained after the handler drops it. Returns no
+/// `UnreadBody` if the body is empty.
 pub(crate) fn make_reclaimable(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
     if body.is_end_stream() {
         return (body, None);
@@ -41,7 +43,8 @@ pub(crate) fn make_reclaimable(headers: &HeaderMap, body: Body) -> (Body, Option
     (Body::new(ReclaimableBody { body, return_to: Some(return_to) }), Some(unread))
 }
 
-/// Reads what a handler left, if it is little and there; else says in the answer that the connection ends.
+/// Discards the rest of the body if it is short and arrives promptly. Otherwise adds
+/// `Connection: close` to the response.
 pub(crate) async fn drain(unread: UnreadBody, response: &mut Response) {
     let expects_continue = unread.expects_continue;
     let drained = async {
@@ -54,7 +57,7 @@ pub(crate) async fn drain(unread: UnreadBody, response: &mut Response) {
     }
 }
 
-/// Whether a body ends before it is long.
+/// Discards the body, and returns whether it ended within `DRAINED_BYTES_MAX`.
 async fn discard_if_short(body: Body) -> bool {
     let mut chunks = body.into_data_stream();
     let mut bytes: u64 = 0;
@@ -91,16 +94,16 @@ impl HttpBody for ReclaimableBody {
 impl Drop for ReclaimableBody {
     fn drop(&mut self) {
         if let Some(return_to) = self.return_to.take() {
-            // Nobody wants it back whose client is gone.
+            // The receiver no longer exists if the client has disconnected.
             let _ = return_to.send(std::mem::take(&mut self.body));
         }
     }
 }
 
-/// Of longer bodies the rest is not read: to connect anew is cheaper. Go's number.
+/// Longer bodies are not drained, because reconnecting is cheaper. Same limit as in Go.
 const DRAINED_BYTES_MAX: u64 = 256 * 1024;
 
-/// What was sent along is there by then.
+/// Long enough for a body that was sent together with the request head to arrive.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

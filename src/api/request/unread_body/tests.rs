@@ -2,7 +2,8 @@ use futures_util::stream;
 
 use super::*;
 
-/// What becomes of the connection when a handler reads so many pieces of a body.
+/// Checks whether the connection is kept alive after a handler reads `chunks_read` chunks of the
+/// body.
 async fn check(body: Body, chunks_read: usize, is_kept_alive: bool) {
     let (body, unread) = make_reclaimable(&HeaderMap::new(), body);
     let mut stream = body.into_data_stream();
@@ -52,7 +53,7 @@ async fn refused_request_gets_no_100_continue_and_closes() {
     assert_eq!(response.headers()[header::CONNECTION], "close");
 }
 
-/// A body that nobody may read.
+/// Backs a body stream that must never be read.
 fn panic_on_poll(_: &mut Context<'_>) -> Poll<Option<Result<Bytes, std::io::Error>>> {
     panic!("the client was told to go on")
 }

@@ -1,7 +1,7 @@
-//! Answer → the same, counted until the client has read it: answers that nobody reads must not take all memory, nor one
-//! client all the room for them.
+//! Limits the memory held by responses that clients have not read yet, both in total and per
+//! client.
 //!
-//! An answer that comes in pieces is not made before it is read, and does not count.
+//! Streamed responses are exempt, because they are generated only as the client reads them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -17,7 +17,8 @@ use lictor_base::model::lock::lock;
 use crate::error::ApiError;
 use crate::response::guarded_body::attach_guard;
 
-/// Counts an answer, or refuses it where those that were not read left no room.
+/// Charges a response to the budget until it has been sent. Replaces it with a 503 if the budget is
+/// exhausted.
 pub(crate) fn charge_response(client: IpAddr, response: Response) -> Response {
     charge_to(&RESPONSE_BUDGET, client, response)
 }
@@ -33,30 +34,27 @@ fn charge_to(budget: &'static ResponseBudget, client: IpAddr, response: Response
     }
 }
 
-/// What was answered and not read yet.
+/// Tracks the bytes of responses that clients have not read yet.
 #[derive(Default)]
 struct ResponseBudget(Mutex<UnreadBytes>);
 
-/// Its bytes.
 #[derive(Default)]
 struct UnreadBytes {
-    /// Of all clients together.
     total: u64,
-    /// Of each that has some.
+    /// Contains only clients that have unread bytes.
     by_client: HashMap<IpAddr, u64>,
 }
 
-/// The part of one answer; it counts until it is dropped.
+/// One response's share of the budget, released on drop.
 struct BudgetReservation {
     budget: &'static ResponseBudget,
-    /// Whose answer it is.
     client: IpAddr,
     bytes: u64,
 }
 
 impl ResponseBudget {
     fn reserve(&'static self, client: IpAddr, bytes: u64) -> Result<BudgetReservation, ApiError> {
-        // One that is larger than all that a client may have has that for itself.
+        // A response larger than the per-client limit is charged exactly that limit.
         let bytes = bytes.min(HTTP_CLIENT_UNREAD_BYTES_MAX);
         let mut unread_bytes = self.lock();
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);

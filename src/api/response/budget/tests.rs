@@ -14,12 +14,12 @@ const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 
 const CLIENT_BYTES_MAX: u64 = HTTP_CLIENT_UNREAD_BYTES_MAX;
 
-/// Zeros, which take no memory until somebody looks at them.
+/// Builds a zero-filled response, which uses no physical memory until it is accessed.
 fn response_of_size(bytes: u64) -> Response {
     Response::new(Body::from(vec![0; usize::try_from(bytes).unwrap()]))
 }
 
-/// A count of a test's own.
+/// Creates a budget that is not shared with other tests.
 fn new_budget() -> &'static ResponseBudget {
     Box::leak(Box::default())
 }

@@ -1,7 +1,7 @@
-//! A long list → a body in pieces, each made when the client has read those before it.
+//! Streams a long JSON list in chunks, each serialized once the client has read the previous ones.
 //!
-//! Made at once, the whole store would be held by every client that does not read it, and the thread that makes it
-//! would serve nobody else.
+//! Serializing it all at once would hold a copy of the store for every slow client, and would block
+//! the thread for other requests.
 
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt as _, stream};
@@ -11,12 +11,13 @@ use tokio::task::yield_now;
 use crate::error::ApiError;
 use crate::response::to_json_bytes;
 
-/// Marks an answer that comes in pieces for its length alone: nobody waits for the single piece, so all of it may be
-/// compressed.
+/// Marks a response that is chunked only because of its size. The client does not wait for
+/// individual chunks, so it can be compressed.
 #[derive(Clone, Copy)]
 pub(crate) struct ChunkedList;
 
-/// A list as JSON, as [`to_json_bytes`] would write it. `show` writes a list of one item.
+/// Streams a list as the same JSON that [`to_json_bytes`] would produce. `serialize` must encode an
+/// item as a one-element list.
 pub(crate) fn stream_list<T: Send + 'static>(
     pretty: bool,
     items: Vec<T>,
@@ -44,7 +45,7 @@ pub(crate) fn stream_list<T: Send + 'static>(
         }
         Some(Ok(Bytes::from(chunk)))
     });
-    // Others have their turn after each.
+    // Yield to other tasks between chunks.
     let chunks = stream::iter(chunks).then(|chunk| async {
         yield_now().await;
         chunk
@@ -52,18 +53,17 @@ pub(crate) fn stream_list<T: Send + 'static>(
     Body::from_stream(chunks)
 }
 
-/// One item as a list, for [`stream_list`].
+/// Serializes an item as a one-element list, for [`stream_list`].
 pub(crate) fn serialize_item<T: Serialize>(pretty: bool, item: T) -> Result<Vec<u8>, ApiError> {
     to_json_bytes(pretty, &[item])
 }
 
-/// A list without its brackets.
 fn strip_brackets<'a>(list: &'a [u8], closing: &[u8]) -> &'a [u8] {
     let list = list.strip_prefix(b"[").unwrap_or(list);
     list.strip_suffix(closing).unwrap_or(list)
 }
 
-/// A piece is full when it has as many bytes, so that it is at most one item longer.
+/// Target chunk size. A chunk exceeds it by at most one item.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Response → the same compressed, where the client asks for it (RFC 9110 §12.5.3, RFC 1952).
+//! Compresses responses with gzip if the client accepts it (RFC 9110 §12.5.3, RFC 1952).
 //!
-//! Answers that are whole are compressed, however small, as Consul does it, and so are those that come in pieces for
-//! their length; other streams never are: what is said has to arrive.
+//! As in Consul, buffered responses are compressed however small they are. So are lists that are
+//! chunked because of their size. Other streams are never compressed, because each message must
+//! reach the client immediately.
 
 use std::io::Write as _;
 
@@ -14,7 +15,7 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::response::chunked::ChunkedList;
 
-/// Whether a client takes gzip: it names it, or all codings, and not with a weight of nothing.
+/// Returns whether `Accept-Encoding` lists `gzip` or `*` with a non-zero weight.
 pub(crate) fn is_accepted(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT_ENCODING).iter();
     let lists = values.filter_map(|value| value.to_str().ok());
@@ -32,7 +33,8 @@ pub(crate) fn is_accepted(headers: &HeaderMap) -> bool {
     rest.unwrap_or(false)
 }
 
-/// Compresses an answer that is whole and not empty, or comes in pieces for its length.
+/// Compresses a non-empty buffered response or a `ChunkedList`, and returns any other response
+/// unchanged.
 pub(crate) async fn compress(response: Response) -> Response {
     if response.extensions().get::<ChunkedList>().is_some() {
         return compress_chunked(response);
@@ -42,12 +44,12 @@ pub(crate) async fn compress(response: Response) -> Response {
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    // It is in memory already, so its size needs no limit.
+    // The body is already in memory, so no size limit is needed.
     let Ok(plain) = to_bytes(body, usize::MAX).await else { return without_body(parts) };
     let compressed = if plain.len() < INLINE_COMPRESSION_BYTES_MAX {
         compress_bytes(&plain)
     } else {
-        // Others' requests must not wait for it.
+        // Compress large bodies on a blocking thread, so that other requests are not delayed.
         let plain = plain.clone();
         tokio::task::spawn_blocking(move || compress_bytes(&plain)).await.unwrap_or(None)
     };
@@ -64,7 +66,7 @@ fn set_gzip_headers(headers: &mut HeaderMap) {
     headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
-/// Compresses each piece when it is asked for.
+/// Compresses a streamed body lazily, one chunk at a time.
 fn compress_chunked(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
     set_gzip_headers(&mut parts.headers);
@@ -74,7 +76,7 @@ fn compress_chunked(response: Response) -> Response {
     Response::from_parts(parts, Body::from_stream(compressed))
 }
 
-/// What is left to compress, and what it goes through; nothing after the last piece.
+/// The remaining input and the encoder; `None` after the last chunk.
 type GzipState = Option<(BodyDataStream, GzEncoder<Vec<u8>>)>;
 
 async fn compress_next_chunk(rest: GzipState) -> Result<Option<(Bytes, GzipState)>, axum::Error> {
@@ -90,7 +92,7 @@ async fn compress_next_chunk(rest: GzipState) -> Result<Option<(Bytes, GzipState
     Ok(Some((Bytes::from(compressed), None)))
 }
 
-/// A head without its body, which could not be read.
+/// Builds the fallback response for a body that could not be read.
 fn without_body(parts: axum::http::response::Parts) -> Response {
     Response::from_parts(parts, Body::empty())
 }
@@ -102,7 +104,7 @@ fn compress_bytes(plain: &[u8]) -> Option<Vec<u8>> {
     encoder.finish().ok()
 }
 
-/// Answers of fewer bytes are compressed where they are made: it takes a fraction of a millisecond.
+/// Smaller responses are compressed on the async thread, which takes a fraction of a millisecond.
 const INLINE_COMPRESSION_BYTES_MAX: usize = 64 * 1024;
 
 #[cfg(test)]

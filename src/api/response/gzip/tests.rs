@@ -30,7 +30,7 @@ fn zero_weight_rejects_gzip() {
     check(&["*;q=0, gzip"], true);
 }
 
-/// What comes of a body.
+/// Returns the `Content-Encoding` header and the body after compression.
 async fn compress_body(body: Body) -> (Option<HeaderValue>, Vec<u8>) {
     let response = compress(Response::new(body)).await;
     let coding = response.headers().get(header::CONTENT_ENCODING).cloned();

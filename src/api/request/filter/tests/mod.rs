@@ -1,4 +1,5 @@
-//! The grammar, and what is refused. What filters keep is held to Consul in `tests/http/filter_*.http`.
+//! Tests the filter grammar and its errors. `tests/http/filter_*.http` compares filter results with
+//! Consul's.
 
 mod schemas;
 
@@ -7,12 +8,12 @@ use lictor_base::model::limits::{FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTE
 
 use super::{Filter, FilterSchema};
 
-/// Shows how filters of instances are understood, a line each, or why they are none.
+/// Parses each filter against the instance schema, and checks its normalized form or its error.
 #[track_caller]
 fn check(filters: &[&str], expect: &Expect) {
     let render = |text: &&str| match Filter::parse(text, FilterSchema::INSTANCE) {
         Ok(filter) => {
-            // What is shown is read as the same.
+            // The formatted filter must round-trip through the parser.
             let reparsed = Filter::parse(&filter.to_string(), FilterSchema::INSTANCE);
             assert_eq!(
                 reparsed.map(|reparsed| reparsed.to_string()).as_ref(),
@@ -263,7 +264,7 @@ fn missing_key_equals_nothing() {
         "TaggedAddresses is empty",
         "TaggedAddresses.lan.Port == 0",
         "TaggedAddresses.lan.Port != 0",
-        // Fields that are left out are empty, and a list without objects has none of any kind.
+        // Omitted fields have their zero value, and an empty list of objects never matches.
         "Port == 0 and Address == `` and EnableTagOverride == false",
         "Tags is empty and `` not in Tags",
         "Proxy.LocalServicePort == 0 and Proxy.MeshGateway.Mode == ``",
@@ -306,7 +307,7 @@ fn limits_are_enforced_early() {
             &joined(FILTER_COMPARISONS_MAX + 1),
             &matched(17),
             &long,
-            // Repetitions of repetitions need memory without end.
+            // Nested repetitions exceed the regex size limit.
             "Node.ID matches `(((a{99}){99}){99}){99}`",
             &format!("Node.ID matches `{}a{}`", "(".repeat(100), ")".repeat(100)),
         ],

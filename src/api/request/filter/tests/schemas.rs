@@ -1,5 +1,5 @@
-//! That shapes say what is shown: every selector of every shape, with every test of its type, finds its way through
-//! what the endpoints show.
+//! Tests that the schemas match the JSON types, by evaluating every selector with every operator
+//! that its type supports.
 
 use std::collections::BTreeMap;
 use std::iter::once;
@@ -26,7 +26,7 @@ use crate::json::ui::NodeDumpJson;
 use crate::request::filter::shape::{FieldKind, FilterField};
 use crate::request::filter::{Filter, FilterSchema, SchemaMismatchError};
 
-/// Every filter of one comparison that a shape allows.
+/// Generates every single-comparison filter that the fields allow.
 fn all_filters(fields: &'static [FilterField], prefix: &str) -> Vec<String> {
     let field_filters = |field: &FilterField| {
         let name = format!("{prefix}{}", field.name);
@@ -58,7 +58,7 @@ fn all_filters(fields: &'static [FilterField], prefix: &str) -> Vec<String> {
     fields.iter().flat_map(field_filters).collect()
 }
 
-/// Has all filters of a shape look at an item.
+/// Asserts that every filter of `schema` evaluates on `item` without an error.
 #[track_caller]
 fn check<T: Serialize>(schema: FilterSchema, item: &T) {
     let filters = all_filters(schema.fields(), "");
