@@ -1,4 +1,4 @@
-//! What the HTTP API can learn from the running program, and ask it to do.
+//! Implements `AgentBackend`, through which the HTTP API inspects and controls the running agent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,31 +40,31 @@ use crate::server::telemetry::monitor::LogMonitors;
 use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
 use crate::server::telemetry::{host, process};
 
-/// A reload or a stop, asked for over the HTTP API.
+/// A request to the agent's main loop, such as a reload or a shutdown.
 pub(in crate::server) enum MainLoopRequest {
-    /// Reads the configuration again, and sends the result.
+    /// Reloads the configuration and replies with the result.
     Reload(oneshot::Sender<Result<(), String>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
-    /// Leaves the cluster and stops the program. The answer comes once others know.
+    /// Leaves the cluster and shuts down. The reply is sent once the other members have been
+    /// notified.
     Leave(oneshot::Sender<()>),
-    /// Stops the program with an error, for this reason.
+    /// Shuts down with a failure exit code and logs the given reason.
     Fail(String),
 }
 
-/// The running program, as the API uses it.
+/// The HTTP API's handle to the running agent.
 pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) requests: mpsc::Sender<MainLoopRequest>,
-    /// This server's name and id, as the API shows them.
     pub(in crate::server) identity: ServerIdentity,
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) role: ClusterRole,
-    /// The servers of all datacenters; nothing where this is none of them.
+    /// The WAN pool, which contains the servers of all datacenters. `None` on a client agent.
     pub(in crate::server) wan_members: Option<PoolHandle>,
-    /// How both pools are encrypted, if they are.
+    /// Whether gossip is encrypted. Applies to both pools.
     pub(in crate::server) is_encrypted: bool,
-    /// The datacenters, as a server knows them.
+    /// Routes requests to other datacenters. `None` on a client agent.
     pub(in crate::server) datacenters: Option<DatacenterRouter>,
-    /// The configuration in use, as JSON.
+    /// The current configuration as JSON.
     pub(in crate::server) config: Arc<ArcSwap<Value>>,
     pub(in crate::server) metrics: MetricsRecorder,
     pub(in crate::server) reader: ViewReader,
@@ -72,16 +72,16 @@ pub(in crate::server) struct RunningAgentHandle {
     pub(in crate::server) agent: Agent,
     pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
     pub(in crate::server) tokens: Arc<dyn TokenResolver>,
-    /// Clients that watch the log over HTTP.
+    /// Clients that stream the log over HTTP.
     pub(in crate::server) monitors: LogMonitors,
     pub(in crate::server) responder: Arc<DnsResponder>,
-    /// Lines that the log dropped: for standard output, and for the file.
+    /// Counters of dropped log lines, one per log destination.
     pub(in crate::server) log_lines_dropped: Vec<ErrorCounter>,
 }
 
 impl RunningAgentHandle {
-    /// Everything that the API works with. `relay` is for an agent that is no server; `stop` ends the waits of blocking
-    /// queries.
+    /// Builds the services that the API depends on. Only a client agent has a `relay`. Cancelling
+    /// `stop` ends blocking queries.
     pub(in crate::server) fn api_services(
         self: Arc<Self>,
         rules: &Arc<ArcSwap<HttpRules>>,
@@ -103,7 +103,7 @@ impl RunningAgentHandle {
         }
     }
 
-    /// Has the main task do something, and waits for the result.
+    /// Sends a request to the main loop and waits for the result.
     async fn send_request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<T, String>>) -> MainLoopRequest,
@@ -127,9 +127,9 @@ impl AgentBackend for RunningAgentHandle {
     fn leave(&self) -> BackendFuture<'_> {
         Box::pin(async {
             let (left_sender, left) = oneshot::channel();
-            // A full queue means that a stop or as many reloads are under way already.
+            // If the queue is full, a shutdown or a series of reloads is already in progress.
             if self.requests.try_send(MainLoopRequest::Leave(left_sender)).is_ok() {
-                // Servers that cannot be reached must not hold up a script.
+                // Time out, so that unreachable servers do not block the caller's script.
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;
             }
             Ok(())
@@ -162,7 +162,7 @@ impl AgentBackend for RunningAgentHandle {
             {
                 return answers;
             }
-            // Without a pool of all datacenters, a server stands for itself, with the keys that it has.
+            // Without a WAN pool, a server reports only its own keys.
             let Some(local) = self.members.apply_keyring_op(&operation) else { return Vec::new() };
             let server = self.members.members().first().and_then(Member::to_wan_member);
             vec![MemberKeyringReport {
@@ -188,7 +188,7 @@ impl AgentBackend for RunningAgentHandle {
             if agent.is_some() {
                 self.members.force_leave(&name, is_pruned).await?;
             }
-            // A server is a member of both pools.
+            // A server is a member of both the LAN and the WAN pool.
             let server = agent.map_or(Some(name), |agent| Some(agent.to_wan_member()?.name));
             if let (Some(server), Some(servers)) = (server, &self.wan_members)
                 && servers.members().iter().any(|member| member.name == server)
@@ -232,7 +232,7 @@ impl AgentBackend for RunningAgentHandle {
         let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
         set("consul.raft.applied_index", cluster.applied_index);
         set("consul.raft.last_index", cluster.last_log);
-        // Other agents do not know how the servers are.
+        // Client agents do not know the health of the servers.
         if self.wan_members.is_some() {
             let settings = self.reader.load().autopilot_settings();
             let health = cluster.health(&self.identity.node, &self.members.members(), &settings);
@@ -291,5 +291,5 @@ fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }
 
-/// How long whoever has this agent leave waits until others know.
+/// How long a leave request waits for the other members to be notified.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);

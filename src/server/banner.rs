@@ -1,4 +1,5 @@
-//! What a start says on standard output, before the log: the banner, then one `ready` line. Then systemd hears of it too.
+//! Prints the startup banner and the `ready` line to standard output, and notifies systemd of
+//! readiness.
 
 use std::fmt::{Display, Write as _};
 use std::io::{IsTerminal as _, Write as _};
@@ -12,23 +13,20 @@ use crate::server::notify;
 
 pub(in crate::server) struct Banner<'a> {
     pub(in crate::server) node: &'a NodeName,
-    /// Its node's UUID.
     pub(in crate::server) node_id: &'a str,
     pub(in crate::server) datacenter: &'a Datacenter,
     pub(in crate::server) is_server: bool,
-    /// Whether it may found a cluster by itself.
+    /// Whether the server may bootstrap a cluster on its own.
     pub(in crate::server) is_bootstrap: bool,
-    /// What others reach it at.
     pub(in crate::server) advertised: IpAddr,
-    /// Where its API listens.
+    /// The listen addresses of the HTTP API.
     pub(in crate::server) http: &'a [String],
-    /// Where its DNS listens.
     pub(in crate::server) dns: &'a [SocketAddr],
-    /// The bound addresses of RPC and gossip.
+    /// The listen addresses for RPC and gossip.
     pub(in crate::server) cluster: &'a [SocketAddr],
 }
 
-/// Prints the banner, in the shape that people know.
+/// Prints the startup banner in Consul's format.
 pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
     let mut text = String::from("==> Starting lictor agent...\n");
     let version = concat!("v", env!("CARGO_PKG_VERSION"));
@@ -45,14 +43,15 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
         ("Cluster Addr", &banner.advertised.to_string()),
         ("Cluster Bind", &format_addresses(banner.cluster)),
     ] {
-        // Writing to a String cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{name:>14}: {value}");
     }
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
     print_flushed(&text);
 }
 
-/// Says that everything listens, and where: `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
+/// Reports that all listeners are up, with a line such as
+/// `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
 pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
     log_listeners(http, dns);
     print_flushed(&format!(
@@ -66,7 +65,7 @@ pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], ui: &U
     notify::send_ready();
 }
 
-/// Where a browser on this machine finds a listener; nowhere for a socket of the file system.
+/// Returns the origin at which a local browser can reach `listener`, or `None` for a Unix socket.
 fn browser_origin(listener: &str) -> Option<String> {
     let (scheme, address) = listener.split_once("://").unwrap_or(("http", listener));
     let address: SocketAddr = address.parse().ok()?;
@@ -77,7 +76,6 @@ fn browser_origin(listener: &str) -> Option<String> {
     })
 }
 
-/// Says in the log where it listens.
 fn log_listeners(http: &[String], dns: &[SocketAddr]) {
     for address in http {
         let network = if address.starts_with("unix:") { "unix" } else { "tcp" };
@@ -101,7 +99,8 @@ fn format_addresses(addresses: &[impl Display]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Prints at once. Who closed our output does not want to read it; that is no reason to stop serving.
+/// Prints `text` and flushes. Errors are ignored, because a closed stdout is no reason to stop
+/// serving.
 fn print_flushed(text: &str) {
     let mut out = std::io::stdout().lock();
     let text = if out.is_terminal() {

@@ -1,4 +1,5 @@
-//! Config → where this agent has the catalog from: its own consensus, or the servers.
+//! Opens the catalog: a Raft replica on a server, or a cache of the servers' catalog on a client
+//! agent.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -34,50 +35,50 @@ use crate::server::start::spawn_restarting;
 use crate::server::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
 use crate::server::{ServerError, clock};
 
-/// The catalog, as the other parts of this agent use it. Clones are the same one.
+/// The handles through which the agent's components use the catalog. Clones share the same state.
 #[derive(Clone)]
 pub(in crate::server) struct CatalogAccess {
     pub(in crate::server) reader: ViewReader,
     pub(in crate::server) proposer: Arc<dyn Proposer>,
     pub(in crate::server) backend: CatalogBackend,
-    /// The datacenters, as a server knows them.
+    /// Routes requests to other datacenters. `None` on a client agent.
     pub(in crate::server) datacenters: Option<DatacenterRouter>,
-    /// Tokens of the primary datacenter, if that is another one.
+    /// Cache of the primary datacenter's ACL tokens. `None` in the primary datacenter itself.
     pub(in crate::server) primary_cache: Option<CatalogCache>,
-    /// The tokens that this agent uses itself.
+    /// The ACL tokens that the agent uses for its own requests.
     pub(in crate::server) tokens: AgentTokenStore,
     pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
-    /// What connections to servers are encrypted with.
+    /// TLS configuration for connections to servers.
     tls: AgentTls,
 }
 
-/// Who keeps the catalog.
+/// The source of this agent's catalog data.
 #[derive(Clone)]
 pub(in crate::server) enum CatalogBackend {
-    /// This server, with the others.
+    /// A server replicates the catalog through Raft.
     Raft(RaftNode),
-    /// The servers. This agent holds what it is asked for.
+    /// A client agent fetches the requested parts of the catalog from the servers and caches them.
     Remote(RemoteCatalog),
 }
 
-/// What an agent that is no server knows of the servers.
+/// A client agent's catalog cache and its routes to the servers.
 #[derive(Clone)]
 pub(crate) struct RemoteCatalog {
     pub(in crate::server) cache: CatalogCache,
     pub(in crate::server) route: ServerRoute,
-    /// The servers that pass on what is for the primary datacenter.
+    /// Route to the local servers that forward requests to the primary datacenter.
     primary_route: ServerRoute,
-    /// The servers that calls may go to.
+    /// The servers that RPCs may be sent to.
     peers: Arc<ArcSwap<Vec<RaftPeer>>>,
-    /// Why running servers are not called, if so.
+    /// A warning for the operator, set while this agent ignores running servers.
     notice: Arc<ArcSwapOption<String>>,
-    /// Locked as long as this agent runs.
+    /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<Arc<DataDir>>,
 }
 
 impl CatalogAccess {
-    /// Opens what a server stores, or what an agent held when it ended. `stop` ends the waits of requests for other
-    /// datacenters.
+    /// Opens a server's Raft state or a client agent's persisted cache. Cancelling `stop` ends
+    /// pending requests to other datacenters.
     pub(in crate::server) async fn open(
         config: &Config,
         identity: &AgentIdentity,
@@ -97,7 +98,6 @@ impl CatalogAccess {
         Ok(Self::for_client_agent(config, identity, storage, rpc, seed))
     }
 
-    /// The catalog that a server keeps with the others.
     pub(in crate::server) fn for_server(
         config: &Config,
         rpc: &RpcEndpoint,
@@ -115,8 +115,8 @@ impl CatalogAccess {
         Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, tls }
     }
 
-    /// What an agent that is no server holds of the catalog, and keeps in a file, if there is one; that is in a folder
-    /// which stays locked.
+    /// Creates the catalog cache of a client agent. The cache is persisted to `file`, if given, and
+    /// `data_dir_lock` keeps that file's directory locked.
     pub(in crate::server) fn for_client_agent(
         config: &Config,
         identity: &AgentIdentity,
@@ -133,7 +133,8 @@ impl CatalogAccess {
             now: clock::now(),
         };
         let cache = CatalogCache::new(Arc::clone(&rpc.transport), route.clone(), options);
-        // What fails there says nothing about the server that passes it on.
+        // Use a separate route, because a failure in the primary datacenter must not count against
+        // the forwarding server.
         let primary_route = ServerRoute::new(seed);
         let primary_cache =
             primary_token_cache(config, rpc, primary_route.clone(), RpcMethod::SubscribePrimary);
@@ -170,7 +171,6 @@ impl CatalogAccess {
         }
     }
 
-    /// Who knows what clients may do.
     pub(in crate::server) fn token_resolver(
         &self,
         config: &Config,
@@ -201,7 +201,6 @@ impl CatalogAccess {
         }
     }
 
-    /// What DNS answers from.
     pub(in crate::server) fn dns_catalog(&self) -> DnsCatalog {
         match &self.backend {
             CatalogBackend::Raft(_) => DnsCatalog::Local(
@@ -213,7 +212,8 @@ impl CatalogAccess {
         }
     }
 
-    /// Has the servers answer what this agent cannot; nothing at a server.
+    /// Returns the relay that sends HTTP requests to the servers if this agent cannot answer them,
+    /// or `None` on a server.
     pub(in crate::server) fn relay(
         &self,
         config: &Config,
@@ -231,7 +231,7 @@ impl CatalogAccess {
 }
 
 impl CatalogBackend {
-    /// This server's consensus, if it is one.
+    /// Returns the Raft node, or `None` on a client agent.
     pub(in crate::server) fn raft(&self) -> Option<&RaftNode> {
         match self {
             Self::Raft(raft) => Some(raft),
@@ -239,7 +239,7 @@ impl CatalogBackend {
         }
     }
 
-    /// The cluster that this agent advertises at its start.
+    /// Returns the cluster tag that this agent advertises at startup.
     pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
         match self {
             Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
@@ -247,16 +247,16 @@ impl CatalogBackend {
         }
     }
 
-    /// Waits until the catalog cannot be used any more, and only a restart helps; says why.
+    /// Waits for a catalog failure that requires a restart, and returns its reason.
     pub(in crate::server) async fn wait_for_failure(&self) -> String {
         match self {
             Self::Raft(raft) => raft.wait_for_fatal_error().await,
-            // Servers come back.
+            // Losing the servers is never fatal for a client agent, since they can come back.
             Self::Remote(_) => std::future::pending().await,
         }
     }
 
-    /// Closes what is on disk.
+    /// Shuts down Raft, which closes its files. Does nothing on a client agent.
     pub(in crate::server) async fn shutdown(&self) {
         if let Self::Raft(raft) = self
             && let Err(error) = raft.shutdown().await
@@ -267,7 +267,8 @@ impl CatalogBackend {
 }
 
 impl RemoteCatalog {
-    /// Starts what keeps up with the servers until the stop.
+    /// Spawns the tasks that keep the cache and the server list up to date until `stop` is
+    /// cancelled.
     pub(in crate::server) fn spawn_tasks(
         &self,
         members: &PoolHandle,
@@ -282,18 +283,19 @@ impl RemoteCatalog {
         });
     }
 
-    /// A connection to a server broke: calls go to another one.
+    /// Fails over to another server after the connection to `server` broke. Returns the
+    /// disconnected peer, if known.
     pub(in crate::server) fn handle_disconnect(&self, server: SocketAddr) -> Option<RaftPeer> {
         self.route.fail_over(server);
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
-    /// A message for the operator while this agent ignores running servers.
+    /// Returns a warning for the operator while this agent ignores running servers.
     pub(in crate::server) fn notice(&self) -> Option<String> {
         self.notice.load().as_deref().cloned()
     }
 
-    /// Routes calls to the servers of the cluster that this agent is bound to.
+    /// Routes RPCs to the servers of the cluster that this agent is bound to.
     fn update_routes(&self, binding: &ClusterBinding, members: &[Member]) {
         if let Some(peers) = binding.servers_to_call(members) {
             let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
@@ -341,7 +343,8 @@ impl RemoteCatalog {
     }
 }
 
-/// What is held of the tokens of the primary datacenter, if that is another one.
+/// Creates the cache of the primary datacenter's ACL tokens. Returns `None` in the primary
+/// datacenter itself.
 fn primary_token_cache(
     config: &Config,
     rpc: &RpcEndpoint,
@@ -355,5 +358,6 @@ fn primary_token_cache(
     Some(CatalogCache::new(Arc::clone(&rpc.transport), route, options))
 }
 
-/// How often an agent chooses its server anew, so that one that was restarted gets its share again.
+/// How often a client agent reselects its server, so that a restarted server regains its share of
+/// the load.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(300);

@@ -1,4 +1,5 @@
-//! The certificates in use → a line in the log each day for those that end soon, and a metric of the time that is left.
+//! Monitors TLS certificate expiry, with a daily warning for expiring certificates and a gauge of
+//! the remaining time.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
 
-/// Looks at the certificates until the stop.
+/// Checks the certificates periodically until `stop` is cancelled.
 pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationToken) {
     let mut ticks = interval(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
@@ -21,7 +22,7 @@ pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationTok
             }
             #[expect(clippy::cast_precision_loss, reason = "seconds of a century are exact")]
             if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
-                // Consul's name and unit.
+                // The metric has the same name and unit as in Consul.
                 metrics::gauge!("consul.agent.tls.cert.expiry").set(seconds as f64);
             }
         }
@@ -29,7 +30,7 @@ pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationTok
     stop.run_until_cancelled(polling).await;
 }
 
-/// Says in the log which certificates have ended, or end soon.
+/// Logs a warning for each certificate that has expired or expires soon.
 pub(in crate::server) fn warn_if_expiring(tls: &AgentTls) {
     for warning in tls.expiry_warnings(clock::now()) {
         tracing::warn!("{warning}");

@@ -1,4 +1,4 @@
-//! Configuration files → word that one changed, for `auto_reload_config`.
+//! Detects changes to the configuration files, for `auto_reload_config`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,22 +9,20 @@ use lictor_base::model::limits::CONFIG_FILES_MAX;
 use lictor_config::ConfigSources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// Looks at the files of a configuration again and again.
+/// Polls the configuration files for changes.
 pub(in crate::server) struct ConfigWatcher {
-    /// Where the configuration comes from.
     sources: ConfigSources,
-    /// How they were when the configuration was read.
+    /// The file stamps at the time the configuration was loaded.
     loaded: FileStamps,
-    /// How they were at the last look.
     last_scan: FileStamps,
     ticks: Interval,
 }
 
-/// When each file was written last, and its size in bytes.
+/// The modification time and size in bytes of each file.
 type FileStamps = BTreeMap<PathBuf, (Option<SystemTime>, u64)>;
 
 impl ConfigWatcher {
-    /// Watches files that are about to be read, or have been a moment ago.
+    /// Starts watching the files. Call this just before or after loading them.
     pub(in crate::server) fn new(sources: ConfigSources) -> Self {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -32,16 +30,16 @@ impl ConfigWatcher {
         Self { sources, last_scan: loaded.clone(), loaded, ticks }
     }
 
-    /// Returns once the files differ from those that were read, and have been left alone for a while: an editor may be
-    /// in the middle of one. Nothing is lost if it is dropped and called again.
+    /// Waits until the files differ from the loaded ones and are unchanged between two scans, since
+    /// an editor may still be writing. This method is cancel safe.
     pub(in crate::server) async fn changed(&mut self) {
         loop {
             self.ticks.tick().await;
             let sources = self.sources.clone();
-            // The files may be on a slow disk.
+            // Scan on a blocking thread, because the disk may be slow.
             let Ok(current) = tokio::task::spawn_blocking(move || scan_files(&sources)).await
             else {
-                // Each look that panics is a line in the log.
+                // Back off, because every scan that panics is logged.
                 self.ticks.reset_after(RETRY_AFTER);
                 continue;
             };
@@ -55,7 +53,8 @@ impl ConfigWatcher {
     }
 }
 
-/// How files are now. One that cannot be looked at is none; reading it will say why.
+/// Returns the current stamps of the configuration files. Inaccessible files are skipped; the
+/// reload reports their errors.
 fn scan_files(sources: &ConfigSources) -> FileStamps {
     let mut stamps = FileStamps::new();
     for path in &sources.paths {
@@ -65,7 +64,7 @@ fn scan_files(sources: &ConfigSources) -> FileStamps {
         }
         let entries = fs::read_dir(path).into_iter().flatten().take(CONFIG_FILES_MAX);
         let paths = entries.flatten().map(|entry| entry.path());
-        // The log may be written into the same folder, also about a reload.
+        // Ignore other files: the log may be in the same directory, and every reload writes to it.
         paths
             .filter(|path| sources.should_read(path))
             .for_each(|path| record_stamp(&mut stamps, &path));
@@ -79,8 +78,7 @@ fn record_stamp(stamps: &mut FileStamps, path: &Path) {
     }
 }
 
-/// Time between a look that panicked and the next one.
+/// Delay before the next scan after a scan panicked.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Time between two looks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
-//! Where this node is in the network, as the pool measures it → the catalog.
+//! Reports this node's network coordinate, as measured by the gossip pool, to the catalog.
 //!
-//! All agents send their updates at the same moments, so that those of a large pool reach the leader's disk as one write.
+//! All agents send their updates at the same instants, so that the leader can persist the updates
+//! of a large pool in one write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,30 +21,31 @@ use tokio_util::sync::CancellationToken;
 use crate::server::clock;
 use crate::server::cluster::pool::PoolHandle;
 
-/// This node's place in the network, and who is told of it.
 #[derive(Clone)]
 pub(in crate::server) struct CoordinateReporter {
     pub(in crate::server) node: NodeName,
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) reader: ViewReader,
     pub(in crate::server) proposer: Arc<dyn Proposer>,
-    /// Whether the reader has coordinates: an agent that is no server holds none.
+    /// Whether the view contains coordinates. A client agent does not cache them.
     pub(in crate::server) view_has_coordinates: bool,
 }
 
 impl CoordinateReporter {
-    /// Tells the catalog at once where it has the node and no coordinate, and later whenever the node has moved. The first
-    /// measurements change most, so that the first updates follow each other quickly.
+    /// Sends an update immediately if the catalog has the node but no coordinate, and later
+    /// whenever the node has moved. Early measurements change the most, so the first updates are
+    /// sent at short intervals.
     pub(in crate::server) async fn run(self, stop: CancellationToken) {
         let mut rng =
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());
         let topics =
             vec![Topic::Node(self.node.clone()), Topic::NodeCoordinates(self.node.clone())];
         let mut changed = self.reader.register_waiter(topics);
-        // What an earlier run of this agent measured is better than what this one knows at first.
+        // A coordinate stored by a previous run is more accurate than this run's first
+        // measurements.
         let mut delay = if self.stored_coordinate().is_some() { PERIOD_MIN } else { INITIAL_DELAY };
         let mut next = Instant::now() + delay;
-        // What was told last, where that cannot be read.
+        // The last coordinate sent, tracked only if the view does not contain coordinates.
         let mut last = None;
         loop {
             let current = self.members.coordinate();
@@ -59,13 +61,14 @@ impl CoordinateReporter {
                     Instant::now() + align_to_batch(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
             if should_report && has_node {
-                // One that waits for a leader must not hold up a stop.
+                // An update that is waiting for a leader must not delay shutdown.
                 let is_reported =
                     stop.run_until_cancelled(self.send_update(current)).await == Some(true);
                 last = (is_reported && !self.view_has_coordinates).then_some(current);
             }
             tokio::select! {
-                // A stop goes first. A leader that was missing is tried again in time.
+                // Shutdown has priority. An update that failed for lack of a leader is retried on a
+                // later iteration.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
@@ -74,12 +77,12 @@ impl CoordinateReporter {
         }
     }
 
-    /// The coordinate that the catalog has of the node.
+    /// Returns this node's coordinate as stored in the catalog.
     fn stored_coordinate(&self) -> Option<Coordinate> {
         self.reader.load().node_coordinates(self.node.folded())?.segments.get("").copied()
     }
 
-    /// Tells the catalog; whether that worked.
+    /// Writes `coordinate` to the catalog. Returns `true` on success.
     async fn send_update(&self, coordinate: Coordinate) -> bool {
         let update =
             CoordinateUpdate { node: self.node.clone(), segment: String::new(), coordinate };
@@ -92,7 +95,7 @@ impl CoordinateReporter {
     }
 }
 
-/// Whether estimates with one coordinate differ from those with the other so much that somebody may notice.
+/// Returns whether the coordinate has changed enough to affect RTT estimates noticeably.
 fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
     let (before, after) = (before.values(), after.values());
     let deltas = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
@@ -102,8 +105,8 @@ fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
     SHIFT_MIN < shift
 }
 
-/// The time until the first moment after a pause that all agents share, as far as their clocks agree. Short pauses stay as
-/// they are: few agents start at one time.
+/// Extends `delay` to the next multiple of `BATCH_PERIOD` on the wall clock, which all agents share
+/// up to clock skew. Short delays are not aligned, because few agents start at the same time.
 fn align_to_batch(now: Now, delay: Duration) -> Duration {
     if delay < PERIOD_MIN {
         return delay;
@@ -113,22 +116,25 @@ fn align_to_batch(now: Now, delay: Duration) -> Duration {
     delay + Now(deadline.0.next_multiple_of(period)).since(deadline)
 }
 
-/// Time between two updates of a node, at least: all agents together send 64 a second at most, as those of Consul.
+/// Returns the minimum interval between a node's updates. As in Consul, the whole pool sends at
+/// most 64 per second.
 fn update_period(agents: usize) -> Duration {
     PERIOD_MIN.max(Duration::from_millis(1_000 / 64) * u32::try_from(agents).unwrap_or(u32::MAX))
 }
 
-/// Time from the start to the first update of a node that has told where it is; each pause is twice as long as the one
-/// before.
+/// Delay before the first periodic update if no coordinate was stored at startup. Each later delay
+/// is twice as long.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
 
-/// The shortest time between two updates of a node that has run for a while.
+/// Minimum interval between updates once a node has been running for a while.
 const PERIOD_MIN: Duration = Duration::from_secs(15);
 
-/// Time between two moments at which agents send updates (Consul: servers write those of 5 s together).
+/// Agents align their updates to multiples of this period. Consul's servers batch updates over the
+/// same 5 s.
 const BATCH_PERIOD: Duration = Duration::from_secs(5);
 
-/// In seconds. A round trip within one rack takes ten times as long.
+/// Minimum coordinate shift that is reported, in seconds. A round trip within a rack takes ten
+/// times as long.
 const SHIFT_MIN: f64 = 1e-5;
 
 #[cfg(test)]

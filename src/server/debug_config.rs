@@ -1,6 +1,7 @@
-//! Config → `DebugConfig` of `/v1/agent/self`, with each key that Consul 1.8.7 has there: clients read many of them.
+//! Builds the `DebugConfig` object of `/v1/agent/self`. It has every key of Consul 1.8.7, because
+//! clients read many of them.
 //!
-//! What lictor has no setting for is shown as Consul shows it where nothing was stated: `debug_defaults.json`.
+//! Settings that lictor lacks are reported with Consul's defaults, from `debug_defaults.json`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use serde_json::{Value, json};
 
 use crate::server::settings::{AgentIdentity, advertised_wan, is_bootstrap_mode, node_info};
 
-/// The configuration in effect, for the API: what was stated, and what this machine found out by itself.
+/// Returns the effective configuration for the API, including both configured and auto-detected
+/// values.
 pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
     let mut all = serde_json::from_str(DEFAULTS).unwrap_or_default();
     for part in [config.debug_json(), derived_settings(config, identity), definitions_json(config)]
@@ -26,7 +28,7 @@ pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> V
     all
 }
 
-/// What follows from who and where this machine is.
+/// Returns the settings that are derived from the node's identity and addresses.
 fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
     let tcp_url = |ip: IpAddr, port: Option<u16>| {
         port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
@@ -42,9 +44,9 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
         "AdvertiseAddrLAN": advertised,
         "AdvertiseAddrWAN": advertised_wan,
         "Bootstrap": is_bootstrap_mode(config),
-        // One server that is expected is as good as `bootstrap`.
+        // `bootstrap_expect = 1` is reported as `Bootstrap`.
         "BootstrapExpect": if is_bootstrap_mode(config) { 0 } else { config.bootstrap_expect },
-        // With the port that was free, where the configuration asks for any.
+        // These have the bound port, even if the configured port is 0.
         "DNSAddrs": dns.collect::<Vec<_>>(),
         "DNSAllowStale": STALE_AGE_MIN < config.dns.stale_age_max,
         "DNSMaxStale": GoDuration(config.dns.stale_age_max).to_string(),
@@ -63,7 +65,8 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
     })
 }
 
-/// The definitions of files. Their tokens are hidden, as Consul hides all secrets here.
+/// Returns the services and checks defined in configuration files. Tokens are hidden, like all
+/// secrets in Consul's `DebugConfig`.
 fn definitions_json(config: &Config) -> Value {
     json!({
         "Checks": config.checks.iter().map(check_json).collect::<Vec<_>>(),
@@ -107,7 +110,7 @@ fn check_json(check: &CheckDefinition) -> Value {
     })
 }
 
-/// Lays what is known over what is there; objects keep what it does not say.
+/// Merges `overlay` into `base` recursively. Keys that `overlay` lacks keep their values.
 fn merge_json(base: &mut Value, overlay: Value) {
     match (base, overlay) {
         (Value::Object(base), Value::Object(overlay)) => {
@@ -115,14 +118,14 @@ fn merge_json(base: &mut Value, overlay: Value) {
                 merge_json(base.entry(key).or_insert(Value::Null), value);
             }
         }
-        // A text that is not known.
+        // An unset string keeps its default.
         (Value::String(_), Value::Null) => {}
         (base, overlay) => *base = overlay,
     }
 }
 
-/// What Consul shows where nothing was stated, of the settings that lictor has not.
+/// Consul's default values for the settings that lictor lacks.
 const DEFAULTS: &str = include_str!("debug_defaults.json");
 
-/// What stands in the place of a secret.
+/// Placeholder for secrets.
 const HIDDEN: &str = "hidden";

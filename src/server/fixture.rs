@@ -1,5 +1,5 @@
-//! An agent of the program on a simulated machine: all that it does with other agents, and DNS. It has no HTTP API and no
-//! checks.
+//! Runs an agent on a simulated host, with cluster communication and DNS but without the HTTP API
+//! or health checks.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -34,16 +34,15 @@ use crate::server::start::spawn_catalog_tasks;
 use crate::server::{ServerError, identity};
 use crate::sim::SimHost;
 
-/// What an agent runs on.
 pub(crate) struct FixtureOptions {
     pub(crate) config: Config,
     pub(crate) host: SimHost,
-    /// The disk of a server; an agent that is none has no need of it.
+    /// The server's simulated disk. `None` for a client agent.
     pub(crate) disk: Option<SimDisk>,
     pub(crate) seed: u64,
 }
 
-/// An agent that runs; clones are the same one.
+/// A running simulated agent. Clones refer to the same agent.
 #[derive(Clone)]
 pub(crate) struct FixtureAgent {
     shared: Arc<FixtureAgentInner>,
@@ -55,13 +54,13 @@ struct FixtureAgentInner {
     members: PoolHandle,
     role: ClusterRole,
     cluster: Mutex<Option<ClusterService>>,
-    /// What the program would do at the request of one of its parts.
+    /// Keeps the main loop's request channel open. The fixture never handles the requests.
     _requests: Mutex<mpsc::Receiver<MainLoopRequest>>,
     tasks: Mutex<JoinSet<()>>,
     stop: CancellationToken,
 }
 
-/// Starts an agent, as `start_parts` does.
+/// Starts a simulated agent, mirroring `start_components`.
 pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgent, ServerError> {
     let FixtureOptions { config, host, disk, seed } = fixture_options;
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -130,7 +129,7 @@ impl FixtureAgent {
         Arc::clone(&self.shared.catalog.proposer)
     }
 
-    /// The members of its pool, itself first.
+    /// Returns the members of the LAN pool, with this agent first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
         self.shared.members.members()
     }
@@ -139,12 +138,12 @@ impl FixtureAgent {
         &self.shared.role
     }
 
-    /// The consensus, if it is a server.
+    /// Returns the Raft node, or `None` on a client agent.
     pub(crate) fn raft(&self) -> Option<&RaftNode> {
         self.shared.catalog.backend.raft()
     }
 
-    /// What it holds of the catalog, and the server that its calls go to; nothing at a server.
+    /// Returns a client agent's catalog cache and server route, or `None` on a server.
     pub(crate) fn remote_catalog(&self) -> Option<(&CatalogCache, &ServerRoute)> {
         match &self.shared.catalog.backend {
             CatalogBackend::Raft(_) => None,
@@ -152,13 +151,13 @@ impl FixtureAgent {
         }
     }
 
-    /// Asks its DNS, and returns the message that a client would get.
+    /// Sends a DNS query to this agent and returns the encoded response.
     pub(crate) async fn query_dns(&self, name: &str, qtype: &str) -> Option<Vec<u8>> {
         self.exchange_dns(responder::build_query(name, qtype, &QueryOptions::default(), 1).unwrap())
             .await
     }
 
-    /// Sends its DNS a message, and returns the first one that a client would get.
+    /// Sends a raw DNS message to this agent and returns the first response message.
     pub(crate) async fn exchange_dns(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
         let responder = &self.shared.dns.responder;
@@ -179,7 +178,7 @@ impl FixtureAgent {
         }
     }
 
-    /// Ends in order. The others are not told.
+    /// Shuts down gracefully, without notifying the other members.
     pub(crate) async fn stop(&self) {
         let cluster = lock(&self.shared.cluster).take();
         let Some(mut cluster) = cluster else { return };
@@ -192,5 +191,5 @@ impl FixtureAgent {
     }
 }
 
-/// The limit of open files that the agent divides.
+/// The simulated open file limit.
 const OPEN_FILES: u64 = 4_096;

@@ -1,4 +1,4 @@
-//! Who this machine is: its node's name and UUID, and the address that others reach it at.
+//! Determines the node's name, UUID and advertised address.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::server::ServerError;
 
-/// The configured name, else the host's.
+/// Returns the configured node name, falling back to the hostname.
 pub(in crate::server) fn resolve_node_name(
     configured: Option<&NodeName>,
 ) -> Result<NodeName, ServerError> {
@@ -25,14 +25,15 @@ pub(in crate::server) fn resolve_node_name(
     NodeName::new(&host).map_err(|error| ServerError::HostName(error.to_string()))
 }
 
-/// A node's UUID, and whether it was made up a moment ago.
+/// A node's UUID.
 pub(in crate::server) struct NodeId {
     pub(in crate::server) text: String,
-    /// Whether nobody can know it yet.
+    /// Whether the UUID was just generated, so that no other agent knows it yet.
     pub(in crate::server) is_new: bool,
 }
 
-/// The configured UUID, else the one that was kept, else a new one that is kept from now on.
+/// Returns the configured UUID, or else the persisted one, or else a new one. The result is
+/// persisted in `data_dir`.
 pub(in crate::server) fn load_or_create_node_id(
     configured: Option<&str>,
     data_dir: Option<&Path>,
@@ -56,7 +57,8 @@ pub(in crate::server) fn load_or_create_node_id(
     Ok(id)
 }
 
-/// Keeps a UUID for later starts: all of it or nothing, since half of one would be another node.
+/// Persists the node's UUID. The write is atomic, because a partial UUID would change the node's
+/// identity.
 pub(in crate::server) fn persist_node_id(id: &str, data_dir: &Path) -> Result<(), ServerError> {
     durable::write_atomically(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerError::File)
 }
@@ -65,7 +67,8 @@ fn generate_id() -> String {
     Uuid::new_v4().to_string()
 }
 
-/// The configured address, else the one that is bound, else this machine's first private one.
+/// Returns the configured address, or else the bind address, or else the host's only private IPv4
+/// address.
 pub(in crate::server) fn resolve_advertise_addr(
     configured: Option<IpAddr>,
     bound: IpAddr,
@@ -81,7 +84,7 @@ pub(in crate::server) fn resolve_advertise_addr(
     match private.as_slice() {
         [only] => Ok(*only),
         [] => Err(ServerError::NoPrivateAddress),
-        // Taking one of several in silence would be a guess that others pay for.
+        // Do not guess: advertising the wrong address would cause failures on other agents.
         several => Err(ServerError::MultiplePrivateAddresses(
             several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         )),

@@ -1,5 +1,5 @@
-//! The leader's own work: proposes the commands that `leader` decides on, after each change of the catalog and at
-//! intervals.
+//! Runs the leader loop, which proposes the commands computed by the `leader` module after catalog
+//! changes and periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,31 +25,31 @@ use uuid::Uuid;
 use crate::server::clock;
 use crate::server::cluster::pool::PoolHandle;
 
-/// What a server needs for its work as the leader.
+/// The task that performs a server's leader duties.
 pub(in crate::server) struct LeaderLoop {
     pub(in crate::server) reader: ViewReader,
     pub(in crate::server) proposer: Arc<dyn Proposer>,
     pub(in crate::server) members: PoolHandle,
-    /// Settings of a new cluster's autopilot.
+    /// Initial autopilot settings for a new cluster.
     pub(in crate::server) autopilot: AutopilotConfig,
     pub(in crate::server) datacenter: Datacenter,
-    /// A token that may do everything, which the cluster is to have.
+    /// Secret of the initial management token, which the leader creates.
     pub(in crate::server) initial_management: Option<TokenSecret>,
-    /// Sessions that were renewed here.
+    /// Session renewals received by this server.
     pub(in crate::server) renewals: SessionRenewals,
 }
 
-/// The timers of sessions, while this server is the leader.
+/// Session TTL timers for the current leadership term.
 struct LeaderTimers {
     sessions: SessionTimers,
-    /// The term in which they were started.
+    /// The Raft term in which the timers were started. `None` if this server is not the leader.
     term: Option<u64>,
-    /// The moment that they count from.
+    /// The origin from which the timers measure time.
     started: std::time::Instant,
 }
 
 impl LeaderLoop {
-    /// Works until `stop`, whenever this server is the leader.
+    /// Performs the leader duties whenever this server is the leader, until `stop` is cancelled.
     pub(in crate::server) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
         let mut changed = self.watch_nodes();
@@ -63,7 +63,8 @@ impl LeaderLoop {
             self.reconcile().await;
             self.expire_sessions(&mut timers).await;
             tokio::select! {
-                // Stop first; then repair the catalog, then remove old tombstones and staged parts.
+                // Priority order: shutdown, catalog reconciliation, then reaping old tombstones and
+                // staged restores.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
@@ -84,7 +85,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Waits for changes of the members' nodes.
+    /// Returns a waiter for changes to the catalog nodes of all pool members.
     fn watch_nodes(&self) -> TopicWaiter {
         let members = self.members.members();
         self.reader.register_waiter(
@@ -92,7 +93,8 @@ impl LeaderLoop {
         )
     }
 
-    /// Registers members that the catalog lacks, and corrects the health of the others.
+    /// Registers pool members that are missing from the catalog, and updates the health of the
+    /// others.
     async fn reconcile(&self) {
         if !self.proposer.cluster_status().is_leader {
             return;
@@ -122,7 +124,7 @@ impl LeaderLoop {
         metrics::histogram!("consul.leader.reconcile").record(elapsed_ms);
     }
 
-    /// What the tokens of the cluster need.
+    /// Returns the commands that delete expired tokens and create the initial management token.
     fn token_commands(&self, view: &View) -> Vec<Command> {
         let now = clock::now();
         let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
@@ -133,11 +135,11 @@ impl LeaderLoop {
         leader::delete_expired_tokens(view, now).into_iter().chain(initial).collect()
     }
 
-    /// Ends the sessions whose TTL is over.
+    /// Destroys the sessions whose TTL has expired.
     async fn expire_sessions(&self, timers: &mut LeaderTimers) {
         let cluster = self.proposer.cluster_status();
         let term = cluster.is_leader.then_some(cluster.term);
-        // Always taken: renewals of a time when another server was the leader must not count later.
+        // Drain even as a follower, so that renewals from another leader's term do not apply later.
         let renewed = self.renewals.take();
         if timers.term != term {
             *timers = LeaderTimers { term, ..LeaderTimers::default() };
@@ -153,7 +155,7 @@ impl LeaderLoop {
         timers.update_gauge();
     }
 
-    /// Proposes a command; whether it was accepted.
+    /// Proposes a command. Returns `true` if it was accepted.
     async fn propose(&self, command: Command) -> bool {
         match self.proposer.propose(&Principal::Agent, command).await {
             Ok(_) => true,
@@ -165,7 +167,8 @@ impl LeaderLoop {
     }
 }
 
-/// Has copies that nobody updates any more say so, and says it in the log.
+/// Returns the commands that mark imported nodes as stale once the import stops updating them, and
+/// logs a warning.
 fn mark_stale_imports(view: &View) -> Vec<Command> {
     let now = clock::now();
     let Some((updated, commands)) = leader::mark_stale_copies(view, now) else { return Vec::new() };
@@ -174,7 +177,7 @@ fn mark_stale_imports(view: &View) -> Vec<Command> {
     commands
 }
 
-/// The member whose health a command changes, with its new status.
+/// Returns the member whose `serfHealth` check `command` sets, and the new status.
 fn member_health_change(command: &Command) -> Option<(NodeName, HealthStatus)> {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return None;
@@ -184,7 +187,7 @@ fn member_health_change(command: &Command) -> Option<(NodeName, HealthStatus)> {
     Some((registration.node.clone(), health.status))
 }
 
-/// Logs the new health of a member, in Consul's words.
+/// Logs a member's new health, using the same messages as Consul.
 fn log_member_change(member: &NodeName, status: HealthStatus) {
     let member = member.as_str();
     if status == HealthStatus::Critical {
@@ -201,12 +204,12 @@ impl Default for LeaderTimers {
 }
 
 impl LeaderTimers {
-    /// The time on a monotonic clock: a session must not end because the time of day was corrected.
+    /// Returns the monotonic time, so that a wall-clock adjustment cannot expire a session.
     fn now(&self) -> Now {
         Now::default().after(clock::monotonic() - self.started)
     }
 
-    /// Waits until the next session expires; forever where there is none.
+    /// Waits until the next session expires. Never completes if no session has a TTL.
     async fn wait_for_expiry(&self) {
         match self.sessions.next_deadline() {
             Some(next) => tokio::time::sleep(next.since(self.now()) + TICK).await,
@@ -214,7 +217,7 @@ impl LeaderTimers {
         }
     }
 
-    /// Counts the sessions with a TTL in the metrics.
+    /// Updates the gauge of sessions that have a TTL.
     fn update_gauge(&self) {
         let count = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
@@ -224,5 +227,5 @@ impl LeaderTimers {
 /// The resolution of `Now`.
 const TICK: Duration = Duration::from_millis(1);
 
-/// Sessions that are ended at the same time.
+/// Maximum number of expired sessions that are destroyed concurrently.
 const CONCURRENT_EXPIRIES_MAX: usize = 64;

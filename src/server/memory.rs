@@ -1,20 +1,22 @@
-//! Freed memory → given back to the system, also where nothing happens any more.
+//! Returns freed memory to the operating system, even while the process is idle.
 //!
-//! mimalloc gives back what has been free for a second, but looks for it only when a block of many pages is freed. A
-//! program that rests after a rush frees none, and would keep what the rush needed.
+//! mimalloc releases memory that has been free for a second, but only checks for it when a large
+//! block is freed. A process that is idle after a load spike frees no such block, and would
+//! otherwise keep its peak memory.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-/// Has the allocator look for what it can give back, until the stop.
+/// Periodically frees a large block, which makes the allocator release unused memory, until `stop`
+/// is cancelled.
 pub(in crate::server) async fn release_periodically(stop: CancellationToken) {
     let mut clock = tokio::time::interval(INTERVAL);
     let polling = async {
         loop {
             clock.tick().await;
-            // Nothing is written to it, so that it takes no memory.
+            // The block is never written to, so it uses no physical memory.
             drop(black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
         }
     };
@@ -23,5 +25,5 @@ pub(in crate::server) async fn release_periodically(stop: CancellationToken) {
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Large enough for pages of its own.
+/// Large enough for mimalloc to give the block its own pages.
 const BLOCK_BYTES: usize = 1024 * 1024;

@@ -1,26 +1,26 @@
-//! The running program: start and stop order, sockets, clock, metrics, logging.
+//! Runs the agent process: startup and shutdown, sockets, clock, metrics and logging.
 //!
-//! | part | what it does |
+//! | module | responsibility |
 //! |---|---|
-//! | [`mod@start`], [`mod@running`] | start everything in order; wait for signals, reload, stop everything in order |
+//! | [`mod@start`], [`mod@running`] | ordered startup; signal handling, reloads and ordered shutdown |
 //! | [`mod@sockets`] | binds every socket |
-//! | [`mod@open_files`] | divides the files that the process may open among its parts |
+//! | [`mod@open_files`] | divides the open file limit among the components |
 //! | [`mod@dns`] | answers DNS queries over UDP and TCP |
 //! | [`mod@http`] | accepts HTTP connections and passes their requests to the API |
-//! | [`mod@relay`] | has a server answer HTTP requests, for agents that are none |
-//! | [`mod@catalog_access`] | opens the catalog: that of this server, or what an agent holds of the servers' |
-//! | [`mod@telemetry`] | log, metrics, statistics, and what the host says of itself |
-//! | [`mod@diagnostics`] | remembers what happened, and gathers what the servers remember |
-//! | [`mod@watches`] | runs the watches of the configuration |
-//! | [`mod@cluster`] | this server among others: pool, calls, which servers form the cluster |
-//! | [`mod@tokens`] | knows what the token of a client may do |
-//! | [`mod@leading`] | the leader's own work: expired sessions, failed members |
+//! | [`mod@relay`] | relays HTTP requests from a client agent to a server |
+//! | [`mod@catalog_access`] | opens the catalog: a server's replica or a client agent's cache |
+//! | [`mod@telemetry`] | logging, metrics, statistics and host information |
+//! | [`mod@diagnostics`] | records the event history and collects it from the servers |
+//! | [`mod@watches`] | runs the configured watches |
+//! | [`mod@cluster`] | gossip pools, RPC and cluster membership |
+//! | [`mod@tokens`] | resolves ACL tokens to permissions |
+//! | [`mod@leading`] | leader duties: expires sessions and handles failed members |
 //!
-//! Start: configuration → lock of the data dir → identity → sockets → banner and log → Raft and the first View → DNS →
-//! agent → HTTP → the leader's work → `ready`.
+//! Startup order: configuration, data directory lock, identity, sockets, banner and log, Raft and
+//! the first `View`, DNS, agent, HTTP, leader loop, `ready` line.
 //!
-//! Stop: the leader's work → leave the cluster, if asked to → HTTP, after its open requests → the agent's checks → DNS →
-//! Raft, which closes its files.
+//! Shutdown order: leader loop, leaving the cluster (if requested), HTTP (after in-flight requests
+//! finish), health checks, DNS, and finally Raft, which closes its files.
 
 mod start;
 
@@ -103,14 +103,15 @@ pub(crate) use crate::server::open_files::OpenFileBudget;
 use crate::server::running::AgentSignals;
 pub use crate::server::telemetry::panics::install_panic_hook;
 
-/// Runs an agent until it is told to stop.
+/// Runs an agent until it is stopped.
 ///
-/// Prints the banner, one `ready` line with every bound address, and the log to standard output. SIGINT and SIGTERM stop
-/// the agent in order, a second signal at once; SIGHUP reads the configuration again. After a bug that only a restart
-/// mends, the agent logs an error and stops with an exit code other than zero.
+/// Prints the banner, one `ready` line with every bound address, and the log to standard output.
+/// SIGINT and SIGTERM shut the agent down gracefully, and a second signal stops it immediately.
+/// SIGHUP reloads the configuration. After a failure that requires a restart, the agent logs an
+/// error and exits with a non-zero code.
 ///
 /// # Errors
-/// [`ServerError`], where it cannot start. Nothing was printed about it yet.
+/// Returns a [`ServerError`] if the agent cannot start. The error has not been printed yet.
 pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let inherited = sockets::InheritedSockets::from_env();
     let loaded = lictor_config::load(sources)?.reject_disabled_checks()?;
@@ -122,12 +123,13 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let run = || {
         runtime.block_on(async {
             let mut signals = AgentSignals::install().map_err(ServerError::Runtime)?;
-            // Before anybody hears that the agent is ready, and changes a file.
+            // Start watching before readiness is reported, so that a file changed right afterwards
+            // is not missed.
             let config_watcher =
                 loaded.config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone()));
             let running = tokio::select! {
-                // Whoever signals while a long log is read back does not want to wait. Nothing is lost by it:
-                // a start changes nothing that a kill at the same moment would not leave behind as well.
+                // A stop signal aborts startup, which can be slow if the Raft log is long. This is
+                // safe: it leaves the same state behind as a kill at the same moment.
                 biased;
                 () = signals.wait_for_stop() => return Ok(ExitCode::FAILURE),
                 running = start::start(loaded, sources.clone(), inherited) => running?,
@@ -136,75 +138,75 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
         })
     };
     let result = catch_unwind(AssertUnwindSafe(run));
-    // Nothing that is still running is worth waiting for: all that counts was stopped in order, or a bug ended the main
-    // thread, of which the panic hook has told.
+    // Do not wait for the remaining tasks. Either all important ones were shut down gracefully, or
+    // the main thread panicked and the panic hook has logged it.
     runtime.shutdown_background();
     result.unwrap_or_else(|_| Ok(ExitCode::from(PANIC_EXIT_CODE)))
 }
 
-/// What Rust ends a program with whose main thread panicked.
+/// The exit code of a Rust program whose main thread panicked.
 const PANIC_EXIT_CODE: u8 = 101;
 
-/// Why an agent does not start.
+/// An error that prevents the agent from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigLoadError),
-    /// The data dir of Consul's agent cannot be read.
+    /// The data directory of the Consul agent cannot be read.
     #[error(
         "cannot take over from `import_dir`: {0}. Name the data dir of Consul's agent and let this user read it, or leave the \
          setting out on a new machine"
     )]
     Takeover(String),
-    /// No threads or no timers.
+    /// The Tokio runtime or the signal handlers cannot be set up.
     #[error("the runtime cannot start")]
     Runtime(#[source] io::Error),
-    /// A socket that cannot be had.
+    /// A network socket cannot be bound.
     #[error("cannot listen on {address} for {purpose}")]
     Bind {
-        /// What for: `DNS over UDP`.
+        /// The purpose of the socket, such as `DNS over UDP`.
         purpose: &'static str,
         address: SocketAddr,
         source: io::Error,
     },
-    /// A socket of the file system that cannot be had.
+    /// A Unix socket cannot be bound.
     #[error("cannot listen on unix://{} for HTTP", path.display())]
     UnixSocket { path: PathBuf, source: io::Error },
-    /// A file that cannot be read or written.
+    /// A file cannot be read or written.
     #[error(transparent)]
     File(io::Error),
-    /// The host's name is no node name.
+    /// The hostname is not a valid node name.
     #[error("this host's name cannot be used: {0}; name the node with -node")]
     HostName(String),
-    /// A wildcard address is bound, and there is nothing to tell others.
+    /// The bind address is a wildcard, and the host has no private address to advertise.
     #[error("no private IPv4 address found; say with -advertise where others reach this machine")]
     NoPrivateAddress,
-    /// A wildcard address is bound, and there are several to choose from.
+    /// The bind address is a wildcard, and the host has several private addresses that could be
+    /// advertised.
     #[error("multiple private IPv4 addresses found ({0}); choose one with -bind or -advertise")]
     MultiplePrivateAddresses(String),
-    /// None of the agents in `start_join` answers.
+    /// No agent in `start_join` responded.
     #[error("cannot join the other agents: {0}")]
     Join(String),
-    /// The pool of agents cannot start.
+    /// The gossip pool cannot start.
     #[error(transparent)]
     Gossip(#[from] GossipError),
-    /// The state cannot be opened.
+    /// The Raft state cannot be opened.
     #[error(transparent)]
     Raft(#[from] RaftNodeError),
-    /// Certificates that cannot be used.
+    /// The TLS certificates are unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A recursor that cannot be asked.
+    /// A configured recursor is unusable.
     #[error(transparent)]
     Forward(#[from] forward::ForwardError),
-    /// The agent cannot start.
     #[error(transparent)]
     Agent(#[from] AgentError),
 }
 
 impl ServerError {
-    /// What the user can do about it, where it is not in the text.
+    /// Returns a hint on how to fix the error, if its message does not include one.
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         if let Self::UnixSocket { source, .. } = self {

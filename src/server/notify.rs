@@ -1,31 +1,34 @@
-//! What the program does → systemd, for units of `Type=notify` and `Type=notify-reload` (sd_notify(3)).
+//! Sends status notifications to systemd, for units of `Type=notify` and `Type=notify-reload`
+//! (sd_notify(3)).
 //!
-//! Only systemd sets `NOTIFY_SOCKET`; without it there is nobody to tell.
+//! Notifications are skipped unless `NOTIFY_SOCKET` is set, which only systemd does.
 
 use std::io;
 
 use sd_notify::NotifyState;
 
-/// Says that everything listens.
+/// Notifies systemd that all listeners are up.
 pub(in crate::server) fn send_ready() {
     send(&[NotifyState::Ready, NotifyState::Status("ready")]);
 }
 
-/// Says that the configuration is being read again; [`send_reloaded`] has to follow.
+/// Notifies systemd that a reload has started. The caller must follow up with [`send_reloaded`].
 pub(in crate::server) fn send_reloading() {
-    // systemd compares the moment with that of the signal: what was said before it counts for an earlier reload.
+    // systemd compares this timestamp with the time of its signal, and attributes older
+    // notifications to an earlier reload.
     match NotifyState::monotonic_usec_now() {
         Ok(timestamp) => send(&[NotifyState::Reloading, timestamp]),
         Err(error) => warn_send_failed(&error),
     }
 }
 
-/// Says that a reload ended, and how: a refused one ends too, and the agent goes on as before.
+/// Notifies systemd of a reload's result. After a rejected reload the agent is ready too, with its
+/// old configuration.
 pub(in crate::server) fn send_reloaded(result: &Result<(), String>) {
     let status = match result {
         Ok(()) => "ready".to_owned(),
         Err(error) => {
-            // One line is one message.
+            // The protocol is line-based, so send only the first line.
             let reason = error.lines().next().unwrap_or_default();
             format!("ready; the last reload was refused: {reason}")
         }
@@ -33,7 +36,7 @@ pub(in crate::server) fn send_reloaded(result: &Result<(), String>) {
     send(&[NotifyState::Ready, NotifyState::Status(&status)]);
 }
 
-/// Says that the program is about to end.
+/// Notifies systemd that shutdown has begun.
 pub(in crate::server) fn send_stopping() {
     send(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }

@@ -1,8 +1,10 @@
-//! The process's limit of open files → how many connections, checks and questions there may be at one time.
+//! Divides the process's open file limit into limits on concurrent connections, checks and upstream
+//! queries.
 //!
-//! Each of them holds files open, and so do the two databases: one that cannot open a file ends all writing until a
-//! restart. So what the databases and the program itself need is set aside first, and the others divide the rest. All
-//! shares together stay below the limit, unless that is less than [`OPEN_FILES_MIN`].
+//! All of these use file descriptors, as do the two databases. If a database cannot open a file,
+//! all writes fail until a restart. Descriptors for the databases and the process itself are
+//! therefore reserved first, and the rest is divided. The shares never add up to more than the
+//! limit, unless it is below [`OPEN_FILES_MIN`].
 
 use lictor_agent::CheckConcurrency;
 use lictor_base::model::limits::{
@@ -12,21 +14,21 @@ use lictor_base::model::limits::{
 };
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// What each part of the program may have at one time.
+/// Concurrency limits for each component, derived from the open file limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenFileBudget {
     pub(crate) http_connections: usize,
-    /// Connections of DNS over TCP.
+    /// DNS-over-TCP connections.
     pub(crate) dns_connections: usize,
-    /// Connections of other agents to the RPC port.
+    /// Inbound connections to the RPC port.
     pub(crate) rpc_connections: usize,
-    /// Questions under way to recursors.
+    /// In-flight queries to recursors.
     pub(crate) forwarded_queries: usize,
     pub(crate) checks: CheckConcurrency,
 }
 
 impl OpenFileBudget {
-    /// Raises the process's limit as far as the system allows, and divides it.
+    /// Raises the soft open file limit to the hard limit and divides it among the components.
     pub(in crate::server) fn raise_limit_and_divide() -> Self {
         let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
             return Self::from_limit(OPEN_FILES_MIN);
@@ -63,25 +65,27 @@ impl OpenFileBudget {
     }
 }
 
-/// How many connections there may be where up to `ending` more, and never more than there are others, still hold a
-/// file while they end.
+/// Returns how many open connections fit into `files` descriptors. Closing connections also use
+/// descriptors: at most `closing` of them, and never more than there are open connections.
 fn connections_within(closing: usize, files: usize) -> usize {
     files.saturating_sub(closing).max(files / 2)
 }
 
-/// Files of the two databases: their tables, and for each its journals, its lock and what it writes anew.
+/// Descriptors reserved for the two databases: their tables, journals, lock files and the files
+/// being rewritten.
 const DATABASE_FILES: usize = 2 * (STORE_TABLES_OPEN_MAX + 24);
 
-/// Files of the program itself: listeners, logs, timers, and what it reads and writes for a moment.
+/// Descriptors reserved for the process itself: listeners, logs, timers and briefly opened files.
 const PROCESS_FILES: usize = 32;
 
-/// More of them, where there are many: a machine with many processors has as many sockets for DNS.
+/// Cap on the extra process reserve under a high limit. A host with many CPUs has one DNS socket
+/// per CPU.
 const PROCESS_EXTRA_FILES_MAX: usize = 512;
 
-/// Files that a check's program holds open: its output, and the process itself.
+/// Descriptors per running script check: one for its output and one for the child process.
 const FILES_PER_SCRIPT: usize = 2;
 
-/// Files that any other check may hold open: one for each family of addresses that it tries, and a look-up.
+/// Descriptors per running network check: one per address family, and one for name resolution.
 const FILES_PER_CHECK: usize = 3;
 
 #[cfg(test)]
@@ -90,7 +94,8 @@ mod tests {
 
     #[test]
     fn shares_fit_the_limit_and_reserve_database_files() {
-        // Limit; then HTTP, DNS over TCP, RPC, questions, programs, other checks.
+        // Each case is a limit and the expected shares: HTTP, DNS over TCP, RPC, forwarded queries,
+        // scripts, network checks.
         let cases = [
             (256, [25, 7, 7, 7, 3, 7]),
             (1_024, [300, 52, 52, 52, 26, 52]),

@@ -1,4 +1,4 @@
-//! The file that names this process, for service managers of the older kind.
+//! Manages the PID file, for service managers that need one.
 
 use std::path::{Path, PathBuf};
 
@@ -6,13 +6,13 @@ use fs_err as fs;
 
 use crate::server::ServerError;
 
-/// A file that holds our process id and is removed when it is dropped.
+/// A file that contains this process's ID and is removed on drop.
 pub(in crate::server) struct PidFile {
     path: PathBuf,
 }
 
 impl PidFile {
-    /// Writes it, over whatever an earlier process left there.
+    /// Writes the PID file, overwriting any existing one.
     pub(in crate::server) fn write(path: &Path) -> Result<Self, ServerError> {
         fs::write(path, format!("{}\n", std::process::id())).map_err(ServerError::File)?;
         Ok(Self { path: path.to_owned() })

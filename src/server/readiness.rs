@@ -1,4 +1,4 @@
-//! An agent that has just started → `ready`, once the catalog agrees with it.
+//! Delays the `ready` line at startup until the catalog is in sync with the agent.
 
 use std::time::Duration;
 
@@ -15,9 +15,12 @@ use lictor_state::catalog::reply::Topic;
 use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::server::cluster::pool::PoolHandle;
 
-/// Waits until the catalog agrees with this agent, and the leader has added the node's health, its place in the network
-/// and the first token, so that the first `dig` after `ready` finds them. Gives up after a while: without a leader, an
-/// agent still answers from what it knows.
+/// Waits until the agent is in sync with the catalog, and the catalog has the node's `serfHealth`
+/// check, its coordinate and the initial management token. The first query after `ready` can then
+/// rely on them.
+///
+/// Gives up after `READY_TIMEOUT`, because an agent can still answer from local state without a
+/// leader.
 pub(in crate::server) async fn wait_until_ready(
     config: &Config,
     agent: &Agent,
@@ -75,5 +78,5 @@ pub(in crate::server) async fn wait_until_ready(
     }
 }
 
-/// How long `ready` waits until the catalog agrees with this agent.
+/// How long startup waits for the catalog before it reports `ready` anyway.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Config × Identity → what each part of the program is told.
+//! Derives each component's options from the configuration and the agent's identity.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,29 +22,28 @@ use crate::server::clock;
 use crate::server::cluster::RpcEndpoint;
 use crate::server::cluster::sockets::ClusterSockets;
 
-/// Who this machine is.
+/// The name, ID and addresses of this agent.
 pub(in crate::server) struct AgentIdentity {
     pub(in crate::server) node: NodeName,
-    /// Its node's UUID.
+    /// The node's UUID.
     pub(in crate::server) id: String,
-    /// Whether the UUID was made up at this start.
+    /// Whether the UUID was generated during this startup.
     pub(in crate::server) is_id_new: bool,
-    /// Where others reach it.
     pub(in crate::server) advertised: IpAddr,
-    /// Where its DNS listens.
+    /// The addresses that the DNS server listens on.
     pub(in crate::server) dns: Vec<SocketAddr>,
 }
 
-/// Who a server says that it is.
+/// The identity that the API reports for this agent.
 pub(in crate::server) struct ServerIdentity {
     pub(in crate::server) node: NodeName,
-    /// Its node's UUID.
+    /// The node's UUID.
     pub(in crate::server) id: String,
-    /// Whether it was told to found a cluster; one for development does so by itself.
+    /// Whether the server is configured to bootstrap a cluster. `false` in dev mode, which
+    /// bootstraps implicitly.
     pub(in crate::server) is_bootstrap: bool,
 }
 
-/// For who asks the API.
 pub(in crate::server) fn server_identity(
     config: &Config,
     identity: &AgentIdentity,
@@ -71,7 +70,6 @@ pub(in crate::server) fn raft_options(
     }
 }
 
-/// For services and checks.
 pub(in crate::server) fn agent_options(
     config: &Config,
     identity: &AgentIdentity,
@@ -103,7 +101,8 @@ pub(in crate::server) fn agent_options(
     }
 }
 
-/// The services and checks of files. Those without a token get the one that is for them.
+/// Returns the services and checks from the configuration files. Services without a token get the
+/// `file_services` token.
 pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
     let (mut services, checks) = (config.services.clone(), config.checks.clone());
     if let Some(token) = &config.acl.tokens.file_services {
@@ -114,7 +113,7 @@ pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
     FileDefinitions { services, checks }
 }
 
-/// What the catalog is told of this machine.
+/// Returns the node attributes that this agent registers in the catalog.
 pub(in crate::server) fn node_info(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
     let networks = [("lan", identity.advertised), ("wan", advertised_wan(config, identity))];
@@ -125,7 +124,7 @@ pub(in crate::server) fn node_info(config: &Config, identity: &AgentIdentity) ->
     }
     tagged_addresses.extend(config.tagged_addresses.clone());
     let mut meta = config.node_meta.clone();
-    // Consul's own agents state it, and clients that copy a node expect it.
+    // Consul agents set this key, and clients that copy a node expect it.
     meta.entry("consul-network-segment".to_owned()).or_default();
     NodeAttributes {
         id: identity.id.clone(),
@@ -135,17 +134,19 @@ pub(in crate::server) fn node_info(config: &Config, identity: &AgentIdentity) ->
     }
 }
 
-/// Whether it was told to be a cluster by itself; one for development is so without a word.
+/// Returns whether the server is configured to bootstrap a cluster alone. Dev mode does so
+/// implicitly and returns `false`.
 pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
     !config.dev && (config.bootstrap || config.bootstrap_expect == 1)
 }
 
-/// What agents of other datacenters are told to connect to.
+/// Returns the address that is advertised to other datacenters.
 pub(in crate::server) fn advertised_wan(config: &Config, identity: &AgentIdentity) -> IpAddr {
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 
-/// This agent as a member, with the tags that Consul's tools read; a server has a number in Raft.
+/// Builds this agent's LAN pool member, with the tags that Consul's tools read. Only a server has a
+/// `raft_id`.
 pub(in crate::server) fn lan_member(
     config: &Config,
     identity: &AgentIdentity,
@@ -186,7 +187,7 @@ pub(in crate::server) fn lan_member(
     }
 }
 
-/// This server as those of other datacenters see it; nothing where it is none.
+/// Builds this server's WAN pool member. Returns `None` for a client agent.
 pub(in crate::server) fn wan_member(
     config: &Config,
     identity: &AgentIdentity,
@@ -198,7 +199,7 @@ pub(in crate::server) fn wan_member(
     Some(Member { address: advertised_wan(config, identity), port, ..server })
 }
 
-/// What servers are called in their certificates.
+/// Returns the names that server certificates must contain.
 pub(in crate::server) fn server_cert_names(config: &Config) -> ServerCertNames {
     ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
@@ -212,7 +213,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) 
         pretty: config.dev,
         translate_wan_addrs: config.settings.translate_wan_addrs,
         kv_value_bytes_max: config.limits.kv_max_value_size,
-        // A transaction has room for the largest value, whatever its own limit says.
+        // The largest KV value must fit into a transaction, regardless of the transaction limit.
         txn_bytes_max: config.limits.txn_max_req_len.max(config.limits.kv_max_value_size),
         wait_default: config.default_query_time,
         wait_max: config.max_query_time,
@@ -227,10 +228,9 @@ pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) 
     }
 }
 
-/// For the endpoints of the API.
 pub(in crate::server) fn api_rules(config: &Config) -> HttpRules {
     let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
-        // The configuration has seen that they are some.
+        // The configuration loader has already validated these headers.
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_str(value).ok()?))
     });
     HttpRules {

@@ -1,4 +1,4 @@
-//! Configuration → a running agent, in the order that the room's head states.
+//! Starts an agent from its configuration, in the order documented in the `server` module.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ use crate::server::telemetry::statsd;
 use crate::server::watches::WatchSet;
 use crate::server::{ServerError, certificates, debug_config, identity, memory};
 
-/// Starts an agent and says that it is ready.
+/// Starts an agent and reports that it is ready.
 pub(in crate::server) async fn start(
     LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
     sources: ConfigSources,
@@ -67,7 +67,8 @@ pub(in crate::server) async fn start(
     Ok(running)
 }
 
-/// Starts all parts of the agent on their sockets, and waits until the catalog knows this agent.
+/// Starts all components on the bound sockets, then waits until the agent is registered in the
+/// catalog.
 async fn start_components(
     config: Config,
     (sources, outline): (ConfigSources, ConfigOutline),
@@ -149,7 +150,6 @@ async fn start_components(
     })
 }
 
-/// What the API learns from this program.
 fn build_agent_handle(
     ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
     agent: &Agent,
@@ -180,7 +180,8 @@ fn build_agent_handle(
     })
 }
 
-/// Starts the tasks that close metric intervals and print them, give freed memory back, deliver user events and watch certificates.
+/// Spawns the background tasks for metrics, user events, member history, memory release and
+/// certificate expiry.
 fn spawn_maintenance(
     handle: &RunningAgentHandle,
     tls: &AgentTls,
@@ -205,7 +206,7 @@ fn spawn_maintenance(
     tasks
 }
 
-/// Starts the tasks that watch the catalog and write to it, besides the agent and the API.
+/// Spawns the tasks, other than the agent and the API, that watch or write to the catalog.
 pub(in crate::server) fn spawn_catalog_tasks(
     config: &Config,
     node: &NodeName,
@@ -263,7 +264,7 @@ pub(in crate::server) fn spawn_catalog_tasks(
     });
 }
 
-/// Starts a task that is started again, from nothing, after a panic.
+/// Spawns a task that is restarted from scratch if it panics.
 pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'static>(
     name: &'static str,
     stop: &CancellationToken,
@@ -277,7 +278,6 @@ pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'stati
     }));
 }
 
-/// What this server needs for its work as the leader.
 fn build_leader_loop(
     config: &Config,
     members: PoolHandle,
@@ -295,7 +295,7 @@ fn build_leader_loop(
     }
 }
 
-/// The random generator that all others of the program are seeded from.
+/// Creates the RNG that seeds all other RNGs in the process.
 #[expect(clippy::disallowed_methods, reason = "chance has to begin somewhere")]
 fn root_rng() -> fastrand::Rng {
     fastrand::Rng::new()
@@ -320,7 +320,7 @@ fn print_startup_banner(
     });
 }
 
-/// The API, which from now on answers the requests that other agents pass on.
+/// Builds the API router and starts serving the requests that other agents relay to it.
 fn open_api(
     config: &Config,
     identity: &AgentIdentity,
@@ -355,7 +355,8 @@ fn start_http(
     http_limiter
 }
 
-/// Starts the log, and writes to it what the configuration warns of, and why this server cannot be reached by others.
+/// Initializes logging, then logs the configuration warnings and any failure to bind the cluster
+/// ports.
 fn start_log(
     config: &Config,
     warnings: &[String],
@@ -372,8 +373,8 @@ fn start_log(
     Ok(handle)
 }
 
-/// Locks the data dir, then finds this node's name, id and address. The lock comes first, because another agent may be
-/// using the id that is stored there.
+/// Locks the data directory, then determines the node's name, ID and address. The lock comes first,
+/// because another agent may be using the stored ID.
 fn lock_and_load_identity(
     config: &Config,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
@@ -391,8 +392,8 @@ fn lock_and_load_identity(
     Ok((data_dir, identity))
 }
 
-/// Takes the node's id from the catalog where its file was lost: the catalog refuses registrations of a node under a new
-/// id as long as it counts as alive under the old one.
+/// Restores the node ID from the catalog if the `node-id` file was lost. The catalog rejects
+/// registrations under a new ID while the node is considered alive under the old one.
 fn recover_node_id(
     identity: AgentIdentity,
     config: &Config,
@@ -428,5 +429,5 @@ async fn start_agent(
     Ok(agent)
 }
 
-/// Requests of the API that may wait while a reload runs.
+/// Maximum number of API requests that can queue for the main loop during a reload.
 const REQUESTS_MAX: usize = 16;

@@ -1,6 +1,7 @@
-//! `import_dir`: the data dir of the Consul agent that ran on this machine → a new data dir of ours.
+//! Implements `import_dir`, which imports the data directory of a local Consul agent into a new
+//! lictor data directory.
 //!
-//! Consul's is only read, so that its agent can be started on it again.
+//! Consul's directory is never modified, so the Consul agent can be started on it again.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -12,22 +13,22 @@ use lictor_config::Config;
 
 use crate::server::ServerError;
 
-/// A takeover that has not happened yet.
+/// A pending import from a Consul agent's data directory.
 pub(in crate::server) struct ConsulTakeover<'a> {
     source: &'a Path,
     target: &'a Path,
 }
 
 impl<'a> ConsulTakeover<'a> {
-    /// Nothing where none is asked for, or this agent has run before.
+    /// Returns `None` if `import_dir` is not set or this agent has run before.
     pub(in crate::server) fn if_pending(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
         lictor_agent::is_first_start(target).then_some(Self { source, target })
     }
 
-    /// Copies the node's id, its tokens and its keys, whose files have the same form here. With its old id the node keeps
-    /// its sessions.
+    /// Copies the node ID, ACL tokens and gossip keyrings, which use the same file formats in
+    /// lictor. Keeping the ID preserves the node's sessions.
     pub(in crate::server) fn copy_identity(&self) -> Result<(), ServerError> {
         let copy = || {
             let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
@@ -52,7 +53,7 @@ impl<'a> ConsulTakeover<'a> {
         copy().map_err(|error| ServerError::Takeover(error.to_string()))
     }
 
-    /// Takes the services and checks over, which completes the takeover.
+    /// Imports the services and checks, which completes the takeover.
     pub(in crate::server) async fn import_definitions(
         &self,
         options: &AgentOptions,
@@ -71,5 +72,5 @@ impl<'a> ConsulTakeover<'a> {
     }
 }
 
-/// A data dir of Consul's has at least one of these.
+/// A Consul data directory contains at least one of these entries.
 const CONSUL_DIR_ENTRIES: [&str; 4] = ["node-id", "serf", "services", "checks"];

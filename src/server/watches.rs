@@ -1,4 +1,5 @@
-//! The watches of the configuration: each asks this agent's API without a socket, and runs its handler at every change.
+//! Runs the configured watches. Each one queries the agent's API in-process and runs its handler on
+//! every change.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -24,7 +25,7 @@ use crate::server::start::spawn_restarting;
 
 pub(in crate::server) struct WatchSet {
     runner: Arc<WatchRunner>,
-    /// Each ends when its guard is dropped.
+    /// The running watches. Dropping a guard cancels its watch.
     running: Vec<(WatchDefinition, DropGuard)>,
     tasks: JoinSet<()>,
 }
@@ -45,7 +46,8 @@ impl WatchSet {
         watches
     }
 
-    /// Starts the watches that are new, and ends those that are gone. The others go on, without a run of their handlers.
+    /// Starts new watches and stops removed ones. Unchanged watches keep running, and their
+    /// handlers are not triggered.
     pub(in crate::server) fn configure(&mut self, definitions: &[WatchDefinition]) {
         let mut before = std::mem::take(&mut self.running);
         for watch in definitions {
@@ -56,7 +58,7 @@ impl WatchSet {
         while self.tasks.try_join_next().is_some() {}
     }
 
-    /// Ends all watches, and kills the programs that still run.
+    /// Stops all watches and kills any handler processes that are still running.
     pub(in crate::server) async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
@@ -71,7 +73,8 @@ impl WatchSet {
 }
 
 impl WatchRunner {
-    /// A handler that runs at the `stop` may finish: it may be the one that asked for the reload.
+    /// Runs a watch until `stop` is cancelled. A running handler may finish, since it may have
+    /// requested the reload itself.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
         while let Some(answer) =
@@ -107,7 +110,7 @@ impl WatchRunner {
         let (query, encode) = (&watch.query, |text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
         for (name, value) in &query.params {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(uri, "&{name}={}", encode(value.as_deref().unwrap_or_default()));
         }
         let request = Request::get(uri).header("x-consul-token", &watch.token).body(Body::empty());
@@ -142,7 +145,8 @@ impl WatchRunner {
             }
         };
         match result {
-            // Handlers often print the values that they get, and `lictor debug` records `debug`.
+            // Log at `trace`: handlers often print the values they receive, and `lictor debug`
+            // captures the `debug` level.
             Ok(output) => tracing::trace!(watch, output, "watch handler output"),
             Err(error) => tracing::error!(watch, error, "Failed to run watch handler"),
         }
@@ -151,5 +155,5 @@ impl WatchRunner {
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// After this time the log names a handler that has not ended.
+/// A warning is logged if a handler runs longer than this.
 const SLOW_HANDLER_THRESHOLD: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! The one place of this room that reads the clock.
+//! Provides the `server` module's only access to the clock.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -6,7 +6,7 @@ use lictor_base::model::time::Now;
 #[cfg(test)]
 use lictor_base::supervise::process::SimProcess;
 
-/// The moment of the call.
+/// Returns the current wall-clock time.
 #[expect(clippy::disallowed_methods, reason = "this is where moments come from")]
 pub(in crate::server) fn now() -> Now {
     #[cfg(test)]
@@ -17,12 +17,13 @@ pub(in crate::server) fn now() -> Now {
     Now(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A reading of the clock that never goes back, to measure how long something takes.
+/// Reads the monotonic clock, for measuring durations.
 pub(in crate::server) fn monotonic() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// A moment as `2026-11-23 16:12:50 +0000 UTC`, which is how Go prints it and Consul's metrics state it.
+/// Formats a time as Go does, such as `2026-11-23 16:12:50 +0000 UTC`. Consul's metrics use this
+/// format.
 pub(in crate::server) fn format_go_time(now: Now) -> String {
     let (date, time) = now.date_and_time();
     format!("{date} {time} +0000 UTC")

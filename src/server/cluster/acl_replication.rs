@@ -1,4 +1,5 @@
-//! Runs ACL replication on the leader of a secondary datacenter. Nothing changes while the primary is unreachable.
+//! Runs ACL replication on the leader of a secondary datacenter. Nothing changes while the primary
+//! is unreachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(super) struct AclReplicator {
 }
 
 impl AclReplicator {
-    /// `None` unless this agent is a server of a secondary datacenter.
+    /// Returns `None` unless this agent is a server in a secondary datacenter.
     pub(super) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
         let datacenters = catalog.datacenters.as_ref()?;
         Some(Self {
@@ -54,7 +55,8 @@ impl AclReplicator {
                     if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
                         tracing::info!("ACL replication from the primary datacenter has resumed");
                     }
-                    // A change can free a name that another replica needs.
+                    // After a change, run again without waiting: it may have freed a name that
+                    // another replicated policy or role needs.
                     wait = if has_changed { Duration::ZERO } else { POLL_WAIT };
                     sleep(BATCH_DELAY).await;
                 }
@@ -69,7 +71,8 @@ impl AclReplicator {
         }
     }
 
-    /// Fetches the primary's policies and roles and applies the differences. Returns whether there were any.
+    /// Fetches the primary's policies and roles and applies the differences. Returns whether there
+    /// were any.
     async fn replicate_once(
         &self,
         client: &mut ReplicationClient,
@@ -112,20 +115,23 @@ impl AclReplicator {
     }
 }
 
-/// Whether a command that was computed from `planned` would undo a restore, or a client's change of a token.
+/// Returns whether a command computed from `planned` would undo a later snapshot restore or token
+/// update.
 fn is_outdated(command: &Command, planned: &View, current: &View) -> bool {
     let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
     planned.tables().restored != current.tables().restored
         || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))
 }
 
-/// How long a call waits for a change at the primary. It also bounds the delay until a local restore is detected.
+/// How long a call blocks waiting for a change at the primary. It also bounds the time to detect a
+/// local snapshot restore.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// Batches changes that follow each other closely.
+/// Delay between rounds, which batches changes that occur in quick succession.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Failures are normal until the WAN pool is joined, and during elections.
+/// Failures are expected during elections and until the WAN pool is joined, so the first ones are
+/// not logged.
 const FAILURES_BEFORE_WARNING: u32 = 20;

@@ -1,4 +1,5 @@
-//! Runs autopilot on the leader: adds, promotes and removes servers as the members of the pool change.
+//! Runs autopilot on the leader: adds, promotes and removes Raft peers as the gossip pool's members
+//! change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,6 @@ use crate::server::clock;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::settings::AgentIdentity;
 
-/// What a server needs to take part in forming the cluster.
 pub(super) struct AutopilotRunner {
     node: NodeName,
     datacenter: Datacenter,
@@ -43,7 +43,7 @@ impl AutopilotRunner {
         }
     }
 
-    /// Works until `stop`.
+    /// Runs autopilot until `stop` is cancelled.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.pool.clone();
         let mut clock = AutopilotPlanner::default();
@@ -60,8 +60,9 @@ impl AutopilotRunner {
         }
     }
 
-    /// Hands over the leadership while this server's disk is full: it would refuse the writes of all. `yielded` is when
-    /// it did so last; if all disks are full, that helps nobody.
+    /// Transfers leadership if this server's disk is full, because a leader without disk space
+    /// rejects all writes. `last_step_down` limits the rate, since a transfer does not help if all
+    /// disks are full.
     async fn step_down_if_disk_full(&self, last_step_down: &mut Option<Instant>) {
         let cluster = self.raft.cluster_status();
         let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
@@ -77,7 +78,7 @@ impl AutopilotRunner {
         }
     }
 
-    /// Adds, promotes and removes servers, one at a time, while this one leads.
+    /// Adds, promotes and removes servers one at a time, while this server is the leader.
     async fn reconcile_peers(&self, servers: &mut AutopilotPlanner) {
         loop {
             let cluster = self.raft.cluster_status();
@@ -111,8 +112,10 @@ impl AutopilotRunner {
     }
 }
 
-/// Tells Raft where the servers are, as soon as the pool knows it. A task of its own: [`AutopilotRunner::run`] may wait for a
-/// leader, and there is none before the servers find each other.
+/// Passes the servers' addresses from the gossip pool to Raft whenever the members change.
+///
+/// This is a separate task, because [`AutopilotRunner::run`] may wait for a leader, and none can be
+/// elected until the servers can reach each other.
 pub(super) async fn sync_peer_addresses(
     raft: RaftNode,
     mut members: PoolHandle,
@@ -128,7 +131,7 @@ pub(super) async fn sync_peer_addresses(
     }
 }
 
-/// A change of the servers as the log says it.
+/// Formats a peer change for the log.
 fn describe_peer_change(
     change: &PeerChange,
     cluster: &lictor_state::cluster::ClusterStatus,
@@ -146,13 +149,13 @@ fn describe_peer_change(
     }
 }
 
-/// What to do where two servers have a cluster each.
+/// The advice that is logged if two servers belong to different clusters.
 const SEPARATE_CLUSTERS_HINT: &str = "each cluster has a catalog of its own. If that is a mistake, set the same \
     `bootstrap_expect` on all servers (a flag counts more than a file), and start those of the cluster that is not needed \
     again with empty data dirs";
 
-/// The time between two attempts to hand over the leadership of a server whose disk is full.
+/// Minimum interval between leadership transfers that are caused by a full disk.
 const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How often to look at the servers, besides whenever members change.
+/// Interval between periodic reconciliations. Membership changes also trigger one.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,7 +1,9 @@
-//! Bootstraps a cluster from empty servers, unless another cluster may return, and advertises this server's cluster.
+//! Bootstraps a cluster from empty servers unless an earlier cluster may return, and advertises
+//! this server's cluster ID.
 //!
-//! [`lictor_cluster::leader::MissingCluster`] has the rule. The wait ends after `bootstrap_wait`, or with
-//! `lictor operator start-over`. Both declare the failed servers as left, which releases their client agents.
+//! [`lictor_cluster::leader::MissingCluster`] decides whether to wait for an earlier cluster. The
+//! wait ends after `bootstrap_wait`, or with `lictor operator start-over`. Both mark the failed
+//! servers as left, which releases their client agents.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,14 +21,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::cluster::pool::PoolHandle;
 
-/// A server's part in starting a cluster.
+/// Decides when this server bootstraps a new cluster.
 pub(crate) struct BootstrapCoordinator {
     datacenter: Datacenter,
-    /// How many servers bootstrap together; 0 if this one does not start a bootstrap.
+    /// The number of servers required to bootstrap, or 0 if this server does not initiate a
+    /// bootstrap.
     expect: u32,
-    /// `bootstrap_wait`.
+    /// The `bootstrap_wait` setting.
     wait: Duration,
-    /// `retry_join`.
+    /// The `retry_join` setting.
     seeds: Vec<SeedAddress>,
     pool: PoolHandle,
     raft: RaftNode,
@@ -35,9 +38,9 @@ pub(crate) struct BootstrapCoordinator {
 
 #[derive(Default)]
 struct BootstrapState {
-    /// Why this server waits for another cluster, and since when.
+    /// The reason why this server is waiting for an earlier cluster, and the start of the wait.
     waiting: Option<(String, Instant)>,
-    /// Whether this empty server asks all others to bootstrap regardless.
+    /// Whether this empty server asks the others to bootstrap despite an earlier cluster.
     is_starting_over: bool,
 }
 
@@ -54,7 +57,8 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// A message for the operator while this server waits for another cluster, or has stopped applying the log.
+    /// Returns a message for the operator if this server has stopped applying the log or is waiting
+    /// for an earlier cluster.
     pub(in crate::server) fn notice(&self) -> Option<String> {
         self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait())
     }
@@ -73,10 +77,10 @@ impl BootstrapCoordinator {
         ))
     }
 
-    /// Gives up the cluster that this server waits for.
+    /// Abandons the earlier cluster that this server is waiting for.
     ///
     /// # Errors
-    /// A message for the operator, if it waits for none.
+    /// Returns a message for the operator if this server is not waiting.
     pub(in crate::server) async fn start_over(&self) -> Result<(), String> {
         let cluster_id = self.raft.cluster_id();
         let waiting = lock(&self.state).waiting.take();
@@ -95,7 +99,8 @@ impl BootstrapCoordinator {
             .await;
     }
 
-    /// Keeps this server's tags current until it belongs to a cluster, which is permanent.
+    /// Updates this server's gossip tags until it belongs to a cluster, after which they never
+    /// change.
     async fn advertise_tags(&self) {
         loop {
             let cluster_id = self.raft.cluster_id();
@@ -136,7 +141,8 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// Returns how long this server has been waiting.
+    /// Records the reason for waiting, and returns the time waited so far. A `reason` of `None`
+    /// ends the wait.
     fn record_wait(&self, reason: Option<String>) -> Option<Duration> {
         let mut state = lock(&self.state);
         let before = state.waiting.take();
@@ -151,7 +157,8 @@ impl BootstrapCoordinator {
         Some(since.elapsed())
     }
 
-    /// Bootstraps once all expected servers are present. Returns the reason if an earlier cluster prevents that.
+    /// Bootstraps once all expected servers are present. Returns the reason if an earlier cluster
+    /// prevents that.
     async fn try_bootstrap(&self, logged: &mut Option<BootstrapReadiness>) -> Option<String> {
         let expect = self.expect;
         if expect == 0 {
@@ -178,7 +185,7 @@ impl BootstrapCoordinator {
                 if let Some(reason) = self.find_earlier_cluster(servers).await {
                     return Some(reason);
                 }
-                // Contacting the seeds may have brought new members.
+                // Contacting the seeds may have added members, so check the readiness again.
                 let members = self.pool.members();
                 if bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
@@ -204,7 +211,8 @@ impl BootstrapCoordinator {
         if let Some(missing) = MissingCluster::find(None, &members) {
             return Some(describe_missing_cluster(&missing));
         }
-        // If no running agent knows the earlier cluster, only the configuration does.
+        // No running agent knows an earlier cluster, but unreachable `retry_join` seeds may still
+        // indicate one.
         let initial_servers =
             members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
         let unreachable = self.pool.find_replaced_seeds(&self.seeds, initial_servers).await;
@@ -225,10 +233,11 @@ fn describe_missing_cluster(missing: &MissingCluster) -> String {
     }
 }
 
-/// Set by an empty server that has given up the earlier cluster, until it belongs to a new one.
+/// Gossip tag of an empty server that has abandoned the earlier cluster. It is removed once the
+/// server belongs to a new one.
 const START_OVER_TAG: &str = "start_over";
 
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often to check, besides whenever members change.
+/// Interval between periodic bootstrap checks. Membership changes also trigger one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Broken connections between agents → a look at whether the other agent is still there.
+//! Probes an agent as soon as an RPC connection to it breaks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,20 +12,21 @@ use tokio_util::sync::CancellationToken;
 use crate::server::catalog_access::CatalogBackend;
 use crate::server::cluster::pool::PoolHandle;
 
-/// The addresses of agents to which a connection broke.
+/// Receives the address of each agent whose connection broke.
 pub(super) type DisconnectReceiver = Mutex<mpsc::Receiver<SocketAddr>>;
 
-/// Where the RPC reports broken connections, and where they arrive.
+/// Returns a disconnect callback for the RPC layer, and the receiver for its events.
 pub(super) fn disconnect_channel() -> (DisconnectCallback, DisconnectReceiver) {
     let (sender, receiver) = mpsc::channel(QUEUED_DISCONNECTS_MAX);
-    // Where so many are waiting, the same agents are looked at anyway.
+    // Drop the event if the queue is full. The same agents are about to be probed anyway.
     let on_disconnect = move |address| {
         let _ = sender.try_send(address);
     };
     (Arc::new(on_disconnect), Mutex::new(receiver))
 }
 
-/// Has the pool and the consensus look at the agents whose connections broke.
+/// Reports each broken connection to Raft or the catalog cache, and probes the peer through the
+/// gossip pool.
 pub(super) async fn probe_on_disconnect(
     disconnects: Arc<DisconnectReceiver>,
     pool: PoolHandle,
@@ -48,7 +49,7 @@ pub(super) async fn probe_on_disconnect(
             }
             CatalogBackend::Remote(remote) => remote.handle_disconnect(address),
         };
-        // Agents that are no servers are known by their address in the pool.
+        // Client agents are identified by their gossip address.
         let has_address =
             |member: &&Member| SocketAddr::new(member.address, member.port) == address;
         let client = || pool.members().iter().find(has_address).map(|member| member.name.clone());
@@ -58,5 +59,4 @@ pub(super) async fn probe_on_disconnect(
     }
 }
 
-/// Broken connections that may wait to be looked at.
 const QUEUED_DISCONNECTS_MAX: usize = 64;

@@ -1,4 +1,4 @@
-//! The agents that a configuration names → this agent in their pool.
+//! Joins the gossip pools through the configured seed addresses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,14 +12,15 @@ use tokio_util::sync::CancellationToken;
 use crate::server::api_backend::MainLoopRequest;
 use crate::server::cluster::pool::PoolHandle;
 
-/// Joins other agents at the start, and goes on trying.
+/// Joins a gossip pool at startup, and keeps retrying in the background.
 #[derive(Clone)]
 pub(super) struct PoolJoiner {
     settings: JoinSettings,
     pool: PoolHandle,
-    /// Ends the program when all tries are used up; nothing where it can do without the others.
+    /// Used to shut down the agent when the retries are exhausted. If `None`, the failure is only
+    /// logged.
     requests: Option<mpsc::Sender<MainLoopRequest>>,
-    /// Whether this server works without the others.
+    /// Whether this server can run without joining any other agent.
     is_standalone: bool,
 }
 
@@ -38,8 +39,8 @@ impl PoolJoiner {
         }
     }
 
-    /// The same for servers of other datacenters. None of them may hold up this one, so that those that are named for
-    /// the start are tried as often as the others.
+    /// Creates a joiner for the WAN pool. Other datacenters must not block startup, so `start_join`
+    /// addresses are treated like `retry_join` addresses.
     pub(super) fn new_wan(settings: &JoinSettings, pool: &PoolHandle) -> Self {
         let retry = settings.start_join.iter().chain(&settings.retry_join).cloned().collect();
         let settings =
@@ -47,10 +48,10 @@ impl PoolJoiner {
         Self { settings, pool: pool.clone(), requests: None, is_standalone: true }
     }
 
-    /// Joins the agents of `start_join`.
+    /// Joins the `start_join` addresses.
     ///
     /// # Errors
-    /// Why none of them answered, unless this server works without them.
+    /// Returns an error if none of them responds, unless this server is standalone.
     pub(super) async fn start_join(&self) -> Result<(), String> {
         let seeds = &self.settings.start_join;
         if seeds.is_empty() {
@@ -73,8 +74,10 @@ impl PoolJoiner {
         }
     }
 
-    /// Joins the agents of `retry_join` as soon as one answers. That may be this one itself, and servers that are gone may
-    /// come back elsewhere under the same names: while no other server is there, it goes on trying.
+    /// Joins the `retry_join` addresses, and retries whenever the pool has no other server.
+    ///
+    /// One successful join is not enough: the seed may have been this agent itself, and servers may
+    /// return at new addresses under the same host names.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
             if !self.settings.retry_join.is_empty() && self.retry_join().await {
@@ -91,8 +94,8 @@ impl PoolJoiner {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Tries until one answers, unless all tries are used up. Servers that start together find each other within a moment:
-    /// the first tries follow each other quickly.
+    /// Retries until a seed responds, and returns `false` if the retries are exhausted. The first
+    /// retries are fast, so that servers that start together find each other quickly.
     async fn retry_join(&self) -> bool {
         let JoinSettings { retry_join: seeds, retry_interval, retry_max, .. } = &self.settings;
         let tries = u32::try_from(*retry_max).ok().filter(|tries| 0 < *tries);
@@ -135,7 +138,7 @@ impl PoolJoiner {
         }
     }
 
-    /// Tries until another server is there.
+    /// Retries joining until the pool contains another server.
     async fn join_until_server_found(&self) {
         let JoinSettings { retry_join: seeds, retry_interval, .. } = &self.settings;
         let mut delays = backoff_delays(*retry_interval);
@@ -147,8 +150,8 @@ impl PoolJoiner {
         }
     }
 
-    /// Has a server join agents that are not in its pool, again and again: where machines moved while the pool was divided,
-    /// none of its parts remembers where the others are.
+    /// On a server, periodically joins the seeds that are not in the pool. If addresses changed
+    /// during a network partition, neither side could otherwise find the other.
     async fn run_partition_repair(&self) {
         let mut known = BTreeSet::new();
         while self.pool.members().first().is_some_and(Member::is_server) {
@@ -159,13 +162,13 @@ impl PoolJoiner {
     }
 }
 
-/// The pauses between tries to join, each twice as long as the one before.
+/// Returns the exponentially growing delays between join attempts.
 fn backoff_delays(retry_interval: Duration) -> impl Iterator<Item = Duration> {
     let next = move |delay: &Duration| Some((*delay * 2).min(RETRY_DELAY_MAX).min(retry_interval));
     std::iter::successors(Some(RETRY_DELAY_MIN.min(retry_interval)), next)
 }
 
-/// Joins the servers of this datacenter to the pool of all datacenters, as soon as one of them is in it.
+/// Joins this datacenter's servers to the WAN pool as soon as one of them is a member.
 pub(super) async fn join_local_servers_to_wan(
     mut lan: PoolHandle,
     wan: PoolHandle,
@@ -193,7 +196,7 @@ pub(super) async fn join_local_servers_to_wan(
     }
 }
 
-/// Where the servers are that the pool of all datacenters lacks.
+/// Returns the WAN addresses of the live local servers that are not in the WAN pool.
 fn servers_missing_from_wan(lan: &[Member], wan: &[Member]) -> Vec<SeedAddress> {
     let known = |wan_member: &Member| wan.iter().any(|server| server.name == wan_member.name);
     let alive = lan.iter().filter(|member| member.status == MemberStatus::Alive);
@@ -212,19 +215,20 @@ fn format_seeds(seeds: &[SeedAddress]) -> String {
     seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The first pause between two tries.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 
-/// The longest one: nothing works without the others, and they may be there from any moment on.
+/// Maximum delay between join attempts. It is short, because the agent cannot work until it has
+/// joined.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
 
-/// For how long nobody is told of failed tries: servers that start together need some.
+/// Failed joins cause no warning for this long, because they are expected while servers start
+/// together.
 const WARN_AFTER: Duration = Duration::from_secs(8);
 
-/// How often a server looks for agents that are not in its pool.
+/// How often a server tries to join seeds that are not in its pool.
 const PARTITION_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often to look for servers that have not joined yet.
+/// How often to look for local servers that have not joined the WAN pool.
 const WAN_JOIN_INTERVAL: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,12 +1,13 @@
-//! This server among others: the pool of agents, the calls between servers, and which servers form the cluster.
+//! Connects this agent to its cluster: runs the gossip pools, the RPC server and the management of
+//! Raft peers.
 //!
 //! ```text
-//!   seeds ── join ──► pool of agents ──► members ──► leading   catalog: nodes and their health
-//!                          ▲                   ├───► servers   cluster: found, add, promote, remove
-//!   broken connections ────┘                   └───► API, metrics
+//!   seeds ── join ──► gossip pool ──► members ──► leader: node health in the catalog
+//!                          ▲             ├──────► Raft peers: bootstrap, add, promote, remove
+//!   broken connections ────┘             └──────► API, metrics
 //! ```
-//! A server that forms a cluster alone works without a pool, too: where another program has its port, it says so and
-//! goes on.
+//! A single-server cluster also works without a gossip pool: if another process has the port, the
+//! server logs that and continues.
 
 pub(in crate::server) mod pool;
 
@@ -62,20 +63,20 @@ use crate::server::relay::RelayHandler;
 use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_restarting;
 
-/// The way to other servers, before there is a consensus that uses it.
+/// This agent's RPC client and related state. It is created before the Raft node that uses it.
 pub(in crate::server) struct RpcEndpoint {
-    /// Where other servers reach this one; port 0 where nothing listens.
+    /// The address at which other servers reach this one. The port is 0 if there is no RPC
+    /// listener.
     pub(in crate::server) local_addr: SocketAddr,
     pub(in crate::server) transport: Arc<dyn RpcTransport>,
     relay_handler: Arc<RelayHandler>,
-    /// What its connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
     on_disconnect: DisconnectCallback,
     disconnects: DisconnectReceiver,
 }
 
 impl RpcEndpoint {
-    /// Calls of the server that others reach on these sockets at this address.
+    /// Creates an endpoint that uses TCP, and advertises `address` with the ports of `sockets`.
     pub(in crate::server) fn new(
         config: &Config,
         address: IpAddr,
@@ -91,7 +92,7 @@ impl RpcEndpoint {
         )
     }
 
-    /// The same over any streams, for an agent that listens on these ports for RPC and gossip.
+    /// Creates an endpoint with a custom dialer, for an agent with the given RPC and gossip ports.
     pub(in crate::server) fn with_dialer(
         dialer: impl Dialer,
         address: IpAddr,
@@ -99,7 +100,8 @@ impl RpcEndpoint {
         tls: AgentTls,
     ) -> Self {
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
-        // Whoever loses the connection looks for this agent by this address: at a client agent, that of the pool.
+        // Peers identify this agent by this address when a connection breaks. A client agent uses
+        // its gossip port.
         let advertised_addr = port.or(pool_port).map(|port| SocketAddr::new(address, port));
         let options =
             RpcClientOptions { local_addr: advertised_addr, on_disconnect: on_disconnect.clone() };
@@ -114,7 +116,7 @@ impl RpcEndpoint {
         }
     }
 
-    /// What answers the calls of other agents, and what bounds their connections.
+    /// Builds the handler and the options for the RPC server.
     pub(in crate::server) fn build_handler(
         &self,
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
@@ -135,7 +137,7 @@ impl RpcEndpoint {
     }
 }
 
-/// What others are told of this agent, and what it works with.
+/// The agent's configuration, identity and components, as needed to start the cluster tasks.
 #[derive(Clone, Copy)]
 pub(in crate::server) struct ClusterContext<'a> {
     pub(in crate::server) config: &'a Config,
@@ -144,22 +146,22 @@ pub(in crate::server) struct ClusterContext<'a> {
     pub(in crate::server) dns: &'a DnsServer,
 }
 
-/// What runs for this agent's place among others, until it stops.
+/// The gossip pools, RPC server and background tasks that make this agent a cluster member.
 pub(in crate::server) struct ClusterService {
     pub(in crate::server) lan_pool: PoolHandle,
-    /// The servers of all datacenters; nothing at an agent that is none.
+    /// The gossip pool of the servers in all datacenters. `None` on a client agent.
     pub(in crate::server) wan_pool: Option<PoolHandle>,
-    /// Answers what agents that are no servers pass on, once the API is open.
+    /// Handles HTTP requests that client agents forward, once the API is ready.
     pub(in crate::server) relay_handler: Arc<RelayHandler>,
     pub(in crate::server) role: ClusterRole,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
     stop: CancellationToken,
-    /// Ends the pools, after all else.
+    /// Stops the gossip pools, which shut down after all other tasks.
     stop_gossip: CancellationToken,
 }
 
-/// What keeps this agent with one cluster. Clones share their state.
+/// The role-specific state that binds this agent to one cluster. Clones share the same state.
 #[derive(Clone)]
 pub(crate) enum ClusterRole {
     Server(Arc<BootstrapCoordinator>),
@@ -167,7 +169,8 @@ pub(crate) enum ClusterRole {
 }
 
 impl ClusterRole {
-    /// A message for the operator while this agent waits for a cluster that may return.
+    /// Returns a message for the operator while this agent waits for an earlier cluster that may
+    /// return.
     pub(crate) fn notice(&self) -> Option<String> {
         match self {
             Self::Server(bootstrap) => bootstrap.notice(),
@@ -187,7 +190,7 @@ impl ClusterRole {
 }
 
 impl ClusterService {
-    /// Starts the pool, answers other agents, and joins them.
+    /// Starts the RPC server and the gossip pools, and joins the configured agents.
     pub(in crate::server) async fn start(
         context: ClusterContext<'_>,
         sockets: ClusterSockets,
@@ -253,8 +256,9 @@ impl ClusterService {
         })
     }
 
-    /// Hands the leadership to another server, so that nobody has to notice that this one is gone. One that leaves is also
-    /// removed from the cluster. Any agent that leaves says so in the pool.
+    /// Transfers leadership before shutdown, so that the other servers need not wait for an
+    /// election timeout. If `is_leave` is set, also leaves the Raft configuration and the gossip
+    /// pools.
     pub(in crate::server) async fn step_down(&self, is_leave: bool) {
         if let Some(raft) = self.backend.raft() {
             step_down_from_raft(raft, is_leave).await;
@@ -269,7 +273,7 @@ impl ClusterService {
         }
     }
 
-    /// Ends the calls of other agents, which still count on this one.
+    /// Stops the RPC server and the background tasks, and waits for them to exit.
     pub(in crate::server) async fn stop_rpc(&mut self) {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
@@ -284,7 +288,8 @@ impl ClusterService {
     }
 }
 
-/// Starts the tasks with which a server forms its cluster, or a client agent follows it.
+/// Spawns the bootstrap and autopilot tasks on a server, or the catalog cache tasks on a client
+/// agent.
 fn spawn_role_tasks(
     ClusterContext { config, identity, catalog, .. }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
@@ -310,7 +315,7 @@ fn spawn_role_tasks(
     role
 }
 
-/// In a secondary datacenter, starts following the primary's tokens, policies and roles.
+/// In a secondary datacenter, spawns the tasks that track the primary's tokens, policies and roles.
 fn spawn_acl_replication(
     config: &Config,
     catalog: &CatalogAccess,
@@ -326,7 +331,7 @@ fn spawn_acl_replication(
     }
 }
 
-/// Starts what finds other datacenters, and keeps up with their servers.
+/// Spawns the tasks that join the WAN pool and track the servers of other datacenters.
 fn spawn_wan_tasks(
     config: &Config,
     lan_pool: &PoolHandle,

@@ -1,4 +1,5 @@
-//! A pool as the program sees it: all members, and what may be asked of it. Without a pool, this agent is the only one.
+//! Wraps an optional gossip pool for the rest of the agent. If gossip is disabled, this agent is
+//! the only member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -33,7 +34,7 @@ pub(in crate::server) enum PoolKind {
     Wan,
 }
 
-/// All members of a pool; clones are the same one.
+/// A handle to the LAN or WAN gossip pool. Clones refer to the same pool.
 #[derive(Clone)]
 pub(in crate::server) struct PoolHandle {
     kind: PoolKind,
@@ -43,7 +44,7 @@ pub(in crate::server) struct PoolHandle {
 }
 
 impl PoolHandle {
-    /// Starts a pool on these sockets.
+    /// Starts a gossip pool on `sockets`. Without sockets, the local agent remains the only member.
     pub(in crate::server) fn start(
         kind: PoolKind,
         config: &Config,
@@ -85,32 +86,31 @@ impl PoolHandle {
         Ok(Self { kind, members: pool.members(), pool: Some(pool), started: clock::monotonic() })
     }
 
-    /// Which pool it is.
     pub(super) fn kind(&self) -> PoolKind {
         self.kind
     }
 
-    /// All members, whatever their status.
+    /// Returns all members regardless of status, with the local agent first.
     pub(in crate::server) fn members(&self) -> Arc<Vec<Member>> {
         Arc::clone(&self.members.borrow())
     }
 
-    /// The members to which UDP is blocked, if any.
+    /// Returns the members that are unreachable over UDP, if any.
     pub(in crate::server) fn blocked_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.blocked_udp().borrow().clone()
     }
 
-    /// Where this agent is in the network. Without others there is nothing to measure against.
+    /// Returns this agent's network coordinate, or the origin if gossip is disabled.
     pub(in crate::server) fn coordinate(&self) -> Coordinate {
         self.pool.as_ref().map_or_else(Coordinate::origin, GossipPool::coordinate)
     }
 
-    /// Where the members of the pool of all datacenters are, as far as this agent has measured.
+    /// Returns the known network coordinates of the WAN pool's members.
     pub(in crate::server) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
         self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
     }
 
-    /// Whether the pool brings datacenters together, or is meant for one.
+    /// Returns whether the WAN pool spans more than one datacenter. Always true for the LAN pool.
     pub(super) fn has_required_datacenters(&self) -> bool {
         let members = self.members.borrow();
         let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
@@ -118,37 +118,38 @@ impl PoolHandle {
         self.kind == PoolKind::Lan || datacenters.any(|other| Some(other) != first)
     }
 
-    /// Whether another server is there; in the pool of all datacenters, one of another datacenter.
+    /// Returns whether another server is alive. In the WAN pool, only servers in other datacenters
+    /// count.
     pub(super) fn has_other_servers(&self) -> bool {
         contains_other_server(&self.members.borrow(), self.kind)
     }
 
-    /// Waits until no other server is there.
+    /// Waits until no other server is alive.
     pub(super) async fn wait_until_no_servers(&mut self) {
         let kind = self.kind;
         if self.members.wait_for(|members| !contains_other_server(members, kind)).await.is_err() {
-            // The pool has ended, or there never was one.
+            // The pool has stopped or gossip is disabled, so the members will never change.
             std::future::pending::<()>().await;
         }
     }
 
-    /// How long this agent has been in the pool.
+    /// Returns the time since the pool was started.
     pub(in crate::server) fn uptime(&self) -> Duration {
         clock::monotonic() - self.started
     }
 
-    /// Waits until they change.
+    /// Waits until the member list changes.
     pub(in crate::server) async fn changed(&mut self) {
         if self.members.changed().await.is_err() {
-            // The pool has ended, or there never was one.
+            // The pool has stopped or gossip is disabled, so the members will never change.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Joins the agents at these places, and returns how many answered.
+    /// Joins the given seeds, and returns how many responded.
     ///
     /// # Errors
-    /// Why none of them did.
+    /// Returns the combined error messages if none responded.
     pub(in crate::server) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
         let Some(pool) = &self.pool else {
             let key = self.kind.port_setting();
@@ -163,8 +164,8 @@ impl PoolHandle {
         }
     }
 
-    /// Joins the agents at these places that are not in the pool. `known` has the addresses where members answer that state
-    /// another address themselves.
+    /// Joins the seeds that are not live members of the pool. `known` remembers the joined
+    /// addresses, so that a member that advertises a different address is not joined repeatedly.
     pub(super) async fn join_unknown_seeds(
         &self,
         seeds: &[SeedAddress],
@@ -187,7 +188,8 @@ impl PoolHandle {
         known.extend(joined.into_iter().flatten());
     }
 
-    /// The seeds that do not answer, if other machines take their place: that is, if one of `servers` is no seed.
+    /// Returns the unreachable seeds if they may have been replaced, that is, if one of `servers`
+    /// is not a seed. Otherwise returns an empty list.
     pub(super) async fn find_replaced_seeds(
         &self,
         seeds: &[SeedAddress],
@@ -204,7 +206,7 @@ impl PoolHandle {
         join_all(unreachable).await.into_iter().flatten().collect()
     }
 
-    /// Sets tags of this agent, or removes those without a value.
+    /// Sets this agent's gossip tags. A value of `None` removes the tag.
     pub(in crate::server) async fn set_tags<const N: usize>(
         &self,
         changes: [(&str, Option<String>); N],
@@ -222,7 +224,8 @@ impl PoolHandle {
         }
     }
 
-    /// Where the agents are, and whom the system does not know.
+    /// Resolves the seeds' host names. Returns the addresses, and an error message for each failed
+    /// lookup.
     async fn resolve_seeds(
         &self,
         pool: &GossipPool,
@@ -239,10 +242,10 @@ impl PoolHandle {
         (addresses, errors)
     }
 
-    /// Has a failed member count as one that left.
+    /// Marks a failed member as left.
     ///
     /// # Errors
-    /// Why that cannot be.
+    /// Returns the gossip pool's error message if it rejects the request.
     pub(in crate::server) async fn force_leave(
         &self,
         name: &NodeName,
@@ -255,29 +258,30 @@ impl PoolHandle {
         let deadline = clock::monotonic() + FAILURE_DETECTION_TIMEOUT;
         loop {
             match pool.force_leave(name, is_pruned).await {
-                // One that died a moment ago still counts as alive.
+                // A member that has just died still counts as alive, so probe it and retry.
                 Err(GossipError::MemberAlive(_)) if clock::monotonic() < deadline => {
                     pool.probe(name);
                     sleep(POLL_INTERVAL).await;
                 }
-                // It would come back at once: Consul does nothing either.
+                // Like Consul, ignore the request for a live member, which would rejoin
+                // immediately.
                 Err(GossipError::MemberAlive(_)) => return Ok(()),
                 result => return result.map_err(|error| error.to_string()),
             }
         }
     }
 
-    /// Has the pool look at once whether a member is still there.
+    /// Probes a member immediately to check whether it is alive.
     pub(in crate::server) fn probe(&self, name: &NodeName) {
         if let Some(pool) = &self.pool {
             pool.probe(name);
         }
     }
 
-    /// Fires a user event for the other agents, and gives it its Lamport time.
+    /// Broadcasts a user event to the other agents, and sets its Lamport time.
     ///
     /// # Errors
-    /// Why that cannot be.
+    /// Returns the gossip pool's error message if it rejects the event.
     pub(in crate::server) async fn fire_event(&self, event: &mut UserEvent) -> Result<(), String> {
         if let Some(pool) = &self.pool {
             event.lamport_time = pool.fire_event(event).await.map_err(|error| error.to_string())?;
@@ -285,7 +289,7 @@ impl PoolHandle {
         Ok(())
     }
 
-    /// Has all members list or change their keys.
+    /// Runs a keyring operation on all members, and returns their reports.
     pub(in crate::server) async fn broadcast_keyring_op(
         &self,
         operation: &KeyringOperation,
@@ -296,7 +300,7 @@ impl PoolHandle {
         }
     }
 
-    /// Lists or changes the keys of this agent alone.
+    /// Runs a keyring operation on this agent only.
     pub(in crate::server) fn apply_keyring_op(
         &self,
         operation: &KeyringOperation,
@@ -304,7 +308,7 @@ impl PoolHandle {
         self.pool.as_ref().map(|pool| pool.execute_local_keyring_op(operation))
     }
 
-    /// Starts the task that hands the user events of other agents to this one.
+    /// Spawns the task that delivers user events from the gossip pool to the local agent.
     pub(in crate::server) fn spawn_event_delivery(
         &self,
         agent: &Agent,
@@ -324,7 +328,6 @@ impl PoolHandle {
         }
     }
 
-    /// Waits until the pool has stopped.
     pub(in crate::server) async fn stopped(&self) {
         if let Some(pool) = &self.pool {
             pool.stopped().await;
@@ -342,7 +345,7 @@ fn contains_other_server(members: &[Member], kind: PoolKind) -> bool {
     })
 }
 
-/// How the pool is encrypted. Its keys are kept where Consul has them.
+/// Builds the gossip keyring from the configuration. It is persisted at the same path as in Consul.
 fn encryption_from_config(kind: PoolKind, config: &Config) -> Keyring {
     let Some(encryption) = &config.encryption else { return Keyring::default() };
     let GossipEncryption {
@@ -366,7 +369,7 @@ async fn deliver_events(pool: GossipPool, agent: Agent, stop: CancellationToken)
 }
 
 impl PoolKind {
-    /// The port of agents whose place is stated without one.
+    /// Returns the port for seed addresses that do not specify one.
     fn default_port(self) -> u16 {
         match self {
             Self::Lan => 8301,
@@ -374,7 +377,7 @@ impl PoolKind {
         }
     }
 
-    /// The setting that names this agent's own port.
+    /// Returns the name of the setting for this pool's port.
     fn port_setting(self) -> &'static str {
         match self {
             Self::Lan => "ports.serf_lan",
@@ -382,7 +385,7 @@ impl PoolKind {
         }
     }
 
-    /// How the log calls it, as Consul does.
+    /// Returns the name used in log messages, which matches Consul's.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Lan => "LAN",
@@ -391,8 +394,8 @@ impl PoolKind {
     }
 }
 
-/// How long it may take until a member counts as failed whose process just ended.
+/// Maximum time for the pool to mark a member as failed after its process exits.
 const FAILURE_DETECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Between two looks whether it does.
+/// How often `force_leave` retries while the member still counts as alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

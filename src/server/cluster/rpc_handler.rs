@@ -1,4 +1,4 @@
-//! Calls of other agents → the consensus, the catalog or DNS of this server.
+//! Dispatches RPC calls from other agents to this server's Raft node, catalog or DNS responder.
 
 use std::sync::Arc;
 
@@ -20,10 +20,9 @@ use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::DnsServer;
 use crate::server::dns::responder::DnsResponder;
 
-/// What answers the calls of other agents.
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
-    /// Whether client agents should use another server.
+    /// True while this server refuses client agents' calls, so that they use another server.
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     datacenters: Option<DatacenterRouter>,
@@ -52,7 +51,8 @@ impl ServerRpcHandler {
 }
 
 impl ServerRpcHandler {
-    /// Says what changes of the catalog. The stop does not wait for that: another server knows it too.
+    /// Serves a blocking catalog subscription. It is refused immediately on shutdown, because
+    /// another server can take over.
     async fn serve_subscription(
         &self,
         subscriber: SubscriberKind,
@@ -70,7 +70,7 @@ impl ServerRpcHandler {
         }
     }
 
-    /// Sends policies and roles to a secondary datacenter.
+    /// Sends ACL policies and roles to a secondary datacenter.
     async fn serve_acl_replication(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
         let is_secondary =
             self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
@@ -78,17 +78,19 @@ impl ServerRpcHandler {
             let message = "this server has ACLs disabled, or names another `primary_datacenter`";
             return Err(RpcError::Refused(message.to_owned()));
         }
-        // A stale answer would undo changes that the secondary has already replicated.
+        // A stale response would undo changes that the secondary has already replicated.
         let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
         barrier.map_err(|error| RpcError::Refused(error.to_string()))?;
         let response = self.stop.run_until_cancelled(request.respond(&self.reader)).await;
         response.ok_or_else(|| RpcError::Refused("this agent is about to stop".to_owned()))
     }
 
-    /// Whether an agent may have a Command agreed on, or change the cluster.
+    /// Returns whether `principal` may propose `command`. Requests without a command require
+    /// `operator` write access.
     fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
         let tokens = self.dns.token.tokens();
-        // Only this server itself needs no token.
+        // `Principal::Agent` bypasses ACLs only within this process, so treat a remote one as
+        // anonymous.
         let is_agent = tokens.is_acl_enabled() && *principal == Principal::Agent;
         let principal = if is_agent { &Principal::Anonymous } else { principal };
         let Ok(acl) = tokens.authorizer(principal) else { return false };
@@ -130,7 +132,7 @@ impl RpcHandler for ServerRpcHandler {
                     if let Some(lookup) =
                         self.dns.token.tokens().fetch_token(&client_request.principal)
                     {
-                        // What came of it is what `may` goes by.
+                        // Ignore the result: `authorize` checks the resolved token.
                         let _ = lookup.await;
                     }
                     Ok(remote::handle_client_request(
@@ -151,7 +153,8 @@ impl RpcHandler for ServerRpcHandler {
     }
 }
 
-/// A refusal makes client agents of every version retry the call at their next server.
+/// Returns the error for calls while this server sheds its clients. Client agents of every version
+/// retry a refused call on their next server.
 fn shedding_error() -> RpcError {
     RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
 }

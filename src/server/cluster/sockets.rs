@@ -1,4 +1,4 @@
-//! Config → the sockets on which other agents reach this one.
+//! Binds the RPC and gossip sockets.
 
 use std::net::SocketAddr;
 
@@ -12,24 +12,23 @@ use crate::server::sockets::{
     BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_with_port,
 };
 
-/// What other agents connect to; nothing where its port is switched off.
+/// The sockets that other agents connect to. Each is `None` if its port is disabled.
 #[derive(Default)]
 pub(in crate::server) struct ClusterSockets {
     pub(in crate::server) rpc: Option<TcpListeners>,
     pub(in crate::server) lan: Option<PoolSockets>,
-    /// For servers of other datacenters.
     pub(in crate::server) wan: Option<PoolSockets>,
-    /// Why those cannot reach this server, although they should.
+    /// The error if the WAN sockets are configured but could not be bound.
     pub(in crate::server) wan_error: Option<ServerError>,
-    /// The bound addresses of RPC and both pools.
+    /// The bound addresses of the RPC listener and both gossip pools.
     pub(in crate::server) addresses: Vec<SocketAddr>,
 }
 
 impl ClusterSockets {
-    /// Binds what the configuration names.
+    /// Binds the configured RPC and gossip ports.
     ///
     /// # Errors
-    /// [`ServerError::Bind`], for the first one that cannot be bound.
+    /// Returns [`ServerError::Bind`] if the RPC or LAN port cannot be bound.
     pub(in crate::server) fn bind(
         config: &Config,
         binder: &mut DualStackBinder,
@@ -50,7 +49,8 @@ impl ClusterSockets {
         let lan = bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE)?;
         let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
         let wan_port = config.ports.serf_wan.filter(|_| config.server);
-        // A second server on one machine needs no other datacenter.
+        // A WAN bind error is not fatal, so that a second server can run on the same host without
+        // federation.
         let (wan, wan_error) = match bind_pool(wan_address, wan_port, WAN_PURPOSE) {
             Ok(sockets) => (sockets, None),
             Err(error) => (None, Some(error)),
@@ -58,23 +58,21 @@ impl ClusterSockets {
         Ok(Self { rpc, lan, wan, wan_error, addresses })
     }
 
-    /// The port of the RPC, if it listens.
     pub(in crate::server) fn rpc_port(&self) -> Option<u16> {
         self.rpc.as_ref()?.port()
     }
 
-    /// The port of the pool, if it listens.
     pub(in crate::server) fn lan_port(&self) -> Option<u16> {
         self.lan.as_ref()?.port()
     }
 
-    /// The port for servers of other datacenters, if it listens.
     pub(in crate::server) fn wan_port(&self) -> Option<u16> {
         self.wan.as_ref()?.port()
     }
 }
 
-/// Binds UDP and TCP to one port. With port 0 the one that TCP gets may be taken for UDP: then it tries another one.
+/// Binds TCP and UDP to the same port. With port 0, retries if the port assigned for TCP is in use
+/// for UDP.
 fn bind_gossip_sockets(
     address: SocketAddr,
     purpose: &'static str,
@@ -92,11 +90,11 @@ fn bind_gossip_sockets(
     }
 }
 
-/// What a pool's sockets are for, in messages.
+/// Describes the LAN sockets in error messages.
 const LAN_PURPOSE: &str = "the pool of agents";
 
-/// The same for the pool of all datacenters.
+/// Describes the WAN sockets in error messages.
 const WAN_PURPOSE: &str = "servers of other datacenters";
 
-/// Ports that are tried where the configuration names port 0.
+/// Maximum number of retries to find a port that is free for both TCP and UDP.
 const BIND_TRIES_MAX: u32 = 16;

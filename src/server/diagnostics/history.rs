@@ -1,4 +1,4 @@
-//! The histories of this agent and of the servers → one.
+//! Records member and leader changes, and merges the histories of this agent and the servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentHistory {
-    /// Nothing at an agent that is no server.
+    /// `None` on a client agent.
     catalog: Option<HistoryLog>,
     members: HistoryLog,
 }
 
 impl ClusterDiagnostics {
-    /// Notes this agent's start, and then each change of a member or of the leader.
+    /// Records this agent's start, and then every change of a member's status or of the leader.
     pub(in crate::server) async fn watch_members(
         self: Arc<Self>,
         local_node: NodeName,
@@ -41,7 +41,8 @@ impl ClusterDiagnostics {
             };
             let before = std::mem::replace(&mut list, members.members());
             if !Arc::ptr_eq(&before, &list) {
-                // A member that is new to this agent may be old; the catalog says when its node came.
+                // Skip newly discovered members, which may have joined long ago. The catalog's
+                // history records when a node was added.
                 let before: BTreeMap<_, _> =
                     before.iter().map(|it| (&it.name, it.status)).collect();
                 let changed = list.iter().filter(|it| {
@@ -73,7 +74,8 @@ impl ClusterDiagnostics {
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 
-    /// What this agent, with the history of its `checks`, and the servers remember; and the servers that did not say.
+    /// Merges the servers' histories with this agent's history and its `checks`. Also returns the
+    /// servers that failed to respond.
     pub(in crate::server) async fn cluster_history(
         &self,
         local_node: &NodeName,
@@ -91,7 +93,8 @@ fn merge_histories(
     checks: HistoryLog,
     mut all: Vec<AgentHistory>,
 ) -> HistoryLog {
-    // Each agent sees a member fail at another moment: the server that remembers longest speaks for all.
+    // Agents detect a member's failure at different times, so use the member events of the server
+    // with the longest history.
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
     let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
@@ -107,7 +110,7 @@ fn merge_histories(
         catalog_entries.extend(
             catalog.unwrap_or_default().entries.into_iter().filter(|it| !is_in_local_history(it)),
         );
-        // A quick restart is seen by nobody else.
+        // Keep every agent's own start event, because other agents do not notice a quick restart.
         entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
     }
     entries.extend(catalog_entries.into_iter().chain(checks.entries));

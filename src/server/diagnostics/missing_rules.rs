@@ -1,4 +1,4 @@
-//! Rules that tokens miss → the log, a counter, and one list for the datacenter.
+//! Logs and counts the ACL rules that tokens lack, and aggregates them for the datacenter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,10 @@ use tokio_util::sync::CancellationToken;
 use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
-    /// Logs and counts what is missed here. A client agent also reports it to a server, since DNS and the agent's own
-    /// endpoints are judged without one. Each report has all rules, for a server that has restarted.
+    /// Periodically logs and counts the missing rules that this agent has recorded.
+    ///
+    /// A client agent also reports them to a server, because it authorizes DNS queries and agent
+    /// endpoints locally. Each report contains all rules, in case the server has restarted.
     pub(in crate::server) async fn watch_missing_rules(self: Arc<Self>, stop: CancellationToken) {
         let mut seen = BTreeMap::new();
         while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
@@ -44,7 +46,8 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn record_report(&self, rules: Vec<MissingRule>) {
-        // No default allows management, so that no agent may suggest it to an operator.
+        // Drop `acl` rules: no default policy grants ACL management, so an agent must not be able
+        // to suggest it to an operator.
         for missed in rules
             .into_iter()
             .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
@@ -53,16 +56,17 @@ impl ClusterDiagnostics {
         }
     }
 
-    /// What this server knows, for the client of another one.
+    /// Returns this server's missing rules for a client of another agent, if `principal` may read
+    /// ACLs.
     pub(super) async fn serve_missing_rules(
         &self,
         tokens: &dyn TokenResolver,
         principal: &Principal,
     ) -> Result<Vec<MissingRule>, RpcError> {
-        // A caller cannot claim to be this agent.
+        // Use only the token secret, so that a caller cannot claim an internal principal.
         let client = Principal::from_secret(principal.secret());
         if let Some(lookup) = tokens.fetch_token(&client) {
-            // The authorizer says what came of it.
+            // Ignore the result: the authorizer below checks the resolved token.
             let _ = lookup.await;
         }
         let can_read = tokens.authorizer(&client).is_ok_and(|acl| acl.can_read_acl());
@@ -71,7 +75,8 @@ impl ClusterDiagnostics {
             .ok_or_else(|| RpcError::Refused("Permission denied".to_owned()))
     }
 
-    /// What all servers know, and those that did not say.
+    /// Returns the missing rules from all servers, and the names of the servers that failed to
+    /// respond.
     pub(in crate::server) async fn cluster_missing_rules(
         &self,
         local_node: &NodeName,

@@ -1,5 +1,7 @@
-//! What an agent remembers outside of the catalog, and what the servers do. It is in memory only, and each server saw
-//! other things or started at another time, so that all of them are asked.
+//! Collects diagnostics that are not part of the catalog: the change history and missing ACL rules.
+//!
+//! The data is kept in memory only. Servers observe different events and start at different times,
+//! so all of them are queried.
 
 mod history;
 
@@ -27,26 +29,28 @@ use crate::server::cluster::RpcEndpoint;
 
 pub(in crate::server) struct ClusterDiagnostics {
     started: Now,
-    /// Changes of members and of the leader; apart from the catalog's, so that no flapping check pushes them out.
+    /// Member and leader changes. They are separate from the catalog's history, so that a flapping
+    /// check cannot evict them.
     member_history: ChangeHistory,
-    /// The rules that were missed in this agent's own decisions.
+    /// ACL rules that tokens lacked in this agent's own authorization checks.
     pub(in crate::server) local_missing: MissingRules,
-    /// At a server: those that client agents have reported.
+    /// Missing ACL rules that client agents have reported to this server.
     reported_missing: MissingRules,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
 }
 
-/// The body of [`RpcMethod::Diagnostics`].
+/// The body of an [`RpcMethod::Diagnostics`] call.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DiagnosticsRequest {
-    /// Like the catalog itself, it is open to every agent; that agent asks for the token of its client.
+    /// Requests the change history. Like the catalog, it is open to every agent, and the calling
+    /// agent checks its client's token.
     History,
-    /// The missing rules, for a client that may read ACLs.
+    /// Requests the missing ACL rules. The principal needs ACL read access.
     MissingRules(Principal),
-    /// Rules that were missed at a client agent, with the counts since its last report.
+    /// Reports a client agent's missing ACL rules, with the counts since its last report.
     Report(Vec<MissingRule>),
 }
 
@@ -67,7 +71,7 @@ impl ClusterDiagnostics {
         })
     }
 
-    /// Answers the call of another agent.
+    /// Handles a diagnostics call from another agent.
     pub(in crate::server) async fn handle_request(
         &self,
         tokens: &dyn TokenResolver,
@@ -85,7 +89,8 @@ impl ClusterDiagnostics {
         }
     }
 
-    /// Asks all servers but this agent at once. Returns their answers, and the names of those that gave none.
+    /// Queries all other servers concurrently. Returns their responses, and the names of the
+    /// servers that failed to respond.
     async fn query_all_servers<T: DeserializeOwned>(
         &self,
         local_node: &NodeName,
@@ -112,7 +117,7 @@ impl ClusterDiagnostics {
     }
 }
 
-/// People ask most when a server is down, and should not wait long for it.
+/// Short, because operators often request diagnostics while a server is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

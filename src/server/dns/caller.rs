@@ -1,4 +1,5 @@
-//! Describes whom a query is answered for: a client of this agent, or a client of the agent that forwarded the query.
+//! Identifies the client that a query is answered for, which may be this agent's or that of an
+//! agent that forwarded the query.
 
 use std::net::IpAddr;
 
@@ -8,19 +9,21 @@ use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
 use lictor_state::catalog::prepared::ResolvedQuery;
 
-/// The origin of a query, as far as the answer depends on it.
+/// The properties of a query's origin that affect its answer.
 pub(in crate::server) struct DnsCaller {
     pub(super) client: IpAddr,
-    /// Whether the client gets WAN addresses for names of other datacenters.
+    /// Whether the client gets WAN addresses for names in other datacenters.
     pub(super) wants_wan: bool,
     /// Set if the query comes from another datacenter.
     pub(super) remote: Option<RemoteCaller>,
-    /// The rights of the forwarding agent, and the authorizer that replaces this agent's DNS token for them.
+    /// The forwarding agent's permissions and their authorizer, which is used instead of this
+    /// agent's DNS token.
     delegated: Option<(DnsPermissions, Authorizer)>,
 }
 
 impl DnsCaller {
-    /// A client of this agent, or, with `rights`, of a client agent of this datacenter.
+    /// Creates a caller for a client of this agent or, if `permissions` is set, of a client agent
+    /// in this datacenter.
     pub(super) fn new(
         client: IpAddr,
         wants_wan: bool,
@@ -33,7 +36,7 @@ impl DnsCaller {
         Self { client, wants_wan, remote: None, delegated }
     }
 
-    /// The caller of a forwarded query. `tokens` are this server's.
+    /// Creates the caller of a forwarded query. `tokens` is this server's token resolver.
     pub(super) async fn from_request(request: ResolveRequest, tokens: &dyn TokenResolver) -> Self {
         let ResolveRequest { client, wants_wan, visit, rights: permissions, .. } = request;
         let Some(visit) = visit else { return Self::new(client, wants_wan, permissions) };
@@ -46,17 +49,18 @@ impl DnsCaller {
         Self { client, wants_wan, remote, delegated: permissions.zip(acl) }
     }
 
-    /// The authorizer for the answer, if it is not this agent's own.
+    /// Returns the authorizer to use instead of this agent's DNS token, if any.
     pub(super) fn delegated_acl(&self) -> Option<&Authorizer> {
         self.delegated.as_ref().map(|(_, acl)| acl)
     }
 
-    /// Whether another agent has checked the client against its access lists.
+    /// Returns whether another agent has already checked the client against its access lists.
     pub(super) fn is_admitted(&self) -> bool {
         self.remote.is_some() || self.delegated.is_some()
     }
 
-    /// What to send along when the query is forwarded. `tokens` are this agent's.
+    /// Returns the caller information to send with a forwarded query. `tokens` is this agent's
+    /// token resolver.
     pub(super) fn to_forwarded(&self, tokens: &dyn TokenResolver) -> ForwardedCaller {
         let permissions = match &self.delegated {
             Some((permissions, _)) => permissions.clone(),
@@ -66,7 +70,7 @@ impl DnsCaller {
     }
 }
 
-/// A [`DnsCaller`] as a server or another datacenter learns of it.
+/// The part of a [`DnsCaller`] that is sent to a server or to another datacenter.
 pub(super) struct ForwardedCaller {
     client: IpAddr,
     pub(super) wants_wan: bool,
@@ -74,7 +78,7 @@ pub(super) struct ForwardedCaller {
 }
 
 impl ForwardedCaller {
-    /// The request for a server; with `visit`, for one of another datacenter.
+    /// Builds the RPC request for a server. `visit` is set if that server is in another datacenter.
     pub(super) fn build_request(
         &self,
         query: &[u8],

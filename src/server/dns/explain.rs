@@ -1,4 +1,5 @@
-//! Why DNS answers as it does, for people: on request, and in the log where a question found nothing.
+//! Explains how a DNS query is answered, either on request or in the debug log after a negative
+//! answer.
 
 use std::net::SocketAddr;
 
@@ -12,9 +13,13 @@ use crate::server::dns::caller::DnsCaller;
 use crate::server::dns::responder::{DnsResponder, UNKNOWN_PORT};
 
 impl DnsResponder {
-    /// Says why a query is answered as it is, of what is known now, as far as the viewer may see it; the error is a
-    /// text for who asks. An agent that is no server first fetches what it takes of the catalog; nothing where a server
-    /// makes the answer. `rights` are those of the client agent that this server explains for.
+    /// Explains how a query would be answered now, showing only data that `viewer` may read.
+    ///
+    /// A client agent first fetches the parts of the catalog that the query needs. Returns `None`
+    /// if a server has to produce the answer, and an error message for the user if the query is
+    /// invalid.
+    ///
+    /// `permissions` is set when this server explains a query on behalf of a client agent.
     pub(in crate::server) async fn explain(
         &self,
         request: &ExplainRequest,
@@ -45,14 +50,15 @@ impl DnsResponder {
     }
 }
 
-/// Says in the log why a question found nothing. It is answered once more for that, station by station.
+/// Logs the reason for a negative answer. To find it, the query is answered again with each stage
+/// traced.
 pub(in crate::server::dns) fn log_empty_answer_reason(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) {
     let mut rng = fastrand::Rng::with_seed(0);
     let explain = || responder::explain::explain(context, incoming, &mut rng, context.acl);
-    // As for the answer itself: no bug may take the thread.
+    // As when answering, a panic must not kill the thread.
     let Ok(Some(explanation)) = catch_panic(explain) else { return };
     let QuestionReport { name, kind: qtype, transport, client, .. } = &explanation.question;
     let outcome = explanation.names.last().map(|name| name.outcome.as_str());

@@ -1,6 +1,8 @@
-//! Queries that wait for others: `dns` says what it lacks, recursors and servers are asked for it, and `dns` answers.
+//! Resolves queries that need upstream lookups.
 //!
-//! All of this happens beside the listeners: whoever asks for names of our own never waits behind it.
+//! The `dns` crate returns the lookups that it is missing. This module performs them against
+//! recursors and servers, then calls it again. This runs outside the listeners, so queries for
+//! local names never wait for it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -30,7 +32,7 @@ use crate::server::dns::query_metrics::QueryMetrics;
 use crate::server::dns::responder::DnsResponder;
 use crate::server::dns::servers::ServerResolver;
 
-/// A query that waits.
+/// A query that is waiting for upstream lookups.
 pub(in crate::server) struct PendingQuery {
     pub(in crate::server) lookups: Vec<PendingLookup>,
     pub(in crate::server) bytes: Vec<u8>,
@@ -39,21 +41,21 @@ pub(in crate::server) struct PendingQuery {
     pub(in crate::server) caller: DnsCaller,
 }
 
-/// What answers queries that wait.
+/// Performs the upstream lookups of pending queries and produces their answers.
 pub(in crate::server) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
-    /// Who asks servers, at an agent that is none.
+    /// Set on client agents only.
     servers: Option<ServerResolver>,
-    /// Who asks other datacenters, at a server.
+    /// Routes queries to other datacenters. Set on servers only.
     datacenters: Option<DatacenterRouter>,
-    /// Places for queries that wait.
+    /// Limits the number of pending queries.
     permits: Semaphore,
-    /// Makes and counts their answers, which nobody asks for twice: the forwarder remembers what they are
-    /// made of.
+    /// The worker and metrics for pending queries. The worker has no answer cache, because the
+    /// forwarder already caches the upstream answers.
     state: Mutex<(DnsWorker, QueryMetrics)>,
 }
 
-/// What came of what a query lacks.
+/// The results of the lookups performed for one query.
 #[derive(Default)]
 pub(in crate::server) struct FetchResults {
     from_recursors: Vec<(UpstreamQuery, UpstreamResult)>,
@@ -63,7 +65,7 @@ pub(in crate::server) struct FetchResults {
 
 enum FetchOutcome {
     FromRecursor(UpstreamQuery, UpstreamResult),
-    /// The View has it now.
+    /// The excerpt is now in the cached view.
     Cached,
     Missing(ExcerptKey, ExcerptMiss),
     FromServer(UpstreamQuery, UpstreamResult),
@@ -86,12 +88,13 @@ impl UpstreamFetcher {
         &self.forwarder
     }
 
-    /// Who asks servers, at an agent that is none.
+    /// Returns the resolver that queries the servers, or `None` if this agent is a server.
     pub(in crate::server) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
     }
 
-    /// Fetches what a query lacks, and what that leads to, and answers it. Nothing where nothing is due.
+    /// Performs a query's pending lookups, including follow-up lookups, and returns the reply.
+    /// Returns `None` if no reply is to be sent.
     pub(in crate::server) async fn resolve_pending(
         &self,
         responder: &DnsResponder,
@@ -110,8 +113,8 @@ impl UpstreamFetcher {
                 self.forwarder.observe_client_query(caller.client, upstream_query);
             }
         }
-        // Each round follows an alias further; chains are bounded, and so are rounds. A service that is too large to be
-        // held takes one more.
+        // Each round follows one more CNAME, so the chain limit bounds the rounds. A service that
+        // is too large to cache needs one extra round.
         for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
             let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
             let fetches =
@@ -128,7 +131,8 @@ impl UpstreamFetcher {
         None
     }
 
-    /// Fetches what servers have to say for a query to be answered, and what that leads to. Recursors are not asked.
+    /// Performs only the lookups that a query needs from the servers, including follow-up lookups.
+    /// Recursors are not queried.
     pub(in crate::server) async fn fetch_from_servers(
         &self,
         responder: &DnsResponder,
@@ -138,7 +142,7 @@ impl UpstreamFetcher {
         let mut results = FetchResults::default();
         let Some(servers) = &self.servers else { return results };
         responder.token.ensure_resolved().await;
-        // What is held may lag behind a change of this moment.
+        // Refresh the cached excerpts first, because they may lag behind a very recent change.
         join_all(
             self.required_excerpts(responder, incoming)
                 .iter()
@@ -164,7 +168,7 @@ impl UpstreamFetcher {
         results
     }
 
-    /// What an answer takes of the catalog, be it held or not.
+    /// Returns the catalog excerpts that a query needs, whether or not they are cached.
     fn required_excerpts(
         &self,
         responder: &DnsResponder,
@@ -188,7 +192,7 @@ impl UpstreamFetcher {
         needs.collect()
     }
 
-    /// What others said, for a caller; without one, for a client of this agent.
+    /// Wraps `results` as an `UpstreamSource` for `caller`. `None` means a client of this agent.
     pub(in crate::server) fn upstream_source<'a>(
         &'a self,
         results: &'a FetchResults,
@@ -197,10 +201,9 @@ impl UpstreamFetcher {
         FetchedUpstream { fetcher: self, results, caller }
     }
 
-    /// Answers a query of what is known and was found.
-    ///
+    /// Tries to answer a query from local data and the results fetched so far.
     /// # Errors
-    /// What is still missing.
+    /// Returns the lookups that are still needed.
     pub(in crate::server) fn try_answer(
         &self,
         responder: &DnsResponder,
@@ -245,7 +248,7 @@ impl UpstreamFetcher {
                 Some(reason) => FetchOutcome::Missing(key, reason),
             },
             (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
-            // A server knows the way to other datacenters.
+            // A client agent sends all of these to a server, which can route to other datacenters.
             (
                 PendingLookup::Server(upstream_query)
                 | PendingLookup::Datacenter(_, upstream_query)
@@ -293,7 +296,7 @@ impl FetchResults {
     pub(in crate::server) const NONE: &'static Self =
         &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
-    /// Whether a server made an answer.
+    /// Returns whether any question was sent to a server to resolve.
     pub(in crate::server) fn has_server_answer(&self) -> bool {
         !self.from_servers.is_empty()
     }
@@ -314,9 +317,10 @@ impl FetchResults {
     }
 }
 
-/// What others said: what was fetched for one query, and else what is remembered.
+/// An `UpstreamSource` that serves the results fetched for one query, and falls back to the
+/// forwarder's cache.
 pub(in crate::server) struct FetchedUpstream<'a> {
-    /// What remembers, and knows whom to ask.
+    /// Provides the forwarder's cache and the routes to servers and datacenters.
     fetcher: &'a UpstreamFetcher,
     results: &'a FetchResults,
     /// `None` for a client of this agent.
@@ -330,7 +334,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
         {
             return Some(result.clone());
         }
-        // A probe that comes back proves a loop, and would go round in it.
+        // Receiving our own loop probe proves a forwarding loop. Forwarding it again would keep it
+        // circulating.
         let forwarder = &self.fetcher.forwarder;
         if forwarder.intercept_loop_probe(&upstream_query.name) {
             return Some(UpstreamResult::Failed(UpstreamError::Loop));
@@ -348,7 +353,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
     }
 
     fn can_reach_datacenter(&self, folded_datacenter: &str) -> bool {
-        // Nobody asks on for somebody else: two datacenters may each take a name for the other's.
+        // Never forward a query that came from another datacenter: two datacenters could each
+        // consider the name to be the other's and loop.
         self.remote_caller().is_none()
             && match &self.fetcher.datacenters {
                 Some(context) => context.is_remote_datacenter(folded_datacenter),
@@ -357,7 +363,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
     }
 
     fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
-        // A query that another datacenter sent along is asked here only; its own servers go on.
+        // A prepared query sent by another datacenter runs only here. The originating server
+        // continues the failover.
         let is_lent = self.remote_caller().is_some_and(|remote| remote.query.is_some());
         let context = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
         context

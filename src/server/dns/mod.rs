@@ -1,4 +1,4 @@
-//! All of DNS that runs: listeners, what they answer from, and who is asked for the rest.
+//! Runs the DNS server: the listeners, the responder that they share, and the upstream lookups.
 
 pub(in crate::server) mod responder;
 
@@ -62,25 +62,25 @@ use crate::server::dns::zone_files::ZoneFiles;
 use crate::server::open_files::OpenFileBudget;
 use crate::server::sockets::SocketHandover;
 
-/// DNS, as it runs.
+/// A running DNS server.
 #[must_use = "listeners answer until `stop`"]
 pub(in crate::server) struct DnsServer {
-    /// What answers are made of.
     pub(in crate::server) responder: Arc<DnsResponder>,
     forwarder: Arc<Forwarder>,
-    /// Zones, and the files that they are from.
+    /// The zones loaded from files, along with the state of those files.
     pub(in crate::server) zone_files: ZoneFiles,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
     handover: Option<SocketHandover>,
 }
 
-/// The catalog that DNS answers from.
+/// The catalog that DNS queries are answered from.
 #[derive(Clone)]
 pub(in crate::server) enum DnsCatalog {
-    /// The whole one, at a server, which may know other datacenters, and may take updates.
+    /// A server's full catalog, with an optional router to other datacenters and an optional
+    /// proposer for dynamic updates.
     Local(ViewReader, Option<DatacenterRouter>, Option<Arc<dyn Proposer>>),
-    /// What an agent that is no server holds of it; servers are asked for the rest.
+    /// A client agent's partial cache of the catalog. Missing data is fetched from the servers.
     Cached(CatalogCache),
 }
 
@@ -96,7 +96,7 @@ impl From<&CatalogCache> for DnsCatalog {
     }
 }
 
-/// Sockets that are bound and do not answer yet.
+/// DNS sockets that are bound but not yet being served.
 #[derive(Default)]
 pub(in crate::server) struct DnsSockets {
     pub(in crate::server) udp: Vec<UdpSockets>,
@@ -105,10 +105,10 @@ pub(in crate::server) struct DnsSockets {
 }
 
 impl DnsServer {
-    /// Starts to answer.
-    ///
+    /// Starts serving DNS on `sockets`.
     /// # Errors
-    /// A recursor that is one of these sockets, and a system that gives no threads.
+    /// Returns an error if a recursor's address is one of these sockets, or if a thread cannot be
+    /// spawned.
     pub(in crate::server) async fn start(
         sockets: DnsSockets,
         config: &Config,
@@ -154,15 +154,14 @@ impl DnsServer {
         Ok(Self { responder, forwarder, zone_files, udp, stream, handover })
     }
 
-    /// What answers the queries that come to the HTTPS port.
+    /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
     pub(in crate::server) fn https_service(&self) -> Arc<DnsStreamService> {
         Arc::clone(&self.stream.service)
     }
 
-    /// Asks by a new configuration.
-    ///
+    /// Applies a new configuration to the forwarder.
     /// # Errors
-    /// A recursor that is this agent itself; nothing is changed then.
+    /// Returns an error, and changes nothing, if a recursor is this agent itself.
     pub(in crate::server) async fn reload_forwarder(
         &self,
         config: &Config,
@@ -170,14 +169,14 @@ impl DnsServer {
         self.forwarder.reconfigure(&config.forward).await
     }
 
-    /// Answers by a new configuration, and from zone files as they are now.
+    /// Applies a new DNS configuration and reloads the zone files.
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
         self.zone_files = zone_files.reload(config.settings.zones_dir.clone()).await;
         self.responder.configure(config.to_dns_config(node), self.zone_files.zones());
     }
 
-    /// Takes no more queries, and waits for answers that are under way.
+    /// Stops accepting queries and waits for in-flight answers.
     pub(in crate::server) async fn stop(self) {
         if let Some(handover) = self.handover {
             handover.store_in_systemd();

@@ -7,26 +7,27 @@ use lictor_base::model::dns_config::DnsConfig;
 
 #[derive(Default)]
 pub(super) struct NotifySchedule {
-    /// By zone.
+    /// The secondaries to notify, keyed by zone.
     targets: BTreeMap<String, Vec<NotifyTarget>>,
-    /// The catalog's domains. Nothing reports a change of their serial, so every round checks them.
+    /// The catalog's domains. Their serial changes without a notification, so every round checks
+    /// them.
     domains: Vec<String>,
-    /// Zones that changed, or that a secondary has not confirmed.
+    /// Zones that have changed, or whose serial a secondary has not confirmed yet.
     pub(super) pending: BTreeSet<String>,
-    /// The last serial that a secondary confirmed, by zone and secondary.
+    /// The last confirmed serial, keyed by zone and secondary.
     confirmed: BTreeMap<(String, SocketAddr), u32>,
 }
 
-/// A secondary of a zone.
+/// A secondary server to notify of changes to a zone.
 #[derive(Clone)]
 pub(super) struct NotifyTarget {
     pub(super) secondary: SocketAddr,
-    /// The name of the key that signs its NOTIFY.
+    /// The name of the TSIG key that signs the NOTIFY.
     pub(super) key: Option<String>,
 }
 
 impl NotifySchedule {
-    /// Reads the secondaries of a configuration, and marks all their zones as pending.
+    /// Loads the secondaries from the configuration and marks all their zones as pending.
     pub(super) fn configure(&mut self, config: &DnsConfig) {
         let signed = config.primary.keys.iter().flat_map(|(name, key)| {
             key.notify.iter().map(move |address| (address, &key.transfer, Some(name)))
@@ -47,7 +48,8 @@ impl NotifySchedule {
         self.pending = self.targets.keys().cloned().collect();
     }
 
-    /// Returns zone, serial and secondary for each NOTIFY that is due. `serial_of` is `None` for a zone that is not served.
+    /// Returns the zone, serial and secondary for each NOTIFY that is due. `serial_of` returns
+    /// `None` for a zone that is not served.
     pub(super) fn due_notifications(
         &mut self,
         mut serial_of: impl FnMut(&str) -> Option<u32>,
@@ -92,7 +94,7 @@ mod tests {
         config.primary.secondaries.insert(secondary, zones.collect());
         let mut schedule = NotifySchedule::default();
         schedule.configure(&config);
-        // Returns the number of zones that were visited, and of messages that were due.
+        // Runs one round and returns the number of zones visited and the number of messages due.
         let round = |schedule: &mut NotifySchedule, serial, is_confirmed| {
             let mut visited = 0;
             let due = schedule.due_notifications(|_| {

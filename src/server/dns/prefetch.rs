@@ -1,4 +1,5 @@
-//! Keeps the scope of a client agent's prefetching in line with its DNS token, its settings and the size of its pool.
+//! Updates the scope of a client agent's prefetching when its DNS token, its settings or the size
+//! of the gossip pool change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,13 @@ use crate::server::cluster::pool::PoolHandle;
 use crate::server::dns::responder::DnsResponder;
 
 impl DnsResponder {
-    /// Whether this agent has prefetched all services; `None` at a server.
+    /// Returns whether this agent has prefetched all services, or `None` on a server.
     pub(in crate::server) fn prefetch_state(&self) -> Option<PrefetchState> {
         self.fetcher.servers().map(|servers| servers.cache.prefetch_state())
     }
 
-    /// Runs until `stop`; returns at once at a server.
+    /// Keeps the prefetch scope up to date until `stop` is cancelled. Returns immediately on a
+    /// server.
     pub(in crate::server) async fn run_prefetch(
         self: Arc<Self>,
         members: PoolHandle,
@@ -30,7 +32,7 @@ impl DnsResponder {
     }
 
     async fn update_prefetch_scope(&self, cache: &CatalogCache, members: &PoolHandle) {
-        // The first answer of a server brings this agent's own node.
+        // Watch this agent's own node, because it arrives with the first response from a server.
         let local_node = Topic::Node(self.config.load().node.clone());
         let mut changed = self.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
@@ -39,7 +41,8 @@ impl DnsResponder {
                 Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
                 Ok(_) | Err(TokenError::Denied) => POLL_INTERVAL,
             };
-            // While no server can confirm the token, the copy stays. DNS applies the token to each answer anyway.
+            // Keep the prefetched data while no server can confirm the token. This is safe because
+            // every answer is filtered by the token.
             if !matches!(authorizer, Err(TokenError::Denied)) {
                 cache.set_prefetch_scope(PrefetchScope {
                     rules: authorizer
@@ -54,8 +57,11 @@ impl DnsResponder {
     }
 }
 
-/// The rights that servers have confirmed, and not those that `down_policy` lends. Reading them also keeps the token
-/// followed while no query arrives, so that it is known in an outage.
+/// Returns the DNS token's permissions as confirmed by a server, never those granted by
+/// `down_policy`.
+///
+/// Calling this also keeps the token subscribed while there are no queries, so that it is cached
+/// during an outage.
 async fn dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenError> {
     if let Some(lookup) = tokens.fetch_token(&Principal::Dns) {
         lookup.await?;
@@ -66,8 +72,9 @@ async fn dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenE
     tokens.authorizer(&Principal::Dns)
 }
 
-/// Nothing announces a reload or a replaced token, so both are polled.
+/// Reloads and token replacements send no notification, so they are detected by polling.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longer, because each check of a token that does not exist is a call to a server.
+/// Poll interval for a token that does not exist. It is longer because every check is an RPC to a
+/// server.
 const UNKNOWN_TOKEN_INTERVAL: Duration = Duration::from_secs(5);

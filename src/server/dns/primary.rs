@@ -1,4 +1,7 @@
-//! Signed queries, updates and requests for transfers → replies. `dns::primary` decides; this waits, bounds and logs.
+//! Handles signed queries, dynamic updates and zone transfer requests.
+//!
+//! The protocol logic is in the `dns` crate's `primary` module. This module adds the async work,
+//! the limits and the logging.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,30 +29,31 @@ use crate::server::dns::responder::{DnsResponder, write_servfail};
 use crate::server::dns::transfer_limiter::{TransferLimiter, TransferPermit};
 
 pub(super) struct PrimaryState {
-    /// Nothing at an agent that is no server.
+    /// `None` on a client agent.
     pub(super) proposer: Option<Arc<dyn Proposer>>,
-    /// Wakes the task for secondaries, which sleeps while there are none.
+    /// Wakes the NOTIFY task, which sleeps while no secondaries are configured.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
     transfers: TransferLimiter,
-    /// The present second, and the updates of each key in it.
+    /// The current second, and the number of updates per key during that second.
     rates: Mutex<(u64, HashMap<String, u32>)>,
-    /// Anybody can send what is refused, so the log says it only a few times.
+    /// Rate-limits warnings, because any client can trigger a refusal.
     logged: Mutex<RepeatSuppressor<(IpAddr, String)>>,
-    /// See [`primary::needs_nonce`]. It starts at a random value, so that agents and their restarts use different ones.
+    /// The next nonce; see [`primary::needs_nonce`]. Starts at a random value, so that nonces
+    /// differ between agents and across restarts.
     next_nonce: AtomicU64,
 }
 
-/// The messages that one request gets: none, one, or those of a transfer.
+/// The replies to one request: none, a single message, or the messages of a zone transfer.
 #[derive(Default)]
 pub(in crate::server) struct DnsReplies {
     first: Option<Vec<u8>>,
-    /// With their place among the transfers that are held.
+    /// The messages of a zone transfer, and the permit that is held while they are buffered.
     rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPermit)>,
 }
 
 impl DnsReplies {
-    /// SERVFAIL, without a signature.
+    /// Returns an unsigned SERVFAIL reply.
     pub(super) fn servfail(request: &[u8]) -> Self {
         let mut reply = Vec::new();
         write_servfail(request, &mut reply);
@@ -84,7 +88,7 @@ impl PrimaryState {
         }
     }
 
-    /// Logs what is wrong with a client or secondary, unless that was said often enough.
+    /// Logs a warning about a client or secondary, suppressing frequent repeats.
     pub(super) fn warn_rate_limited(&self, client: IpAddr, message: &str, cause: &str) {
         let (mut logged, now) = (lock(&self.logged), clock::now());
         if logged.next_deadline().is_some_and(|due| due <= now) {
@@ -127,7 +131,8 @@ impl PrimaryState {
         let try_propose =
             || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
         let reply = match try_propose().await {
-            // The next leader has the receipt, if the lost one made the update.
+            // The leader was lost, so retry. If it did commit the update, the new leader has its
+            // receipt and does not apply it twice.
             Err(ProposeError::Unknown) => try_propose().await,
             reply => reply,
         };
@@ -145,8 +150,9 @@ impl PrimaryState {
 }
 
 impl DnsResponder {
-    /// Begins to answer a message of [`QueryDisposition::ForPrimary`](lictor_dns::responder::QueryDisposition::ForPrimary); nothing where too
-    /// many are under way.
+    /// Starts answering a message that the responder classified as
+    /// [`QueryDisposition::ForPrimary`](lictor_dns::responder::QueryDisposition::ForPrimary).
+    /// Returns `None` if too many are in progress.
     pub(in crate::server) fn start_primary_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
@@ -155,7 +161,8 @@ impl DnsResponder {
         self.start_with_nonce(incoming, primary::needs_nonce(incoming).then(next_nonce))
     }
 
-    /// The same with the nonce of the agent that received the message.
+    /// Like `start_primary_request`, but with the nonce chosen by the agent that first received the
+    /// message.
     pub(super) fn start_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
@@ -209,7 +216,8 @@ impl DnsResponder {
                 )),
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
-                // A receipt without a nonce belongs to a message that arrived in clear text, and may have been captured.
+                // A receipt without a nonce is from a plaintext message, which may have been
+                // captured and replayed. Apply the nonce only if there is no such receipt.
                 if self.reader.load().update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
@@ -250,13 +258,15 @@ impl DnsResponder {
         update: &ZoneUpdate,
         client: IpAddr,
     ) -> Result<ResponseCode, PrimaryError> {
-        // Whoever repeats a message that they overheard must not use up the key's rate.
+        // Check the receipt first, so that an attacker who replays a captured message cannot
+        // exhaust the key's rate limit.
         let recorded = self.reader.load().update_outcome(update.receipt);
         let outcome = match recorded {
             Some(outcome) => outcome,
             None => {
                 self.primary.check_update_rate(key)?;
-                // Otherwise the update would create the zone without the records of its file.
+                // Import the zone file first, or the update would create the zone without the
+                // file's records.
                 self.import_zone_file(&update.zone).await?;
                 let outcome = self.primary.commit_update(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
@@ -266,7 +276,7 @@ impl DnsResponder {
                 outcome
             }
         };
-        // The client's next question finds what it wrote.
+        // Refresh before replying, so that the client's next query sees its update.
         self.refresh_zones().await;
         primary::outcome_to_rcode(update, outcome)
     }
@@ -286,7 +296,7 @@ impl DnsResponder {
     }
 }
 
-/// An [`IncomingQuery`] that owns its bytes.
+/// An owned version of [`IncomingQuery`].
 struct OwnedQuery {
     bytes: Vec<u8>,
     transport: DnsTransport,

@@ -1,6 +1,7 @@
-//! Answers → numbers: what DNS listeners count, under Consul's names and our own.
+//! Records metrics for DNS answers, under Consul's metric names and lictor's own.
 //!
-//! Handles are looked up once: the facade's macros would hash names and labels for every query.
+//! Metric handles are looked up once, because the `metrics` macros would hash the name and labels
+//! for every query.
 
 use std::time::Instant;
 
@@ -14,37 +15,37 @@ use crate::server::clock;
 
 pub(in crate::server) struct QueryMetrics {
     queries: Counter,
-    /// Queries that nothing was sent back for.
+    /// Queries that were dropped without a reply.
     ignored: Counter,
-    /// Answers that were kept from before.
+    /// Answers served from the answer cache.
     hits: Counter,
-    /// Answers that were made anew.
+    /// Answers that were not in the answer cache.
     misses: Counter,
-    /// Answers that lack records, and say so.
+    /// Answers with the TC bit set.
     truncated: Counter,
-    /// Answers from a catalog that may not be current.
+    /// Answers from a catalog that may be out of date.
     stale: Counter,
-    /// Answers by type and code, as far as there were any.
+    /// Answer counters by qtype and rcode, each created on first use.
     answers: [[Option<Counter>; RCODE_COUNT]; QTYPE_COUNT],
-    /// The time that answers took, in milliseconds.
+    /// Answer latency in milliseconds, excluding PTR queries.
     latency: Histogram,
-    /// The same of reverse names.
+    /// Answer latency of PTR queries, in milliseconds.
     latency_ptr: Histogram,
-    /// How many were answered since the last `begin`.
+    /// Number of answers since the last `start_batch`.
     answered: usize,
-    /// How many of them were about reverse names.
+    /// Number of PTR answers since the last `start_batch`.
     answered_ptr: usize,
-    /// The word of the transport.
+    /// The value of the `transport` label.
     transport: &'static str,
 }
 
 impl QueryMetrics {
-    /// Counts what is answered at once.
+    /// Creates the metrics for queries that a listener answers immediately.
     pub(in crate::server) fn new(transport: DnsTransport, node: &NodeName) -> Self {
         Self::with_label(transport.as_str(), node)
     }
 
-    /// Counts what is answered once others were asked.
+    /// Creates the metrics for queries that are answered after upstream lookups.
     pub(in crate::server) fn for_forwarded(node: &NodeName) -> Self {
         Self::with_label("forwarded", node)
     }
@@ -67,13 +68,13 @@ impl QueryMetrics {
         }
     }
 
-    /// Begins to measure a batch.
+    /// Starts timing a batch of queries.
     pub(in crate::server) fn start_batch(&mut self) -> Instant {
         (self.answered, self.answered_ptr) = (0, 0);
         clock::monotonic()
     }
 
-    /// Ends it: each of its answers took an equal part of the time.
+    /// Records the latency of a batch, dividing the elapsed time equally among its answers.
     pub(in crate::server) fn finish_batch(&mut self, started: Instant) {
         let Ok(count) = u32::try_from(self.answered) else { return };
         if count == 0 {
@@ -113,14 +114,15 @@ impl QueryMetrics {
         }
     }
 
-    /// Counts a query that nothing is sent back for.
+    /// Counts a query that was dropped without a reply.
     pub(in crate::server) fn record_ignored(&mut self) {
         self.queries.increment(1);
         self.ignored.increment(1);
     }
 }
 
-/// A type's row and word. Types that nobody asks for share one, so that nobody can make up new numbers.
+/// Returns a qtype's row in `answers` and its label. Uncommon types share one label, so that
+/// clients cannot create new time series.
 fn qtype_label(qtype: Option<RecordType>) -> (usize, &'static str) {
     match qtype {
         Some(RecordType::A) => (0, "A"),
@@ -137,7 +139,7 @@ fn qtype_label(qtype: Option<RecordType>) -> (usize, &'static str) {
     }
 }
 
-/// A code's column and word.
+/// Returns an rcode's column in `answers` and its label.
 fn rcode_label(rcode: ResponseCode) -> (usize, &'static str) {
     match rcode {
         ResponseCode::NoError => (0, "NOERROR"),

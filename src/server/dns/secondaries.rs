@@ -1,5 +1,8 @@
-//! Keeps secondaries current: the leader sends NOTIFY for each new serial (RFC 1996), and each server asks for a new serial
-//! when it answers by other settings or rights. The same task imports the zone files of dynamic zones.
+//! Keeps secondary DNS servers up to date.
+//!
+//! The leader sends a NOTIFY for each new serial (RFC 1996). Each server proposes a new serial when
+//! its DNS settings or permissions change. The same task also imports the zone files of dynamic
+//! zones.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +31,7 @@ use crate::server::clock;
 use crate::server::dns::notify_schedule::{NotifySchedule, NotifyTarget};
 use crate::server::dns::responder::DnsResponder;
 
-/// A NOTIFY that is due.
+/// A NOTIFY message that is ready to be sent.
 struct PendingNotify {
     zone: String,
     secondary: SocketAddr,
@@ -37,7 +40,8 @@ struct PendingNotify {
 }
 
 impl DnsResponder {
-    /// Works until `stop`. A NOTIFY leaves from one of the `sources`, since secondaries listen only to their primaries.
+    /// Sends NOTIFY messages until `stop` is cancelled. They are sent from an address in `sources`,
+    /// because secondaries only accept them from their primaries.
     pub(in crate::server) async fn run_notify_loop(
         self: Arc<Self>,
         sources: Vec<IpAddr>,
@@ -46,14 +50,14 @@ impl DnsResponder {
         let Some(proposer) = &self.primary.proposer else { return };
         let (mut schedule, mut settings) = (NotifySchedule::default(), None);
         let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
-        // The task may be restarting after a panic.
+        // Start with a full rebuild, because the task may be restarting after a panic.
         lock(&self.zones.changes).is_rebuilt = true;
         let work = async {
             loop {
                 while self.config.load().primary.is_empty() {
                     self.primary.reconfigured.notified().await;
                 }
-                // Only a rebuild visits all zones.
+                // Only a rebuild visits all zones; other rounds visit the changed ones.
                 let changes = std::mem::take(&mut *lock(&self.zones.changes));
                 if changes.is_rebuilt {
                     schedule.configure(&self.config.load());
@@ -71,7 +75,8 @@ impl DnsResponder {
                 } else {
                     Vec::new()
                 };
-                // The other servers have the change by then, and a secondary may ask any of them.
+                // Wait for the change to reach the other servers, because a secondary may query any
+                // of them.
                 sleep(POLL_INTERVAL).await;
                 if !due.is_empty() {
                     let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
@@ -83,11 +88,12 @@ impl DnsResponder {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Digests of the settings that affect the live domain: for a restricted DNS token, and for one that allows all.
+    /// Returns two digests of the settings that affect the catalog's domain: one for a restricted
+    /// DNS token, and one for a token that allows everything.
     fn settings_digests(&self) -> [u64; 2] {
         let config = self.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
-        // A zone below the domain takes names from it.
+        // Zone apexes are included, because a zone below the domain shadows names in it.
         let zones: BTreeSet<_> =
             self.zones.published.load().iter().map(|it| it.apex().clone()).collect();
         [false, true].map(|allows_all| {
@@ -96,7 +102,10 @@ impl DnsResponder {
         })
     }
 
-    /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
+    /// Proposes a new serial if the DNS settings or permissions have changed.
+    ///
+    /// `previous` holds the digest and permissions of the last serial increase that this process
+    /// knows of.
     async fn commit_settings_digest(
         &self,
         proposer: &dyn Proposer,
@@ -107,7 +116,8 @@ impl DnsResponder {
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_same(&acl),
-            // Rights come from files and tokens, and have no digest.
+            // Permissions come from files and tokens and have no digest, so assume that they
+            // changed unless they allow everything.
             None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
         };
         let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });
@@ -131,7 +141,8 @@ impl DnsResponder {
             .collect()
     }
 
-    /// A secondary that does not take it gets it again in each round, so that it is current soon after it works again.
+    /// Sends the due NOTIFY messages. An unconfirmed one is sent again in every round, so that a
+    /// secondary catches up soon after it recovers.
     async fn send_notifications(
         &self,
         due: Vec<PendingNotify>,
@@ -174,7 +185,7 @@ async fn send_notify(
         .map_err(|_| io::Error::other("no answer"))??;
     let [id @ .., _, flags] = header;
     match ResponseCode::from_low(flags) {
-        // §3.12: one that does not know NOTIFY need not hear it again.
+        // RFC 1996 §3.12: do not retry for a secondary that does not implement NOTIFY.
         ResponseCode::NoError | ResponseCode::NotImp if message.starts_with(&id) => Ok(()),
         rcode => {
             Err(io::Error::other(format!("it answers {rcode:?} to {}", socket.local_addr()?.ip())))

@@ -1,4 +1,4 @@
-//! The token that DNS clients are served by → what they may see.
+//! Resolves the ACL token that determines which data DNS clients may see.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,10 +10,10 @@ use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
 use crate::server::clock;
 
-/// What DNS may show. An agent that is no server has to ask one about its token first.
+/// The ACL token used for DNS queries. A client agent must first have a server resolve it.
 pub(in crate::server) struct DnsToken {
     tokens: Arc<dyn TokenResolver>,
-    /// When servers were last asked, in milliseconds since 1970.
+    /// Time of the last token lookup, in milliseconds since the Unix epoch.
     last_lookup_ms: AtomicU64,
 }
 
@@ -26,11 +26,12 @@ impl DnsToken {
         &*self.tokens
     }
 
-    /// What the token may see, and whether a server has to be asked before that counts.
+    /// Returns the token's authorizer, and whether a server must resolve the token before the
+    /// authorizer can be used.
     pub(in crate::server) fn current_authorizer(&self, now: Now) -> (Authorizer, bool) {
         match self.tokens.authorizer(&Principal::Dns) {
             Ok(acl) => (acl, false),
-            // A token that opens nothing shows nothing.
+            // An unknown token may not see anything.
             Err(TokenError::Unknown) => (Authorizer::deny_all(), false),
             Err(TokenError::Denied) => {
                 let last_lookup = Now(self.last_lookup_ms.load(Ordering::Relaxed));
@@ -39,15 +40,16 @@ impl DnsToken {
         }
     }
 
-    /// Has a server say what the token may see, unless that is known.
+    /// Has a server resolve the token, unless it is already cached.
     pub(in crate::server) async fn ensure_resolved(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
-            // Where nobody has the token, DNS shows nothing.
+            // Ignore the result: if the token cannot be resolved, `current_authorizer` denies
+            // everything.
             let _ = lookup.await;
             self.last_lookup_ms.store(clock::now().0, Ordering::Relaxed);
         }
     }
 }
 
-/// How long queries go without another question about a token that no server knew.
+/// Minimum interval between lookups of a token that no server could resolve.
 const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! Bounds the transfers whose messages a server holds, in all and for each secondary: a slow one must not keep the others
-//! from their zones.
+//! Limits the number of zone transfers that a server buffers, in total and per secondary, so that
+//! one slow secondary cannot block the others.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 pub(super) struct TransferLimiter {
     total: Arc<Semaphore>,
-    /// Of the addresses that have a transfer, or wait for one.
+    /// One semaphore for each address that has a transfer in progress or waiting.
     by_client: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
 }
 
-/// The place of one transfer, until it is dropped.
+/// The permit for one zone transfer, released on drop.
 pub(super) struct TransferPermit {
     _permits: [OwnedSemaphorePermit; 2],
 }
@@ -26,7 +26,8 @@ impl TransferLimiter {
         Self { total: Arc::new(Semaphore::new(TRANSFERS_MAX)), by_client: Mutex::default() }
     }
 
-    /// Waits for a place, as long as a reader that has stalled can keep one.
+    /// Waits for a permit. Gives up after the write timeout, which is as long as a stalled reader
+    /// can hold one.
     pub(super) async fn acquire(&self, client: IpAddr) -> Option<TransferPermit> {
         let both = async {
             let per_client = self.client_semaphore(client).acquire_owned().await.ok()?;

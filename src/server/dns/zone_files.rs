@@ -1,4 +1,4 @@
-//! A folder of zone files → the zones that DNS answers from, through mistakes and mends.
+//! Loads a directory of zone files, keeping the last good version of any zone whose file is broken.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,19 +6,19 @@ use std::sync::Arc;
 use lictor_config::LoadedZones;
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
-/// The zones in use, each with its file.
+/// The zones in use, each with the path of its file.
 #[derive(Clone, Default)]
 pub(in crate::server) struct ZoneFiles {
-    /// In the order of the files' names.
+    /// Sorted by file name.
     zones: Vec<(PathBuf, Arc<StaticZone>)>,
 }
 
 impl ZoneFiles {
-    /// Reads the folder again. A file that is broken keeps its last good zone, and the log says what is wrong;
-    /// at the start it has none, and costs the others nothing.
+    /// Reloads the directory. A broken file is logged and keeps its last good zone, if any, without
+    /// affecting the other files.
     pub(in crate::server) async fn reload(self, dir: Option<PathBuf>) -> Self {
         let Some(dir) = dir else { return Self::default() };
-        // Large zones take seconds, which no task here may stand still for.
+        // Loading large zones takes seconds, so it must not block the async runtime.
         let loaded = tokio::task::spawn_blocking(move || {
             log_load_results(&dir, lictor_config::load_zones(&dir))
         });
@@ -31,7 +31,7 @@ impl ZoneFiles {
         }
     }
 
-    /// The zones, to be looked into.
+    /// Returns the zones as a `ZoneSet` for lookups.
     pub(in crate::server) fn zones(&self) -> ZoneSet {
         ZoneSet::new(self.zones.iter().map(|(_, zone)| Arc::clone(zone)))
     }

@@ -12,13 +12,14 @@ use crate::server::clock;
 use crate::server::dns::responder::DnsResponder;
 
 impl DnsResponder {
-    /// Whether a dynamic zone has a file, and was emptied by a snapshot restore.
+    /// Returns whether a dynamic zone has a seed file and was emptied by a snapshot restore.
     pub(super) fn needs_reimport(&self, zone: &str) -> bool {
         self.zones.seed_files.load().contains_key(zone)
             && self.reader.load().dynamic_zone(zone).is_some_and(|stored| stored.is_reset)
     }
 
-    /// Imports the files of the `pending` zones. After a temporary error, the remaining zones stay in the set.
+    /// Imports the files of the `pending` zones. After a temporary error, the remaining zones stay
+    /// in the set.
     pub(super) async fn import_zone_files(&self, pending: &mut BTreeSet<String>) {
         while let Some(zone) = pending.last().filter(|_| self.reader.load().is_ready()) {
             match self.import_zone_file(zone).await {
@@ -45,11 +46,11 @@ impl DnsResponder {
         }
     }
 
-    /// Imports the file of a dynamic zone, if there is one and the zone is missing or reset. Returns whether this call
-    /// imported it.
-    ///
+    /// Imports a dynamic zone's file, if there is one and the zone is missing or was reset. Returns
+    /// whether this call imported it.
     /// # Errors
-    /// REFUSED if the file cannot be imported, and SERVFAIL if the command was not committed.
+    /// Returns REFUSED if the file cannot be imported, and SERVFAIL if the command was not
+    /// committed.
     pub(super) async fn import_zone_file(&self, zone: &str) -> Result<bool, PrimaryError> {
         let file = self.zones.seed_files.load().get(zone).cloned();
         let stored = self.reader.load().dynamic_zone(zone).cloned();

@@ -1,4 +1,5 @@
-//! Zones of files and dynamic zones of the catalog → the one set of zones that DNS answers from.
+//! Merges the zones from files and the catalog's dynamic zones into the one zone set that DNS
+//! answers from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,13 +18,13 @@ use crate::server::dns::responder::DnsResponder;
 pub(super) struct ZoneState {
     pub(super) published: ArcSwap<ZoneSet>,
     served: Mutex<ServedZones>,
-    /// The zone files that `dns_zones` also names, by lower-case apex.
+    /// The zone files whose zones are also listed in `dns_zones`, keyed by lowercase apex.
     pub(super) seed_files: ArcSwap<BTreeMap<String, Arc<StaticZone>>>,
     /// Has its own lock, because `served` stays locked while a large zone is built.
     pub(super) changes: Mutex<ZoneChanges>,
 }
 
-/// Changes of the served zones that the task for secondaries has not taken yet.
+/// Changes to the served zones that the NOTIFY task has not processed yet.
 #[derive(Default)]
 pub(super) struct ZoneChanges {
     /// Whether the configuration or the set of zones may have changed.
@@ -33,7 +34,8 @@ pub(super) struct ZoneChanges {
 }
 
 impl DnsResponder {
-    /// Shows the dynamic zones as the catalog has them now, and other `files` if they are given.
+    /// Publishes a zone set with the catalog's current dynamic zones. If `files` is given, it
+    /// replaces the file-based zones.
     pub(super) fn publish_zones(&self, files: Option<ZoneSet>) {
         let mut served = lock(&self.zones.served);
         let config = self.config.load_full();
@@ -49,7 +51,7 @@ impl DnsResponder {
             self.zones.seed_files.store(Arc::new(seed_files));
         }
         let change = served.sync_with(&self.reader.load(), &config);
-        // A new pointer would clear the answer caches.
+        // Do not publish an unchanged set, because a new pointer would clear the answer caches.
         if change == ServedZonesChange::Updated(Vec::new()) {
             return;
         }
@@ -61,16 +63,18 @@ impl DnsResponder {
         }
     }
 
-    /// The same on another thread, since a restore changes all names at once.
+    /// Runs `publish_zones` on a blocking thread, because a snapshot restore changes all names at
+    /// once.
     pub(super) async fn refresh_zones(self: &Arc<Self>) {
         if !self.config.load().primary.zones.is_empty() {
             let responder = Arc::clone(self);
-            // The log has a panic.
+            // The only possible error is a panic, which has already been logged.
             let _ = spawn_blocking(move || responder.publish_zones(None)).await;
         }
     }
 
-    /// Shows what other servers have taken, until `stop`.
+    /// Republishes the zones on every catalog change, such as an update accepted by another server,
+    /// until `stop` is cancelled.
     pub(in crate::server) async fn watch_zones(self: Arc<Self>, stop: CancellationToken) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
         self.refresh_zones().await;

@@ -1,7 +1,8 @@
 //! Serves the HTTP/1 requests of one connection with hyper.
 //!
-//! A request that arrived completely is processed even if its client closes the connection, because scripts hang up
-//! right after they send a write. Blocking queries and endless responses end with their client instead.
+//! A fully received request is processed even if the client closes the connection, because scripts
+//! disconnect right after sending a write. Blocking queries and endless responses are cancelled
+//! instead.
 
 use std::convert::Infallible;
 use std::future::{Ready, poll_fn, ready};
@@ -30,7 +31,7 @@ use crate::server::http::blocking::may_block;
 use crate::server::http::timeouts::{IdleTimer, RequestPhase, StreamingGuard, TimeoutStream};
 use crate::server::http::{HttpServerContext, HttpStream, IncomingConnection};
 
-/// Serves one connection until it closes, and then releases its admission.
+/// Serves one connection until it closes, then releases its permit.
 pub(super) async fn serve_connection(
     incoming: impl IncomingConnection,
     peer_address: PeerAddress,
@@ -50,12 +51,14 @@ pub(super) async fn serve_connection(
     let phase = Arc::clone(&service.phase);
     let mut connection = http1::Builder::new()
         .title_case_headers(true)
-        // `IdleTimer` limits the wait for a request, and `TimeoutStream` the wait for the rest of its head.
+        // `IdleTimer` limits the wait for a request, and `TimeoutStream` the wait for the rest of
+        // its head.
         .header_read_timeout(None)
         .max_buf_size(server.head_bytes_max)
         .serve_connection(TokioIo::new(TimeoutStream::new(stream, Arc::clone(&phase))), service);
     let result = tokio::select! {
-        // The connection is polled first, so that a response does not wait for the token's lock.
+        // Poll the connection first, so that a response does not wait for the cancellation token's
+        // lock.
         biased;
         result = drive(&mut connection, &phase) => result,
         () = server.stop.cancelled() => {
@@ -71,7 +74,8 @@ pub(super) async fn serve_connection(
     }
 }
 
-/// Polls a connection until hyper is done with it, its client abandons it, or it is idle for too long.
+/// Polls a connection until hyper is done with it, its client abandons it, or it is idle for too
+/// long.
 async fn drive<S: HttpStream>(
     connection: &mut Connection<TokioIo<TimeoutStream<S>>, ApiService>,
     phase: &RequestPhase,
@@ -132,12 +136,12 @@ impl Service<Request<Incoming>> for ApiService {
     }
 }
 
-/// A response that is being made.
+/// A future for the API's response to one request.
 struct PendingResponse {
     responding: ResponseFuture,
-    /// Where its connection is.
     phase: Arc<RequestPhase>,
-    /// Set for a blocking query, which a shutdown completes before hyper has disabled keep-alive.
+    /// Set for blocking queries. On shutdown they can complete before hyper disables keep-alive, so
+    /// `poll` adds `Connection: close` itself.
     stop: Option<CancellationToken>,
 }
 
@@ -153,10 +157,9 @@ impl Future for PendingResponse {
     }
 }
 
-/// The body of a request, which fails where the client sends nothing more before its end.
+/// A request body that fails if the client closes its side before the body is complete.
 struct IncomingBody {
     body: Incoming,
-    /// Where its connection is.
     phase: Arc<RequestPhase>,
 }
 
@@ -186,7 +189,7 @@ impl HttpBody for IncomingBody {
     }
 }
 
-/// Notes that an answer begins: what arrives now is another request.
+/// Records that a response has started, so that any further bytes count as the next request.
 fn start_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
     phase.finish_request();
     if response.body().size_hint().exact().is_some() {
@@ -201,7 +204,7 @@ fn start_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Respon
     response.map(|body| attach_guard(body, StreamingGuard::new(phase)))
 }
 
-/// RFC 9112 §3.2: a request of HTTP/1.1 names its host, and once.
+/// Rejects a request with several `Host` headers, or an HTTP/1.1 request without one (RFC 9112 §3.2).
 fn check_host<B>(request: &Request<B>) -> Option<Response<Body>> {
     let hosts = request.headers().get_all(header::HOST).iter().count();
     let error = match (request.version(), hosts) {

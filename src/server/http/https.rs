@@ -1,7 +1,7 @@
-//! Connections of HTTPS → the API, and DNS at `/dns-query` where that is switched on.
+//! Serves the API over HTTPS, and DNS at `/dns-query` if that is enabled.
 //!
-//! HTTP/2 carries DNS alone. Only clients that offer nothing else get it, so the limits on connections go on bounding the
-//! requests of the API.
+//! HTTP/2 is used only for DNS, and is negotiated only with clients that offer nothing else. The
+//! connection limits therefore still bound the number of concurrent API requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ pub(super) async fn serve(
     .await;
 }
 
-/// What the connections of one listener are opened with and answered by.
+/// The TLS configuration and request handlers of one HTTPS listener.
 struct HttpsService {
     tls: AgentTls,
     api: Arc<dyn HttpService>,

@@ -1,9 +1,11 @@
-//! HTTP connections: accepted, bounded per client and in all, given to the API, and ended in order.
+//! Accepts HTTP connections, limits them per client and in total, passes them to the API, and
+//! drains them on shutdown.
 //!
-//! Every wait of a connection is bounded: for a request, for the rest of its head and for the client to take its answer
-//! ([`mod@timeouts`]), for its body (the API), for a blocking query (the API).
+//! Every wait has a timeout. [`mod@timeouts`] covers waiting for a request, for the rest of its
+//! head, and for the client to read the response. The API covers request bodies and blocking
+//! queries.
 //!
-//! Suggested reading: [`mod@connection`] (requests and answers), then [`mod@timeouts`].
+//! Start reading at [`mod@connection`] (requests and responses), then [`mod@timeouts`].
 
 mod timeouts;
 
@@ -38,18 +40,18 @@ pub(in crate::server) use crate::server::http::blocking::strip_blocking_params;
 use crate::server::http::connection::serve_connection;
 use crate::server::sockets::UnixSocketListener;
 
-/// What all listeners serve.
+/// The state shared by all HTTP listeners.
 #[derive(Clone)]
 pub(in crate::server) struct HttpServerContext {
     api: Arc<dyn HttpService>,
     limiter: Arc<ConnectionLimiter>,
-    /// Largest head of a request, in bytes.
+    /// Maximum size of a request head.
     head_bytes_max: usize,
     stop: CancellationToken,
 }
 
 impl HttpServerContext {
-    /// A hall in which the API answers, with heads of up to so many bytes, until the stop.
+    /// Creates a context that serves `api` until `stop` is cancelled.
     pub(in crate::server) fn new(
         api: Arc<dyn HttpService>,
         limiter: &Arc<ConnectionLimiter>,
@@ -60,7 +62,7 @@ impl HttpServerContext {
         Self { api, limiter, head_bytes_max, stop }
     }
 
-    /// Serves HTTP in clear text.
+    /// Serves plaintext HTTP.
     pub(in crate::server) async fn serve_tcp(self, listener: TcpListener) {
         serve(listener, self).await;
     }
@@ -68,14 +70,12 @@ impl HttpServerContext {
 
 pub(in crate::server) enum HttpListener {
     Tcp(TcpListener),
-    /// At an address, for HTTPS.
     Https(TcpListener, AgentTls),
-    /// In the file system.
     Unix(UnixSocketListener),
 }
 
 impl HttpListener {
-    /// Where it is: `127.0.0.1:8500` or `unix:///path`.
+    /// Returns the address for display, such as `127.0.0.1:8500` or `unix:///path`.
     pub(in crate::server) fn display_address(&self) -> String {
         let address = |listener: &TcpListener| {
             listener.local_addr().map(|address| address.to_string()).unwrap_or_default()
@@ -87,7 +87,7 @@ impl HttpListener {
         }
     }
 
-    /// Serves until the stop, then waits for the open requests.
+    /// Serves until shutdown, then waits for in-flight requests.
     pub(in crate::server) async fn serve(
         self,
         server: HttpServerContext,
@@ -101,20 +101,21 @@ impl HttpListener {
     }
 }
 
-/// A connection of HTTP.
+/// A byte stream that HTTP can be served on.
 trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> HttpStream for S {}
 
-/// A connection that came in, and of which nothing was read.
+/// An accepted connection from which nothing has been read yet.
 trait IncomingConnection: Sized + Send + 'static {
-    /// What requests travel on.
+    /// The stream that carries requests after the handshake.
     type Stream: HttpStream;
 
-    /// Prepares it, and decrypts it where it has to be.
+    /// Sets socket options and performs the TLS handshake, if there is one.
     fn handshake(self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// The same for a connection that is admitted; nothing where it is none for the API, and was served to its end.
+    /// Performs the handshake for an admitted connection. Returns `None` if the connection was not
+    /// for the API and has already been served to completion.
     fn handshake_for_api(self) -> impl Future<Output = io::Result<Option<Self::Stream>>> + Send {
         async { self.handshake().await.map(Some) }
     }
@@ -124,7 +125,7 @@ impl IncomingConnection for TcpStream {
     type Stream = Self;
 
     async fn handshake(self) -> io::Result<Self> {
-        // Has what is written leave at once.
+        // Disable Nagle's algorithm, so that responses are sent immediately.
         self.set_nodelay(true)?;
         Ok(self)
     }
@@ -147,9 +148,9 @@ impl IncomingConnection for UnixStream {
     }
 }
 
-/// Who is at the other end.
+/// The remote end of an HTTP connection.
 trait HttpPeer {
-    /// Whose connection it is.
+    /// Returns the address that the per-client connection limit applies to.
     fn peer_address(&self) -> PeerAddress;
 }
 
@@ -169,7 +170,7 @@ async fn serve<L>(listener: L, server: HttpServerContext)
 where
     L: Accept<Stream: IncomingConnection, Peer: HttpPeer>,
 {
-    // Dropped at the end, and with it whatever outlasts the drain.
+    // Dropping this set on return aborts any connections that outlast the drain.
     let mut connections = JoinSet::new();
     accept_until_stopped(
         &listener,
@@ -198,7 +199,7 @@ where
     }
 }
 
-/// Tells a client that has too many connections so, and hangs up.
+/// Responds with 429 to a client that has too many connections, then closes the connection.
 async fn reject_connection(
     incoming: impl IncomingConnection,
     _permit: OwnedSemaphorePermit,
@@ -216,17 +217,17 @@ async fn reject_connection(
     }
 }
 
-/// What metrics call the connections.
+/// The metric names for HTTP connections.
 pub(in crate::server) const CONNECTION_METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
 
-/// How long a client that is turned away may take to be told so.
+/// Timeout for the handshake and the 429 response of a rejected connection.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long it may take to hang up then.
+/// How long to wait for a rejected client to close its connection.
 const REJECT_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The answer to one connection too many.
+/// The response to a connection that exceeds the limit.
 const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
     this address has too many open connections (limits.http_max_conns_per_client)\n";

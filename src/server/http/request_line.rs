@@ -1,12 +1,15 @@
-//! The first line of a connection → the same with what people type into an address percent-encoded.
+//! Percent-encodes illegal URL characters in a connection's first request line.
 //!
-//! Consul takes `curl 'localhost:8500/v1/catalog/nodes?filter=Meta.env=="qa"'`, and curl sends the address as it is typed;
-//! hyper refuses it, as RFC 3986 §2 says. Only the first line is looked at: curl makes a connection for each command,
-//! libraries encode what they send, and of later bytes only hyper knows whether they are a request or the body of one.
+//! Consul accepts `curl 'localhost:8500/v1/catalog/nodes?filter=Meta.env=="qa"'`. curl sends the
+//! URL as typed, and hyper rejects it, following RFC 3986 §2.
+//!
+//! Only the first line is rewritten. That is enough, because curl opens a new connection for each
+//! command and libraries encode their URLs. For later bytes, only hyper knows whether they belong
+//! to a request line or a body.
 
 use tokio::io::ReadBuf;
 
-/// Whether the end of the first line is still to come.
+/// Rewrites the bytes read from a connection until the end of its first line.
 pub(super) struct RequestLineEncoder {
     is_in_first_line: bool,
 }
@@ -16,8 +19,10 @@ impl RequestLineEncoder {
         Self { is_in_first_line: true }
     }
 
-    /// Encodes what stands in a buffer behind its first bytes, `before` of them. What has no room there any more is
-    /// returned, to be read next; encoding that again changes nothing.
+    /// Encodes the bytes of `buffer` from offset `before` in place.
+    ///
+    /// Returns the bytes that no longer fit, which the caller must read next. Encoding them a
+    /// second time does not change them.
     pub(super) fn encode(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> Vec<u8> {
         let arrived = buffer.filled().get(before..).unwrap_or_default();
         if !self.is_in_first_line {
@@ -45,7 +50,7 @@ impl RequestLineEncoder {
     }
 }
 
-/// Whether hyper refuses an address with this byte, or ends it there.
+/// Returns whether hyper would reject a URL containing this byte, or truncate the URL at it.
 fn needs_encoding(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
 }
@@ -54,7 +59,7 @@ fn needs_encoding(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// What comes out of a stream that gives so many bytes at a time, into a buffer of that size.
+    /// Passes `text` through the encoder in reads of `chunk_size` bytes and compares the output.
     fn check(text: &str, chunk_size: usize, expected: &str) {
         let mut encoder = RequestLineEncoder::new();
         let (mut unread, mut read) = (text.as_bytes().to_vec(), Vec::new());

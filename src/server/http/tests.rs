@@ -13,7 +13,8 @@ use tower::ServiceExt as _;
 
 use super::*;
 
-/// A client's end of a connection that answers `yes` to everything, for as long as `tasks` is there.
+/// Connects to a test server whose handlers respond with `yes`. The connection is served until
+/// `tasks` is dropped.
 fn connect(tasks: &mut JoinSet<()>) -> DuplexStream {
     connect_to(&test_server(), tasks)
 }
@@ -22,7 +23,7 @@ fn connect_to(context: &HttpServerContext, tasks: &mut JoinSet<()>) -> DuplexStr
     connect_with_buffer(context, tasks, 256)
 }
 
-/// The same, with so many bytes on their way at one time.
+/// Connects to `context` through a pipe that buffers `bytes` bytes.
 fn connect_with_buffer(
     context: &HttpServerContext,
     tasks: &mut JoinSet<()>,
@@ -72,7 +73,7 @@ fn test_server() -> HttpServerContext {
     )
 }
 
-/// Handlers of a test in the place of the API.
+/// An `HttpService` that serves test handlers instead of the API.
 pub(super) struct TestApi(pub(super) Router);
 
 impl HttpService for TestApi {
@@ -82,18 +83,19 @@ impl HttpService for TestApi {
     }
 }
 
-/// How long `/wait` waits.
+/// How long the `/wait` handler sleeps.
 const WAIT: Duration = Duration::from_secs(300);
 
-/// How long it takes until a connection is closed to which nothing more is sent.
+/// Returns how long the server takes to close a connection on which nothing more is sent.
 async fn time_until_close(client: &mut DuplexStream) -> Duration {
     let started = tokio::time::Instant::now();
-    // Ends when the connection does; the clock runs by itself as long as nothing else happens.
+    // This returns when the connection closes. The paused clock advances automatically while all
+    // tasks are idle.
     let _ = client.read_to_end(&mut Vec::new()).await;
     started.elapsed()
 }
 
-/// Asks, and reads until the answer is whole: whether there was one.
+/// Sends a request and returns whether a complete response arrived.
 async fn round_trip(client: &mut DuplexStream) -> bool {
     if client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.is_err() {
         return false;
@@ -195,7 +197,7 @@ async fn oversized_head_is_rejected() {
     let mut tasks = JoinSet::new();
     let mut client = connect(&mut tasks);
     let head = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n", "x".repeat(HTTP_HEAD_BYTES_MAX));
-    // It is not read to its end.
+    // The write may fail, because the server stops reading before the end of the head.
     let _ = client.write_all(head.as_bytes()).await;
     let mut answer = Vec::new();
     let _ = client.read_to_end(&mut answer).await;
@@ -203,7 +205,8 @@ async fn oversized_head_is_rejected() {
     assert!(answer.starts_with("HTTP/1.1 431"), "{answer}");
 }
 
-/// Sends requests, and reads answers until the connection ends: their statuses, and the end of it all.
+/// Sends `requests`, reads until the connection closes, and compares the response statuses. Returns
+/// the elapsed time.
 async fn check_pipeline(requests: &str, expected: &[&str]) -> Duration {
     let mut tasks = JoinSet::new();
     let mut client = connect_with_buffer(&test_server(), &mut tasks, 1_000_000);
@@ -262,7 +265,7 @@ async fn half_closed_connection_is_answered() {
     }
 }
 
-/// For how long a request is served whose client is gone.
+/// Sends a request, disconnects, and returns how long the server keeps serving it.
 async fn handler_lifetime(request: &str) -> Duration {
     let mut tasks = JoinSet::new();
     let mut client = connect(&mut tasks);

@@ -1,8 +1,8 @@
-//! A stream that does not wait for ever: for the rest of a request's head, and for a client to take its answer. And how
-//! long a connection may be idle.
+//! Implements the HTTP connection timeouts: for an idle connection, for the rest of a request head,
+//! and for the client to read a response.
 //!
-//! hyper does not bound how long a client may leave an answer unread, which would be held for as long; and it would set
-//! and clear a timer for each request.
+//! hyper has no write timeout, so an unread response would stay in memory indefinitely. Its own
+//! read timeout would also set and clear a timer for every request.
 
 use std::io;
 use std::pin::Pin;
@@ -17,24 +17,25 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::server::http::request_line::RequestLineEncoder;
 
-/// Where a connection is between two requests. Whoever serves requests says when one begins and ends.
+/// Tracks a connection's progress through its requests. The service reports when each request
+/// starts and finishes.
 #[derive(Default)]
 pub(super) struct RequestPhase {
-    /// How many requests were answered, and what the next one is at.
+    /// The number of finished requests times `PHASE_COUNT`, plus the phase of the current request.
     step: AtomicU64,
-    /// Whether the client has to take something before more can be written.
+    /// Whether a write is blocked until the client reads.
     is_stalled: AtomicBool,
-    /// Whether more of an answer is to be made.
+    /// Whether a streamed response body is still being produced.
     is_streaming: AtomicBool,
-    /// Whether the request is answered even if the client sends nothing more.
+    /// Whether the request must be completed even if the client closes its side.
     must_complete: AtomicBool,
-    /// Whether the client sends nothing more.
+    /// Whether the client has closed its side and that EOF is being hidden from hyper.
     is_eof: AtomicBool,
-    /// Whether the latest request may be a blocking query.
+    /// Whether the most recent request may be a blocking query.
     may_block: AtomicBool,
 }
 
-/// An answer that is made piece by piece, until its last one is written.
+/// Marks the response as streaming until the guard is dropped.
 pub(super) struct StreamingGuard(Arc<RequestPhase>);
 
 impl StreamingGuard {
@@ -50,55 +51,61 @@ impl Drop for StreamingGuard {
     }
 }
 
-/// A stream with a bound on every wait but the one for a new request, which [`IdleTimer`] has.
+/// A stream with timeouts for reading a request head and for writing. [`IdleTimer`] covers the wait
+/// for a new request.
 pub(super) struct TimeoutStream<S> {
     stream: S,
     phase: Arc<RequestPhase>,
-    /// When the head of a request has to be there that begins so, since when a part of it is.
+    /// The request number and the deadline for its head. Set once part of the head has arrived.
     head_timer: Option<(u64, Pin<Box<Sleep>>)>,
-    /// When some of an answer has to be taken, since when nothing was.
+    /// The deadline for the client to read. Set while a write is blocked.
     write_timer: Option<Pin<Box<Sleep>>>,
-    /// What is read before anything of the stream.
+    /// Bytes to return before reading from `stream` again.
     unread: Bytes,
-    /// What becomes of the address that its first request has.
+    /// Percent-encodes the URL of the first request.
     line_encoder: RequestLineEncoder,
 }
 
 impl RequestPhase {
-    /// A head is whole, its request is served.
+    /// Records that a complete request head has arrived and is being served.
     pub(super) fn start_request(&self, may_block: bool) {
         self.may_block.store(may_block, Ordering::Relaxed);
         self.step.store(self.request_number() * PHASE_COUNT + SERVING, Ordering::Relaxed);
     }
 
-    /// Its answer is made; what arrives next begins another request.
+    /// Records that the response is ready. Any further bytes belong to the next request.
     pub(super) fn finish_request(&self) {
         self.step.store((self.request_number() + 1) * PHASE_COUNT + IDLE, Ordering::Relaxed);
     }
 
-    /// Whether nothing of the next request is there.
+    /// Returns whether no bytes of the next request have arrived.
     pub(super) fn is_idle(&self) -> bool {
         self.step.load(Ordering::Relaxed) % PHASE_COUNT == IDLE
     }
 
-    /// Says whether the request is answered even if the client sends nothing more. Scripts hang up as soon as they have
-    /// sent a write, and it has to be done all the same; others end their half of the connection then.
+    /// Sets whether the request must be completed even if the client closes its side.
+    ///
+    /// Scripts disconnect as soon as they have sent a write, which must still be applied. Other
+    /// clients half-close after sending a request.
     pub(super) fn set_must_complete(&self, must_complete: bool) {
         self.must_complete.store(must_complete, Ordering::Relaxed);
     }
 
-    /// Whether the client sends nothing more, which was kept from whoever answers.
+    /// Returns whether the client has closed its side and that EOF is being hidden from hyper.
     pub(super) fn is_eof(&self) -> bool {
         self.is_eof.load(Ordering::Relaxed)
     }
 
-    /// Whether the client has closed its side, and no request other than a blocking query is in progress.
+    /// Returns whether the client has closed its side and no request other than a blocking query is
+    /// in progress.
     pub(super) fn is_abandoned(&self) -> bool {
         self.is_eof() && (self.is_idle() || self.may_block.load(Ordering::Relaxed))
     }
 
-    /// Nothing arrives any more. Whether that is to be kept from whoever answers, who would give up; not where nobody
-    /// does, who would never hear of it.
+    /// Handles an EOF and returns whether to hide it from hyper, which would abort the request in
+    /// progress.
+    ///
+    /// If no request is in progress, the EOF is not hidden, because hyper would then never see it.
     fn try_defer_eof(&self) -> bool {
         let is_serving = self.step.load(Ordering::Relaxed) % PHASE_COUNT == SERVING;
         let is_deferred =
@@ -107,7 +114,7 @@ impl RequestPhase {
         is_deferred
     }
 
-    /// Whether some of an answer is not written yet.
+    /// Returns whether part of a response has not been written yet.
     pub(super) fn is_responding(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed) || self.is_streaming.load(Ordering::Relaxed)
     }
@@ -118,7 +125,7 @@ impl RequestPhase {
         }
     }
 
-    /// The request whose head is under way.
+    /// Returns the number of the request whose head is partially received, if any.
     fn request_awaiting_head(&self) -> Option<u64> {
         let state = self.step.load(Ordering::Relaxed);
         (state % PHASE_COUNT == READING_HEAD).then_some(state / PHASE_COUNT)
@@ -129,13 +136,16 @@ impl RequestPhase {
     }
 }
 
-/// For how long a connection has been idle: at its end, between one and two times [`HTTP_IDLE_TIMEOUT`], since only the
-/// end of the first time shows whether there was a request meanwhile.
+/// Detects a connection that has been idle for too long.
+///
+/// It fires after one to two times [`HTTP_IDLE_TIMEOUT`], because it only checks for new requests
+/// at the end of each period.
 #[derive(Default)]
 pub(super) struct IdleTimer(Option<(u64, Pin<Box<Sleep>>)>);
 
 impl IdleTimer {
-    /// Waits until it has lasted too long. To be asked whenever a connection has nothing to do.
+    /// Returns `Ready` once the connection has been idle for too long. Must be polled whenever the
+    /// connection is idle.
     pub(super) fn poll_expired(
         &mut self,
         phase: &RequestPhase,
@@ -168,7 +178,7 @@ impl<S> TimeoutStream<S> {
         }
     }
 
-    /// Has bytes read before all others.
+    /// Queues `bytes` to be read before any other data.
     fn put_back(&mut self, mut bytes: Vec<u8>) {
         if bytes.is_empty() {
             return;
@@ -177,7 +187,7 @@ impl<S> TimeoutStream<S> {
         self.unread = bytes.into();
     }
 
-    /// Bounds a wait for the rest of a head.
+    /// Polls the timeout for the rest of a request head, starting it if necessary.
     fn poll_head_timeout(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(request) = self.phase.request_awaiting_head() else {
             self.head_timer = None;
@@ -190,7 +200,7 @@ impl<S> TimeoutStream<S> {
         sleep.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Bounds a wait for a client to take some of its answer.
+    /// Applies the write timeout to `polled`, the result of a write or flush.
     fn poll_write_timeout<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -230,7 +240,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                     let overflow = self.line_encoder.encode(buffer, before);
                     self.put_back(overflow);
                 } else if self.phase.try_defer_eof() {
-                    // Whoever answers is asked again for other reasons, and then whether it is over.
+                    // No waker is needed: the response in progress wakes the task, and `drive` then
+                    // checks whether the connection is finished.
                     return Poll::Pending;
                 }
                 Poll::Ready(result)
@@ -263,7 +274,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // TLS takes more than has left.
+        // A flush can block too, because TLS buffers data that it has not sent yet.
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         self.poll_write_timeout(context, flushed)
     }
@@ -273,14 +284,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     }
 }
 
-/// Nothing of a request is there.
+/// No bytes of the next request have arrived.
 const IDLE: u64 = 0;
 
-/// A part of its head is.
+/// Part of a request head has arrived.
 const READING_HEAD: u64 = 1;
 
-/// Its head was whole.
+/// The request head is complete and the request is being served.
 const SERVING: u64 = 2;
 
-/// How many of these there are.
 const PHASE_COUNT: u64 = 3;

@@ -1,4 +1,4 @@
-//! Server → a place for one more request on a connection to it.
+//! Pools the HTTP/2 connections to a server, and limits the number of requests on each.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,41 +19,40 @@ use tokio::time::{Instant, timeout};
 
 use crate::server::relay::ConnectionTasks;
 
-/// The open connections to the server that requests go to.
+/// The open HTTP/2 connections to the current server.
 pub(super) struct RelayConnectionPool<D> {
     dialer: D,
     /// Throttles the warning about a server's connection limit.
     limit_warning: LogThrottle,
-    /// Locked while one is opened, so that the requests that come meanwhile share it.
+    /// Stays locked while a connection is being opened, so that concurrent requests share the new
+    /// connection.
     state: Mutex<RelayPoolState>,
 }
 
 struct RelayPoolState {
     connections: Vec<Arc<RelayConnection>>,
-    /// How long the next server may take to accept a connection.
+    /// The adaptive timeout for the next connection attempt.
     connect_timeout: Duration,
 }
 
-/// A connection. It ends when nothing uses it any more.
+/// An HTTP/2 connection to a server. It is closed when the last reference is dropped.
 struct RelayConnection {
     server: SocketAddr,
     sender: http2::SendRequest<Body>,
-    /// How many requests it still has room for.
+    /// One permit for each additional request that the connection can carry.
     permits: Arc<Semaphore>,
     _tasks: ConnectionTasks,
 }
 
-/// Room for one request, until its answer is read.
+/// A slot for one request on a connection, held until the response body has been read.
 pub(super) struct RequestPermit {
     connection: Arc<RelayConnection>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// Why there is no place.
 pub(super) enum AcquirePermitError {
-    /// The server cannot be reached.
     Unreachable(String),
-    /// All connections are full.
+    /// The maximum number of connections is open, and all are at their request limit.
     Full,
 }
 
@@ -64,8 +63,8 @@ impl<D: Dialer> RelayConnectionPool<D> {
         Self { dialer, limit_warning: LogThrottle::default(), state: Mutex::new(state) }
     }
 
-    /// A place on a connection to this server, for which one is opened if need be. Connections to other servers end with
-    /// their requests.
+    /// Acquires a request slot on a connection to `server`, opening a new connection if necessary.
+    /// Connections to other servers close once their requests finish.
     pub(super) async fn acquire_permit(
         &self,
         server: SocketAddr,
@@ -83,7 +82,7 @@ impl<D: Dialer> RelayConnectionPool<D> {
         let started = Instant::now();
         let connecting = connect(&self.dialer, server, &self.limit_warning);
         let Ok(connection) = timeout(*connect_timeout, connecting).await else {
-            // All servers may be far away.
+            // Increase the timeout, because all servers may be on high-latency links.
             *connect_timeout = (*connect_timeout * 2).min(CONNECT_TIMEOUT_MAX);
             return Err(AcquirePermitError::Unreachable("it does not answer".to_owned()));
         };
@@ -111,13 +110,15 @@ async fn connect<D: Dialer>(
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_INTERVAL)
-        // The server's limit, which it tells only after the first requests.
+        // Assume the server's stream limit, because its SETTINGS frame arrives only after the first
+        // requests.
         .initial_max_send_streams(streams_max)
-        // Many clients may leave while the server answers them.
+        // Many clients may disconnect while the server is responding to them.
         .max_concurrent_reset_streams(streams_max)
         .max_local_error_reset_streams(None)
         .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
-        // A client that does not read its answer must not hold up those of others.
+        // Allow a full window for every stream, so that a client that does not read its response
+        // cannot block others.
         .initial_connection_window_size(RELAY_STREAM_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
         .handshake(TokioIo::new(stream))
         .await
@@ -132,12 +133,12 @@ async fn connect<D: Dialer>(
 }
 
 impl RequestPermit {
-    /// The server that it is a connection to.
     pub(super) fn server(&self) -> SocketAddr {
         self.connection.server
     }
 
-    /// Sends a request, and waits for the head of its answer. A fault has the request with it if nothing of it was sent.
+    /// Sends a request and waits for the response headers. If nothing was sent, the error contains
+    /// the request.
     pub(super) async fn send(
         self,
         request: Request,
@@ -147,12 +148,12 @@ impl RequestPermit {
     }
 }
 
-/// How long a server may take to accept a connection at first, before another one is tried.
+/// The initial timeout for connecting to a server before the next one is tried.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// The same after several that did not answer in time.
+/// Upper bound for the connect timeout, which doubles after each attempt that times out.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a server may say nothing while requests wait, before it is asked whether it is there, and how long it may take
-/// to answer that.
+/// Idle time before an HTTP/2 ping is sent while requests are pending, and the timeout for its
+/// acknowledgement.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);

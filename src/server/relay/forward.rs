@@ -1,4 +1,4 @@
-//! A request → the answer of the first server that has one.
+//! Forwards an HTTP request to a server, with failover to the other servers.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::http::strip_blocking_params;
 use crate::server::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
 
-/// Has the servers answer the requests that this agent cannot.
+/// Forwards the HTTP requests that this agent cannot handle locally to a server.
 pub(in crate::server) struct ServerRelay<D>(Arc<ServerRelayInner<D>>);
 
 struct ServerRelayInner<D> {
@@ -28,8 +28,8 @@ struct ServerRelayInner<D> {
 }
 
 impl<D: Dialer> ServerRelay<D> {
-    /// Requests go to the server that `route` names. Without one, they wait for `hold`. At the stop, those that wait for a
-    /// change are answered.
+    /// Creates a relay to the servers of `route`. Requests wait up to `hold_timeout` for an
+    /// available server. When `stop` is cancelled, blocking queries return the current data.
     pub(in crate::server) fn new(
         dialer: D,
         route: ServerRoute,
@@ -110,7 +110,8 @@ impl<D: Dialer> ServerRelayInner<D> {
         }
     }
 
-    /// A place on a connection to the server that the route names, or the next one that can be reached.
+    /// Acquires a request slot on the current server, failing over until a server is reachable or
+    /// `deadline` passes.
     async fn acquire_permit(&self, deadline: Instant) -> Result<RequestPermit, RelayError> {
         let acquire = async {
             loop {
@@ -130,7 +131,8 @@ impl<D: Dialer> ServerRelayInner<D> {
     }
 }
 
-/// Whether the server says that it did nothing about a request, because it is about to stop (RFC 9113 §6.8, §8.7).
+/// Returns whether the server rejected the request unprocessed because it is shutting down (RFC
+/// 9113 §6.8, §8.7).
 fn is_refused(error: &hyper::Error) -> bool {
     let error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
     error.is_some_and(|error| {
@@ -139,14 +141,15 @@ fn is_refused(error: &hyper::Error) -> bool {
     })
 }
 
-/// Methods that change nothing.
+/// Methods without side effects, which are safe to retry.
 const READ_METHODS: [Method; 2] = [Method::GET, Method::HEAD];
 
-/// Servers that one read may lose. One that ends servers by a bug must not end them all.
+/// Retry limit for a read whose server disconnects, so that a request that crashes a server cannot
+/// crash all of them.
 const READ_RETRIES_MAX: u32 = 2;
 
-/// A shorter `hold` would not last until a connection is open.
+/// Lower bound for the hold timeout, which must be long enough to open a connection.
 const HOLD_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// The pause after a server that was not reached.
+/// Delay before trying the next server after a failed connection attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Requests that other agents pass on → answers of this server's API.
+//! Serves the HTTP requests that other agents forward to this server.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -28,11 +28,11 @@ use tokio_util::sync::CancellationToken;
 use crate::server::relay::ConnectionTasks;
 use crate::server::relay::shared_stream::SharedStream;
 
-/// Answers the requests of other agents' clients, from when the API is open until it stops.
+/// Serves forwarded HTTP requests while this server's API is running.
 #[derive(Default)]
 pub(in crate::server) struct RelayHandler {
     open: OnceLock<RelayedApi>,
-    /// Whether agents should use another server for now.
+    /// True while this server refuses forwarded requests, so that agents use another server.
     shedding: OnceLock<watch::Receiver<bool>>,
 }
 
@@ -43,7 +43,8 @@ struct RelayedApi {
 }
 
 impl RelayHandler {
-    /// Begins to answer: by this API, requests with heads of up to so many bytes, until the stop.
+    /// Starts serving requests with `api` until `stop` is cancelled. `head_bytes_max` limits the
+    /// size of the request headers.
     pub(in crate::server) fn open(
         &self,
         api: Arc<dyn HttpService>,
@@ -54,7 +55,8 @@ impl RelayHandler {
         assert!(opened.is_ok(), "the API opens once");
     }
 
-    /// Refuses new connections and ends the open ones whenever `shedding` is true.
+    /// Sets the signal that, while true, makes this handler refuse new connections and close open
+    /// ones.
     pub(in crate::server) fn set_shedding_signal(&self, shedding: watch::Receiver<bool>) {
         self.shedding.get_or_init(|| shedding);
     }
@@ -72,7 +74,7 @@ impl RelayHandler {
         std::future::pending::<()>().await;
     }
 
-    /// Waits until shedding outlasts [`SHED_GRACE`].
+    /// Waits until this server is still shedding [`SHED_GRACE`] after it started to.
     async fn wait_for_lasting_shedding(&self) {
         loop {
             self.wait_for_shedding().await;
@@ -100,7 +102,8 @@ impl HttpConnectionHandler for RelayHandler {
                 tokio::select! {
                     biased;
                     () = serve(open, stream, peer, stop, self.wait_for_shedding()) => {}
-                    // Blocking queries would miss changes. The agent repeats them at another server.
+                    // Drop the connection, because its blocking queries would miss changes. The
+                    // agent retries them on another server.
                     () = self.wait_for_lasting_shedding() => {}
                 }
             }
@@ -117,18 +120,20 @@ async fn serve(
 ) {
     let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
     let handle = |request| dispatch_request(&*open.api, peer, request).map(Ok::<_, Infallible>);
-    // Heads count more in HTTP/2: 32 bytes are added for each line, and the agent adds lines of its own.
+    // Double the limit: HTTP/2 counts 32 extra bytes per header, and the forwarding agent adds its
+    // own headers.
     let head_bytes_max = u32::try_from(open.head_bytes_max * 2).unwrap_or(u32::MAX);
     let connection = http2::Builder::new(tasks.spawner())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_INTERVAL)
-        // An agent counts a request as ended somewhat before it has ended here.
+        // Allow twice the agent's limit, because it considers a request finished slightly before
+        // this server does.
         .max_concurrent_streams(2 * RELAYED_REQUESTS_MAX)
-        // All clients of an agent may leave at one time.
+        // All clients of an agent may disconnect at the same time.
         .max_pending_accept_reset_streams(usize::try_from(2 * RELAYED_REQUESTS_MAX).ok())
         .max_header_list_size(head_bytes_max)
-        // The agent says when it answers.
+        // The forwarding agent adds the `Date` header.
         .auto_date_header(false)
         .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(RELAY_CONNECTION_WINDOW_BYTES)
@@ -145,7 +150,7 @@ async fn serve(
     let mut is_stopping = false;
     let result = loop {
         tokio::select! {
-            // What the connection does anyway must not wait for a look at the stop.
+            // Poll the connection first, so that checking for shutdown does not delay its work.
             biased;
             result = &mut connection => break result,
             () = &mut stopped, if !is_stopping => {
@@ -172,11 +177,13 @@ fn dispatch_request(
     api.respond(request.map(Body::new), caller)
 }
 
-/// How long requests in flight may take once the server sheds its client agents: longer than a write waits by default.
+/// How long in-flight requests may run once the server starts shedding its client agents. It
+/// exceeds the default wait of a write.
 const SHED_GRACE: Duration = Duration::from_secs(8);
 
-/// How long an agent may take to hang up after the last words, be it at a stop.
+/// How long to wait for the agent to close the connection after the final frames, even during
+/// shutdown.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long an agent may say nothing before it is asked whether it is there, and how long it may take to answer.
+/// Idle time before an HTTP/2 ping is sent to the agent, and the timeout for its acknowledgement.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,18 +1,20 @@
-//! HTTP requests to an agent that is no server → answers of a server, over HTTP/2 on the port of the RPC.
+//! Forwards HTTP requests from a client agent to a server, over HTTP/2 on the RPC port.
 //!
 //! ```text
-//!   client ──HTTP/1.1──► agent: api ──► ServerRelay ══HTTP/2══► RelayedRequests ──► api :server
+//!   client ──HTTP/1.1──► agent: API ──► ServerRelay ══HTTP/2══► RelayHandler ──► server: API
 //! ```
-//! One connection carries many requests, each of which may wait for minutes; the bodies of one do not hold up the others.
-//! A client that hangs up ends its request at the server, too.
+//! One connection multiplexes many requests, each of which may block for minutes without delaying
+//! the others. If a client disconnects, its request is also cancelled on the server.
 //!
-//! Invariants
-//! - A request that no server got goes to the next one, whatever it is. One that a server may have got is repeated only if
-//!   it is a read.
-//! - A request waits for a server as long as `rpc_hold_timeout`, and not longer.
-//! - A stop of the agent has its blocking queries answered with the data of that moment.
+//! Invariants:
+//! - A request that no server received is always retried on the next server. A request that a
+//!   server may have received is retried only if it is a read.
+//! - A request waits up to `rpc_hold_timeout` for an available server. Settings below two seconds
+//!   are raised to that value.
+//! - When the agent stops, its blocking queries return the current data.
 //!
-//! Suggested reading: [`mod@forward`] and [`mod@connections`] run at the agent, [`mod@handler`] at the server.
+//! Suggested reading order: [`mod@forward`] and [`mod@connections`] for the client agent, then
+//! [`mod@handler`] for the server.
 
 mod forward;
 
@@ -31,11 +33,12 @@ use tokio::task::JoinSet;
 pub(in crate::server) use self::forward::ServerRelay;
 pub(in crate::server) use self::handler::RelayHandler;
 
-/// The tasks of one connection, which end with it.
+/// Owns the tasks of one HTTP/2 connection, and aborts them when dropped.
 #[derive(Default)]
 struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
 
-/// Where the connection starts them. They hold it too, and so it does not keep them.
+/// The executor for a connection's tasks. The reference is weak, because the tasks also hold the
+/// executor.
 #[derive(Clone)]
 struct TaskSpawner(Weak<Mutex<JoinSet<()>>>);
 

@@ -1,7 +1,8 @@
-//! A stream that outlives the HTTP/2 connection on it.
+//! Provides a shared stream that outlives the HTTP/2 connection on it, to allow a lingering close.
 //!
-//! A server that closes a connection while requests arrive has the kernel answer them with a reset, by which the agent
-//! loses the last words of the server: which of its requests were not looked at, and may go to another server.
+//! If a server closes its socket while requests are still arriving, the kernel sends a reset. The
+//! agent then loses the server's final frames, which identify the unprocessed requests that are
+//! safe to retry on another server.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +13,7 @@ use lictor_base::accept::ByteStream;
 use lictor_base::model::lock::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// All clones are one stream, which only one of them uses at a time.
+/// A cloneable handle to a stream. Only one clone may be in use at a time.
 #[derive(Clone)]
 pub(super) struct SharedStream(Arc<Mutex<Box<dyn ByteStream>>>);
 

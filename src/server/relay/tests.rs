@@ -1,4 +1,4 @@
-//! Agents that pass requests on to servers in this process, over connections that a test cuts or freezes.
+//! Tests HTTP forwarding to in-process servers, over links that can be cut or frozen.
 
 use std::time::Duration;
 
@@ -26,19 +26,19 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::server::http::{CONNECTION_METRICS, HttpServerContext};
 
-/// An agent, and the servers that it may ask.
+/// A client agent and the servers that it forwards requests to.
 struct RelayHarness {
     agent: TestApi,
     network: RpcTestNetwork,
     route: ServerRoute,
-    /// The RPC of each server, which ends with it.
+    /// The RPC servers, which run until they are dropped.
     rpc: Vec<fixture::TestRpcServer>,
-    /// Whether the first server sheds its client agents.
+    /// Makes the first server refuse forwarded requests while true.
     shedding: watch::Sender<bool>,
 }
 
 impl RelayHarness {
-    /// Servers with these APIs, of which the first one is asked first.
+    /// Starts one server for each API. The agent tries the first one first.
     fn new(apis: Vec<Arc<dyn HttpService>>) -> Self {
         let (network, route) = (RpcTestNetwork::default(), ServerRoute::new(1));
         let (mut rpc, mut servers) = (Vec::new(), Vec::new());
@@ -63,7 +63,6 @@ impl RelayHarness {
         Self { agent, network, route, rpc, shedding }
     }
 
-    /// One server, and the agent that asks it.
     fn with_one_server() -> (TestApi, Self) {
         let server = leader_server();
         let harness = Self::new(vec![server.router.clone()]);
@@ -75,7 +74,7 @@ impl RelayHarness {
     }
 }
 
-/// A server that leads.
+/// Creates the API of a server that is the leader.
 fn leader_server() -> TestApi {
     let cluster = ClusterStatus { leader: Some(1), is_leader: true, ..ClusterStatus::default() };
     test_api_in_cluster(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
@@ -83,7 +82,7 @@ fn leader_server() -> TestApi {
     })
 }
 
-/// An API that gets requests and never answers.
+/// An API that accepts requests but never responds.
 #[derive(Default)]
 struct HangingApi(Notify);
 
@@ -98,7 +97,7 @@ async fn put_key(harness: &RelayHarness, key: u32) -> String {
     harness.request(&format!("PUT /v1/kv/{key} one")).await
 }
 
-/// Waits until so many queries wait at a server.
+/// Waits until exactly `count` queries are blocked on the server.
 async fn wait_for_blocking_queries(server: &TestApi, count: usize) {
     while server.reader.waiter_count() != count {
         sleep(Duration::from_millis(1)).await;
@@ -181,7 +180,7 @@ async fn large_bodies_are_relayed_both_ways() {
     assert!(harness.request(&format!("PUT /v1/kv/large {value}")).await.ends_with("\ntrue"));
     let response = harness.agent.request("GET /v1/kv/large?raw").await;
     assert_eq!(to_bytes(response.into_body(), usize::MAX).await.unwrap(), value);
-    // A client that does not read its answer holds up nobody.
+    // A client that does not read its response does not block other requests.
     let _unread = harness.agent.request("GET /v1/kv/large?raw").await;
     assert!(harness.request("GET /v1/kv/none").await.starts_with("404"));
 }
@@ -219,7 +218,7 @@ async fn read_is_retried_after_disconnect_but_write_is_not() {
     let (write, ()) = tokio::join!(harness.request("PUT /v1/kv/a one"), breaks(1));
     let lost = "the server was lost before it answered: a write may have been made or not, read before you repeat it";
     assert!(write.starts_with("500") && write.ends_with(lost), "{write}");
-    // A write that no server got goes to the next one.
+    // A write that no server received is retried on the next server.
     harness.route.fail_over(server_address(2));
     assert!(harness.request("PUT /v1/kv/a one").await.ends_with("\ntrue"));
 }
@@ -266,9 +265,9 @@ async fn request_waits_for_server_until_hold_timeout() {
     let refused = "500\ncontent-type: text/plain; charset=utf-8\nNo known Consul servers";
     assert_eq!(harness.request("PUT /v1/kv/a one").await, refused);
     assert_eq!(started.elapsed(), HOLD_TIMEOUT);
-    // What is about the agent alone needs none.
+    // Agent-local endpoints work without a server.
     assert!(harness.request("GET /v1/agent/services").await.starts_with("200"));
-    // One is known that cannot be reached.
+    // The request also times out if the only known server is unreachable.
     harness.route.set_servers(&[server_address(9)]);
     assert_eq!(harness.request("PUT /v1/kv/a one").await, refused);
     assert_eq!(started.elapsed(), 2 * HOLD_TIMEOUT);
@@ -309,7 +308,7 @@ async fn server_uses_node_and_rules_of_relaying_agent() {
     let created = harness.request(r#"PUT /v1/session/create {"Checks":[]}"#).await;
     assert!(created.starts_with("200"), "{created}");
     assert!(harness.request("GET /v1/session/list").await.contains(r#""Node":"a1""#));
-    // The rules of the agent's operator count, those of the server's do not.
+    // The forwarding agent's HTTP rules apply, and the server's rules do not.
     let block = |prefix: &str| {
         let blocked = vec![prefix.to_owned()];
         Arc::new(HttpRules { blocked_prefixes: blocked, ..HttpRules::default() })
@@ -331,7 +330,7 @@ async fn relayed_request_to_agent_endpoint_is_forbidden() {
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);
 }
 
-/// Sends a request of HTTP/1.1 and reads until the answer ends so.
+/// Sends an HTTP/1.1 request, and reads until the response ends with `end`.
 async fn http1_round_trip(client: &mut TcpStream, request: &str, end: &str) -> String {
     client.write_all(request.replace('\n', "\r\n").as_bytes()).await.unwrap();
     let mut response = Vec::new();
@@ -369,7 +368,8 @@ async fn http1_clients_are_relayed() {
     };
     let (woken, _) = tokio::join!(http1_round_trip(&mut reader, blocking, "one"), changes);
     assert!(woken.starts_with("HTTP/1.1 200") && woken.contains("\r\nContent-Length: 3\r\n"));
-    // A server that refuses a body does not read it to its end, and the client hears that the connection ends.
+    // The server rejects an oversized body without reading all of it, so the client gets
+    // `Connection: close`.
     let large = format!(
         "PUT /v1/kv/a HTTP/1.1\nHost: a\nContent-Length: 4000000\n\n{}",
         "x".repeat(1_000_000)
@@ -379,7 +379,7 @@ async fn http1_clients_are_relayed() {
         refused.starts_with("HTTP/1.1 413") && refused.contains("\r\nConnection: close\r\n"),
         "{refused}"
     );
-    // A client that hangs up ends its query at the server.
+    // When a client disconnects, its blocking query is cancelled on the server.
     reader.write_all(b"GET /v1/kv/b?index=1000 HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     wait_for_blocking_queries(&server, 1).await;
     drop(reader);

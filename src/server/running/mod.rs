@@ -1,4 +1,4 @@
-//! A running agent: waits for signals and requests of the API, reloads, and stops in order.
+//! Runs the agent's main loop, which handles signals, API requests, reloads and graceful shutdown.
 
 mod reload;
 
@@ -29,63 +29,56 @@ use crate::server::settings::AgentIdentity;
 use crate::server::telemetry::log::LogHandle;
 use crate::server::watches::WatchSet;
 
-/// All that has to be stopped, and what a reload changes.
+/// The state of a started agent: all components that must be reloaded or shut down.
 pub(in crate::server) struct RunningAgent {
-    /// Where the configuration came from.
     pub(in crate::server) sources: ConfigSources,
-    /// What its files stated, as far as it is in use.
+    /// Outline of the configuration files, limited to the parts that are in effect.
     pub(in crate::server) outline: ConfigOutline,
-    /// The configuration in use.
     pub(in crate::server) config: Config,
-    /// The same as JSON, for the API.
+    /// The current configuration as JSON, shared with the API.
     pub(in crate::server) debug_config: Arc<ArcSwap<Value>>,
-    /// Who this machine is.
     pub(in crate::server) identity: AgentIdentity,
-    /// Requests of the API.
     pub(in crate::server) requests: mpsc::Receiver<MainLoopRequest>,
-    /// The level of the log.
     pub(in crate::server) log_level: LogHandle,
-    /// What an operator decided about the API's endpoints.
+    /// Operator-configured rules for the HTTP API, such as blocked endpoints.
     pub(in crate::server) rules: Arc<ArcSwap<HttpRules>>,
-    /// Who is connected to the API.
     pub(in crate::server) http_limiter: Arc<ConnectionLimiter>,
     pub(in crate::server) dns: DnsServer,
-    /// What connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
     pub(in crate::server) agent: Agent,
     pub(in crate::server) watches: WatchSet,
     pub(in crate::server) backend: CatalogBackend,
-    /// The pool of agents, and the calls of other servers.
+    /// The gossip pools and the RPC service.
     pub(in crate::server) cluster: ClusterService,
-    /// HTTP listeners and the leader's work.
+    /// Background tasks, including the HTTP listeners and the leader loop.
     pub(in crate::server) tasks: JoinSet<()>,
-    /// Ends them, and the agent, each at its place in the stop order.
     pub(in crate::server) shutdown: ShutdownTokens,
-    /// Says who we are, until it is dropped.
+    /// Removes the PID file when dropped.
     pub(in crate::server) pid_file: Option<PidFile>,
 }
 
-/// What ends each part: a stop is a sequence, not one event.
+/// Separate cancellation tokens, so that the components can be stopped in order.
 #[derive(Default)]
 pub(in crate::server) struct ShutdownTokens {
-    /// The leader's work. It goes first: it would put back what a leave takes away.
+    /// Stops the leader loop. Cancelled first, because the loop would re-register a node that is
+    /// leaving.
     pub(in crate::server) leader: CancellationToken,
-    /// HTTP, whose open requests may still need the agent.
+    /// Stops the HTTP server. Cancelled before `agent`, which in-flight requests may still need.
     pub(in crate::server) http: CancellationToken,
     pub(in crate::server) agent: CancellationToken,
 }
 
-/// The signals that mean something.
+/// The Unix signals that the agent handles.
 pub(in crate::server) struct AgentSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
-    /// SIGXFSZ, which nobody waits for.
+    /// Keeps a SIGXFSZ handler installed. The stream is never polled.
     _file_size: Signal,
 }
 
 impl AgentSignals {
-    /// Waits until somebody wants this process to end.
+    /// Waits for SIGINT or SIGTERM.
     pub(in crate::server) async fn wait_for_stop(&mut self) {
         tokio::select! {
             biased;
@@ -94,37 +87,39 @@ impl AgentSignals {
         }
     }
 
-    /// Takes them over from the system's defaults.
+    /// Installs the signal handlers.
     pub(in crate::server) fn install() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
-            // The default ends the process where a file would grow beyond RLIMIT_FSIZE. With a handler the
-            // write fails instead (EFBIG, write(2)), which is a failed disk like any other: reads go on.
+            // By default, SIGXFSZ kills the process when a file exceeds `RLIMIT_FSIZE`. With a
+            // handler, the write fails with `EFBIG` instead (write(2)). That is treated like any
+            // other disk failure, so reads keep working.
             _file_size: signal(SignalKind::from_raw(nix::libc::SIGXFSZ))?,
         })
     }
 }
 
-/// What ended the waiting.
+/// An event that wakes the main loop.
 enum MainLoopEvent {
-    /// To stop; whether the catalog is to be told that we leave, and who waits until others know.
+    /// Shuts down, after leaving the cluster if `is_leave` is set. `left` is signalled once the
+    /// other members are notified.
     Stop {
         is_leave: bool,
         left: Option<oneshot::Sender<()>>,
     },
-    /// To read the configuration again, and whom to tell what came of it.
+    /// Reloads the configuration and sends the result to the channel, if any.
     Reload(Option<oneshot::Sender<Result<(), String>>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
-    /// The consensus has ended, for this reason.
+    /// Raft stopped with the given fatal error.
     RaftFailed(String),
-    /// This agent cannot do its work, for this reason.
+    /// Another component reported the given fatal error.
     Failed(String),
 }
 
 impl RunningAgent {
-    /// Serves until a signal or the API ends it.
+    /// Runs the main loop until a signal, an API request or a fatal error stops the agent.
     pub(in crate::server) async fn run_until_stopped(
         mut self,
         mut signals: AgentSignals,
@@ -139,7 +134,8 @@ impl RunningAgent {
                         "the consensus has ended, and only a new start brings it back: this agent stops with exit \
                          code 1; start it again, as systemd does with `Restart=on-failure`"
                     );
-                    // What is left may wait for the consensus; a process manager waits for the end.
+                    // Use a timeout: the remaining components may block on Raft, and the process
+                    // manager is waiting for the exit.
                     let stopping = self.shutdown_gracefully(false, None);
                     let _ = tokio::time::timeout(RAFT_FAILURE_STOP_TIMEOUT, stopping).await;
                     return ExitCode::FAILURE;
@@ -149,14 +145,14 @@ impl RunningAgent {
                     self.shutdown_gracefully(false, None).await;
                     return ExitCode::FAILURE;
                 }
-                // Who asked may have hung up.
+                // The HTTP client may have disconnected.
                 MainLoopEvent::Outline(source, reply) => {
                     drop(reply.send(self.outline(source).await))
                 }
                 MainLoopEvent::Reload(reply) => {
                     notify::send_reloading();
                     let result = tokio::select! {
-                        // A stop does not wait for files that are slow to read.
+                        // A stop signal does not wait for a slow reload.
                         biased;
                         () = signals.wait_for_stop() => break (false, None),
                         result = self.reload_catching_panics() => result,
@@ -165,13 +161,13 @@ impl RunningAgent {
                     if let Err(error) = &result {
                         tracing::error!("the configuration was not reloaded: {error}");
                     }
-                    // Who asked may have hung up; the reload is done all the same.
+                    // The HTTP client may have disconnected, which does not affect the reload.
                     let _ = reply.map(|reply| reply.send(result));
                 }
             }
         };
         tokio::select! {
-            // Whoever signals again does not want to wait, however far the stop is.
+            // A second signal aborts the graceful shutdown at any stage.
             biased;
             () = signals.wait_for_stop() => ExitCode::FAILURE,
             () = self.shutdown_gracefully(is_leave, left) => ExitCode::SUCCESS,
@@ -184,7 +180,7 @@ impl RunningAgent {
         config_watcher: Option<&mut ConfigWatcher>,
     ) -> MainLoopEvent {
         tokio::select! {
-            // Stops go before reloads, reloads before requests of the API.
+            // Priority order: shutdown, reloads, then API requests.
             biased;
             _ = signals.interrupt.recv() => {
                 MainLoopEvent::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
@@ -219,24 +215,25 @@ impl RunningAgent {
             tracing::warn!(error = %error, "the catalog could not be told that this agent leaves");
         }
         self.cluster.step_down(is_leave).await;
-        // Who asked may have hung up.
+        // The HTTP client may have disconnected.
         let _ = left.map(|left| left.send(()));
         self.shutdown.http.cancel();
         while self.tasks.join_next().await.is_some() {}
         self.shutdown.agent.cancel();
         self.agent.wait_until_stopped().await;
         self.dns.stop().await;
-        // While the data dir is still ours: afterwards the file may be another process's.
+        // Remove the PID file while the data directory is still locked. Afterwards it may belong to
+        // another process.
         drop(self.pid_file);
         self.cluster.stop_rpc().await;
         self.backend.shutdown().await;
-        // Last, since an agent whose gossip is silent counts as failed.
+        // Stop gossip last, because other members consider a silent agent failed.
         self.cluster.stop_pools().await;
         tracing::info!("stopped");
     }
 }
 
-/// Waits for changed files; for ever where nobody watches them.
+/// Waits for the configuration files to change. Never completes without a watcher.
 async fn wait_for_config_change(config_watcher: Option<&mut ConfigWatcher>) {
     match config_watcher {
         Some(config_watcher) => config_watcher.changed().await,
@@ -244,7 +241,7 @@ async fn wait_for_config_change(config_watcher: Option<&mut ConfigWatcher>) {
     }
 }
 
-/// How long the stop may take after the consensus has ended.
+/// Time limit for the shutdown after a fatal Raft error.
 const RAFT_FAILURE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

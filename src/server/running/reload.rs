@@ -1,4 +1,4 @@
-//! A running agent reads its configuration again, and applies what differs or only shows it.
+//! Reloads the configuration of a running agent, or outlines it without applying it.
 
 use std::sync::Arc;
 
@@ -16,13 +16,14 @@ use crate::server::running::RunningAgent;
 use crate::server::{certificates, debug_config, settings};
 
 impl RunningAgent {
-    /// Reads the configuration again. A bug that a file finds must not end the agent.
+    /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug
+    /// cannot crash the agent.
     pub(super) async fn reload_catching_panics(&mut self) -> Result<(), String> {
         let reloaded = catch_panic_async(self.reload()).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
     }
 
-    /// Reads the configuration again and applies what differs; all of it or nothing.
+    /// Reloads the configuration, applying either all changes or none.
     async fn reload(&mut self) -> Result<(), String> {
         let (loaded, tls) = load_config(&self.sources)?;
         for warning in &loaded.warnings {
@@ -57,7 +58,8 @@ impl RunningAgent {
         Ok(())
     }
 
-    /// Outlines the configuration, and changes nothing. Large zones take seconds, so that another thread does it.
+    /// Builds an outline of the configuration without applying it. Runs on a blocking thread,
+    /// because large zones take seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
@@ -72,7 +74,7 @@ impl RunningAgent {
     }
 }
 
-/// Reads the files, and the certificates that they name.
+/// Loads the configuration files and the certificates that they reference.
 fn load_config(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_checks);
     let loaded = loaded.map_err(|error| error.to_string())?;
@@ -91,7 +93,7 @@ fn outline_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
     Ok(outline)
 }
 
-/// Says in the log what a reload changed; each service has a line of its own already.
+/// Logs a summary of a reload. The individual service changes have already been logged.
 fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
     let (mut added, mut changed, mut removed) = (0, 0, 0);
     for difference in before.services.diff(&after.services) {
@@ -111,10 +113,10 @@ fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
     );
 }
 
-/// The settings that differ and that a running agent does not take over, as `/v1/agent/self` calls them.
+/// Returns the changed settings that a reload cannot apply, by their names in `/v1/agent/self`.
 pub(super) fn keys_needing_restart(before: &Config, after: &Config) -> Vec<String> {
     let mut fixed = after.clone();
-    // What a reload applies is made equal first; whatever then differs, it does not apply.
+    // Reset all reloadable settings to their old values. Any remaining difference needs a restart.
     fixed.services.clone_from(&before.services);
     fixed.checks.clone_from(&before.checks);
     fixed.dns.clone_from(&before.dns);
@@ -133,9 +135,9 @@ pub(super) fn keys_needing_restart(before: &Config, after: &Config) -> Vec<Strin
     changed_keys(before, &fixed)
 }
 
-/// The settings that differ, as `/v1/agent/self` calls them.
+/// Returns the changed settings, by their names in `/v1/agent/self`.
 fn changed_keys(before: &Config, after: &Config) -> Vec<String> {
-    // The JSON hides it.
+    // The JSON hides the encryption key, so compare it separately.
     let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
     let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())
     else {

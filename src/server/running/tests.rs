@@ -7,7 +7,7 @@ use super::*;
 use crate::server::sockets::InheritedSockets;
 use crate::server::{install_panic_hook, start};
 
-/// The exit code and the log of this test in a process of its own.
+/// Runs `test` in a subprocess and returns its exit code and log.
 fn run_in_subprocess(test: &str) -> (Option<i32>, String) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     let command = command.args(["--exact", test, "--nocapture"]).env(SUBPROCESS_ENV, "yes");
@@ -33,7 +33,7 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
     assert!(!log.contains("RUST_BACKTRACE"), "{log}");
 }
 
-/// Runs an agent as the program does, until its consensus panics; ends the process.
+/// Runs an agent, makes its Raft core panic, and exits the process with the agent's result.
 #[expect(clippy::exit, reason = "the process is this test's own, and its exit code is the result")]
 fn run_agent_until_raft_panics() {
     install_panic_hook();
@@ -60,10 +60,10 @@ fn run_agent_until_raft_panics() {
     std::process::exit(i32::from(code != ExitCode::SUCCESS));
 }
 
-/// Set where a test is alone in its process.
+/// Environment variable that is set when a test runs in its own subprocess.
 const SUBPROCESS_ENV: &str = "LICTOR_TEST_ALONE";
 
-/// What is said of a change.
+/// Asserts which settings need a restart after `change` is applied.
 fn check(change: impl FnOnce(&mut Config), expected: &[&str]) {
     let before = Config::new(true);
     let mut after = before.clone();

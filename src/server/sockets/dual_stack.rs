@@ -1,7 +1,7 @@
 //! Binds a wildcard address in both address families.
 //!
-//! Each family gets its own sockets, and IPv6 sockets are always `IPV6_V6ONLY`. So no listener ever sees an IPv4-mapped peer
-//! address, and the `bindv6only` sysctl has no effect.
+//! Each family gets its own sockets, and IPv6 sockets always set `IPV6_V6ONLY`. As a result, no
+//! listener sees an IPv4-mapped peer address, and the `bindv6only` sysctl has no effect.
 
 use std::error::Error as _;
 use std::io;
@@ -11,15 +11,15 @@ use nix::errno::Errno;
 
 use crate::server::ServerError;
 
-/// Binds the addresses of one listener after another, and collects the warnings.
+/// Binds the addresses of each listener, and collects warnings about implied addresses that fail.
 pub(in crate::server) struct DualStackBinder {
     /// The `dual_stack` setting.
     is_dual_stack: bool,
-    /// For the log, which starts after the sockets are bound.
+    /// Logged later, because logging starts after the sockets are bound.
     pub(super) warnings: Vec<String>,
 }
 
-/// A socket, or a group of sockets, with the port that it is bound to.
+/// A socket or group of sockets, and the port that it is bound to.
 pub(in crate::server) type BindResult<T> = Result<(T, u16), ServerError>;
 
 impl DualStackBinder {
@@ -27,8 +27,10 @@ impl DualStackBinder {
         Self { is_dual_stack, warnings: Vec::new() }
     }
 
-    /// The wildcard address that `ip` implies in the other family. A listener that is configured with addresses of both
-    /// families gets exactly those: a further wildcard would conflict with them.
+    /// Returns the wildcard address that `ip` implies in the other address family.
+    ///
+    /// Nothing is implied for a listener configured with addresses of both families, because an
+    /// extra wildcard would conflict with them.
     pub(super) fn implied_wildcard(&self, ip: IpAddr, configured: &[IpAddr]) -> Option<IpAddr> {
         let is_one_family = configured.iter().all(|other| other.is_ipv4() == ip.is_ipv4());
         (self.is_dual_stack && ip.is_unspecified() && is_one_family).then_some(match ip {
@@ -37,7 +39,7 @@ impl DualStackBinder {
         })
     }
 
-    /// Binds all configured addresses of a listener; nothing if its port is switched off.
+    /// Binds all configured addresses of a listener. Binds nothing if `port` is `None` (disabled).
     pub(in crate::server) fn bind_all<T>(
         &mut self,
         configured: &[IpAddr],
@@ -51,10 +53,10 @@ impl DualStackBinder {
         Ok(sockets)
     }
 
-    /// Binds one of the configured addresses, and then the address that it implies, on the same port.
-    ///
+    /// Binds one configured address, and then its implied wildcard address on the same port.
     /// # Errors
-    /// The error of `open` for the configured address. An error for the implied address is only a warning.
+    /// Returns the error from `open` for the configured address. A failure for the implied address
+    /// is only a warning.
     pub(super) fn bind<T>(
         &mut self,
         address: SocketAddr,
@@ -75,7 +77,8 @@ impl DualStackBinder {
             match open(SocketAddr::new(implied, port)) {
                 Ok((second, _)) => return Ok(vec![first, second]),
                 Err(error) if is_family_unsupported(&error) => return Ok(vec![first]),
-                // The port that the kernel chose is taken in the other family.
+                // The port that the kernel chose is in use in the other family, so retry with a new
+                // one.
                 Err(_) if address.port() == 0 && tries < super::BIND_TRIES_MAX => tries += 1,
                 Err(error) => {
                     let cause = error.source().map(ToString::to_string).unwrap_or_default();
@@ -88,7 +91,8 @@ impl DualStackBinder {
     }
 }
 
-/// Whether the kernel, or a sandbox such as systemd's `RestrictAddressFamilies=`, does not offer the address family.
+/// Returns whether the address family is unavailable, in the kernel or because of a sandbox such as
+/// systemd's `RestrictAddressFamilies=`.
 fn is_family_unsupported(error: &ServerError) -> bool {
     let ServerError::Bind { source, .. } = error else { return false };
     let errno = source.raw_os_error().map(Errno::from_raw);
@@ -100,7 +104,8 @@ fn is_family_unsupported(error: &ServerError) -> bool {
 mod tests {
     use super::*;
 
-    /// Binds on a simulated host where IPv6 fails with `errno`, and returns the addresses and the number of warnings.
+    /// Binds on a simulated host where IPv6 fails with `errno`, and returns the addresses and the
+    /// number of warnings.
     fn bind(configured: &str, is_dual_stack: bool, errno: Option<Errno>) -> (String, usize) {
         let configured: Vec<IpAddr> = configured.split(' ').map(|ip| ip.parse().unwrap()).collect();
         let mut binder = DualStackBinder::new(is_dual_stack);

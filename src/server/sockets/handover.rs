@@ -1,8 +1,8 @@
-//! The sockets of DNS outlive a restart in systemd's store of file descriptors (sd_pid_notify_with_fds(3)), so that
-//! questions wait in the kernel for the next process.
+//! Keeps the DNS sockets open across a restart in systemd's file descriptor store
+//! (sd_pid_notify_with_fds(3)), so that queries wait in the kernel for the next process.
 //!
-//! They are there only between an orderly stop and the next start: after a crash, resolvers are refused at once, and
-//! turn to another agent.
+//! The sockets are stored only between a clean shutdown and the next start. After a crash,
+//! resolvers are refused immediately and fail over to another agent.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -17,7 +17,7 @@ use crate::server::dns::DnsSockets;
 use crate::server::dns::udp::UdpSockets;
 use crate::server::notify;
 
-/// The sockets that the process before this one left.
+/// The DNS sockets inherited from the previous process.
 #[derive(Default)]
 pub(in crate::server) struct InheritedSockets {
     udp: Vec<std::net::UdpSocket>,
@@ -25,7 +25,8 @@ pub(in crate::server) struct InheritedSockets {
 }
 
 impl InheritedSockets {
-    /// Takes them out of the store. Changes the environment, so call it before a second thread starts.
+    /// Takes the sockets out of systemd's store. This modifies the environment, so call it before
+    /// starting any other thread.
     pub(in crate::server) fn from_env() -> Self {
         let (mut passed, mut inherited) = (ListenFd::from_env(), Self::default());
         for number in 0..passed.len() {
@@ -38,7 +39,7 @@ impl InheritedSockets {
         inherited
     }
 
-    /// Those that are bound to an address.
+    /// Removes and returns the UDP and TCP sockets that are bound to `address`.
     pub(super) fn take_bound_to(
         &mut self,
         address: SocketAddr,
@@ -51,26 +52,29 @@ impl InheritedSockets {
         Some((UdpSockets { sockets, address }, TcpListener::from_std(tcp).ok()?))
     }
 
-    /// Closes the rest, whose ports the new configuration may need at other addresses.
+    /// Closes the remaining sockets, because the new configuration may need their ports on other
+    /// addresses.
     pub(super) fn close_unused(self) {
         if !self.tcp.is_empty() {
-            // systemd closes its copies in the background, and does not say when.
+            // systemd closes its copies asynchronously and does not report when it is done.
             std::thread::sleep(CLOSE_WAIT);
         }
     }
 }
 
-/// Copies of the sockets, for the next process.
+/// Duplicates of the DNS sockets, to be passed to the next process.
 pub(in crate::server) struct SocketHandover(Vec<OwnedFd>);
 
 impl SocketHandover {
-    /// Nothing, unless the unit has a store.
+    /// Duplicates the sockets. Returns `None` unless the systemd unit has a large enough file
+    /// descriptor store.
     pub(in crate::server) fn from_sockets(sockets: &DnsSockets) -> Option<Self> {
         let capacity: usize = std::env::var("FDSTORE").ok()?.parse().ok()?;
         let udp = sockets.udp.iter().flat_map(|group| &group.sockets);
         let all = udp.clone().map(AsFd::as_fd).chain(sockets.tcp.iter().map(AsFd::as_fd));
         let copies: Vec<_> = all.map(|it| it.try_clone_to_owned().ok()).collect::<Option<_>>()?;
-        // A shutdown would wake the threads at once, but end the sockets for the next process too.
+        // Stop the threads with a read timeout. `shutdown` would wake them immediately, but also
+        // disable the sockets for the next process.
         let can_stop = || {
             udp.into_iter().all(|socket| socket.set_read_timeout(Some(STOP_POLL_INTERVAL)).is_ok())
         };
@@ -91,7 +95,7 @@ const FD_NAME: NotifyState<'static> = NotifyState::FdName("dns");
 
 const CLOSE_WAIT: Duration = Duration::from_millis(300);
 
-/// How often an idle thread of UDP looks whether it is to end.
+/// How often an idle UDP thread checks whether it should stop.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
@@ -123,7 +127,8 @@ mod tests {
         let mut sockets = restart(0, true, InheritedSockets::default());
         let port = sockets.tcp[0].local_addr().unwrap().port();
         for (is_dual_stack, expected) in [(true, families), (false, 1), (true, families)] {
-            // systemd holds copies of the sockets that stay, so binding them again would fail.
+            // Simulate systemd holding copies of the reused sockets, which makes binding them again
+            // fail.
             let reused = sockets.tcp.iter().take(expected);
             let _copies: Vec<_> = reused.map(|it| it.try_clone().unwrap()).collect();
             sockets = restart(port, is_dual_stack, sockets);

@@ -1,6 +1,8 @@
-//! Config → every socket that the program listens on: bound, and silent until DNS and HTTP start.
+//! Binds every socket that the agent listens on. The sockets are not served until DNS and HTTP
+//! start.
 //!
-//! All are bound before the state is opened, so that a port that is taken ends the start at once.
+//! All of them are bound before the stored state is opened, so that a port conflict fails the
+//! startup immediately.
 
 mod unix;
 
@@ -26,22 +28,23 @@ pub(in crate::server) use crate::server::sockets::dual_stack::{BindResult, DualS
 pub(in crate::server) use crate::server::sockets::handover::{InheritedSockets, SocketHandover};
 pub(in crate::server) use crate::server::sockets::unix::UnixSocketListener;
 
-/// All sockets of the program.
+/// All of the agent's listening sockets.
 pub(in crate::server) struct ServerSockets {
     pub(in crate::server) http: Vec<HttpListener>,
     pub(in crate::server) dns: DnsSockets,
     pub(in crate::server) cluster: ClusterSockets,
-    /// Why other agents cannot reach this one, although they should.
+    /// Set if the cluster ports could not be bound, which leaves this agent unreachable for other
+    /// agents.
     pub(in crate::server) cluster_bind_error: Option<ServerError>,
-    /// Implied wildcard addresses that could not be bound.
+    /// Warnings about implied wildcard addresses that could not be bound.
     pub(in crate::server) warnings: Vec<String>,
 }
 
 impl ServerSockets {
-    /// Binds what the configuration names.
-    ///
+    /// Binds all configured addresses.
     /// # Errors
-    /// [`ServerError::Bind`] and [`ServerError::Socket`], for the first one that cannot be bound.
+    /// Returns [`ServerError::Bind`] or [`ServerError::UnixSocket`] for the first address that
+    /// cannot be bound.
     pub(in crate::server) fn bind(
         config: &Config,
         tls: &AgentTls,
@@ -53,7 +56,8 @@ impl ServerSockets {
         let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted_dns(config, tls, &mut binder)? };
         let (cluster, cluster_bind_error) = match ClusterSockets::bind(config, &mut binder) {
             Ok(cluster) => (cluster, None),
-            // It needs nobody else: a second one on the same machine starts too.
+            // A standalone server needs no other agents, so let it start even if another one on
+            // this host has the cluster ports.
             Err(error) if config.bootstrap && config.join == JoinSettings::default() => {
                 (ClusterSockets::default(), Some(error))
             }
@@ -62,18 +66,18 @@ impl ServerSockets {
         Ok(Self { http, dns, cluster, cluster_bind_error, warnings: binder.warnings })
     }
 
-    /// Where HTTP listens: `127.0.0.1:8500` or `unix:///path`.
+    /// Returns the HTTP listen addresses, such as `127.0.0.1:8500` or `unix:///path`.
     pub(in crate::server) fn http_addresses(&self) -> Vec<String> {
         self.http.iter().map(HttpListener::display_address).collect()
     }
 
-    /// Where DNS listens, over UDP and TCP alike.
+    /// Returns the DNS listen addresses, which are the same for UDP and TCP.
     pub(in crate::server) fn dns_addresses(&self) -> Vec<SocketAddr> {
         self.dns.tcp.iter().filter_map(|listener| listener.local_addr().ok()).collect()
     }
 }
 
-/// Binds HTTP and HTTPS.
+/// Binds the HTTP and HTTPS listeners.
 fn bind_http(
     config: &Config,
     tls: &AgentTls,
@@ -94,7 +98,7 @@ fn bind_http(
                 })?;
                 http.extend(bound.into_iter().map(HttpListener::Tcp));
             }
-            // A Unix socket has no port that could be switched off.
+            // A Unix socket has no port, so disabling the HTTP port does not affect it.
             (HttpAddress::Socket(path), _) => {
                 let listener = unix::bind(&path, &config.unix_sockets)
                     .map_err(|source| ServerError::UnixSocket { path, source })?;
@@ -110,7 +114,7 @@ fn bind_http(
     Ok(http)
 }
 
-/// Binds DNS over UDP and TCP, and reuses the inherited sockets that have a wanted address.
+/// Binds DNS over UDP and TCP, reusing inherited sockets that are bound to a configured address.
 fn bind_plain_dns(
     config: &Config,
     binder: &mut DualStackBinder,
@@ -130,7 +134,8 @@ fn bind_plain_dns(
     })
 }
 
-/// Binds UDP and TCP to one port. With port 0 the one that UDP gets may be taken for TCP: then it tries another one.
+/// Binds UDP and TCP to the same port. With port 0, retries if the port chosen for UDP is already
+/// in use for TCP.
 fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerError> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut tries = 0;
@@ -151,7 +156,7 @@ fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerErro
     }
 }
 
-/// Binds the ports of DNS over TLS and QUIC.
+/// Binds the listeners for DNS over TLS and DNS over QUIC.
 fn bind_encrypted_dns(
     config: &Config,
     tls: &AgentTls,
@@ -171,7 +176,7 @@ fn bind_encrypted_dns(
     Ok(over_tls.chain(over_quic).collect())
 }
 
-/// Binds a TCP listener for a [`DualStackBinder`]. `purpose` names it in the error.
+/// Binds a TCP listener for a [`DualStackBinder`]. `purpose` names the listener in errors.
 pub(in crate::server) fn bind_tcp_with_port(
     address: SocketAddr,
     purpose: &'static str,
@@ -182,7 +187,8 @@ pub(in crate::server) fn bind_tcp_with_port(
     Ok((listener, port))
 }
 
-/// Binds a TCP listener whose port is free again as soon as the program ends.
+/// Binds a TCP listener with `SO_REUSEADDR`, so that its port can be bound again as soon as the
+/// process exits.
 pub(in crate::server) fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
@@ -195,7 +201,7 @@ pub(in crate::server) fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener
     TcpListener::from_std(socket.into())
 }
 
-/// Binds a UDP socket whose port no other program shares.
+/// Binds a UDP socket without `SO_REUSEPORT`, so that no other process can share its port.
 pub(in crate::server) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
@@ -206,7 +212,8 @@ pub(in crate::server) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<S
     Ok(socket)
 }
 
-/// Binds `count` sockets to one address; port 0 takes any, the same for all.
+/// Binds `count` UDP sockets to one address. With port 0, all of them share the port chosen for the
+/// first.
 fn bind_udp_group(address: SocketAddr, count: usize) -> io::Result<UdpSockets> {
     let first = bind_reuseport_udp(address)?;
     let address = first.local_addr()?.as_socket().unwrap_or(address);
@@ -223,7 +230,8 @@ fn bind_reuseport_udp(address: SocketAddr) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    // A burst waits in the kernel while a thread is busy; less than asked is no fault.
+    // A large buffer absorbs bursts while the thread is busy. Getting less than requested is not an
+    // error.
     let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
     if address.ip().is_unspecified() {
         if address.is_ipv4() {
@@ -236,11 +244,11 @@ fn bind_reuseport_udp(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Connections that may wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: i32 = 4_096;
 
-/// Ports that are tried where the configuration names port 0.
+/// Maximum number of bind retries when the configured port is 0.
 const BIND_TRIES_MAX: u32 = 16;
 
-/// Receive buffer of a socket, in bytes.
+/// Requested receive buffer size for each DNS UDP socket.
 const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! What the program says of itself: log lines, metrics, statistics, and facts about the process and its host.
+//! Provides the agent's logging, metrics, statistics, and process and host information.
 
 pub(in crate::server) mod log;
 

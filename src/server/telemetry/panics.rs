@@ -1,4 +1,5 @@
-//! Panics that are not caught → one line each, in the log, or on standard error where there is no log.
+//! Logs each uncaught panic as a single line, or writes it to standard error if logging is not set
+//! up.
 
 use std::io::Write as _;
 use std::thread;
@@ -9,7 +10,7 @@ use tracing::{Level, dispatcher};
 
 use crate::server::telemetry::log::line::{EventFields, LogFormat};
 
-/// From now on, writes each panic as one line in place of Rust's own text.
+/// Replaces Rust's default panic hook with one that logs each panic as a single line.
 pub fn install_panic_hook() {
     std::panic::set_hook(Box::new(|info| {
         let Some(panic) = supervise::intercept_panic(info) else { return };
@@ -19,7 +20,7 @@ pub fn install_panic_hook() {
 }
 
 fn log_panic(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
-    // The main thread is the only one that takes the program with it.
+    // Only a panic on the main thread ends the process.
     let message = if thread == MAIN_THREAD {
         "the program met a bug and ends; please report it with this line, and start it again"
     } else {
@@ -31,9 +32,9 @@ fn log_panic(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str
     let extra = vec![("reason", json!(reason)), ("place", json!(place)), ("thread", json!(thread))];
     let fields = EventFields { message: message.to_owned(), extra };
     let line = LogFormat::Text.render_line(Level::ERROR, "agent", fields);
-    // Nowhere is left to say that stderr is closed.
+    // If stderr is closed, there is nowhere left to report the error.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
-/// What Rust calls the main thread.
+/// The name that Rust gives the main thread.
 const MAIN_THREAD: &str = "main";

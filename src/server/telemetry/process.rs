@@ -1,8 +1,8 @@
-//! What the system says of this process → Consul's runtime gauges, and the metrics that every client library of
-//! Prometheus has.
+//! Collects process statistics for Consul's runtime gauges and the standard Prometheus `process_*`
+//! metrics.
 //!
-//! Consul's names speak of Go's runtime. Each has the nearest number that is true here; how often memory was taken and
-//! given back is counted by nobody, and left out.
+//! Consul's gauges describe the Go runtime, so each is set to its closest equivalent. Allocation
+//! and free counts are not tracked and are omitted.
 
 use fs_err as fs;
 use lictor_api::{Metric, MetricsSnapshot};
@@ -12,18 +12,18 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::getpid;
 
-/// Memory of this process, in bytes.
+/// Memory usage of this process, in bytes.
 #[derive(Default)]
 struct MemoryUsage {
-    /// What its address space has room for.
+    /// Virtual memory size.
     mapped: u64,
-    /// What of it is in memory.
+    /// Resident set size.
     resident: u64,
-    /// What of that is no file's: heap and stacks.
+    /// Resident memory that is not backed by a file: heap and stacks.
     anonymous: u64,
 }
 
-/// Sets Consul's runtime gauges. `objects` is how many things the catalog holds.
+/// Sets Consul's runtime gauges. `objects` is the number of objects in the catalog.
 pub(in crate::server) fn set_runtime_gauges(objects: usize) {
     let memory = read_memory_usage();
     let set = |name: &'static str, number: u64| metrics::gauge!(name).set(to_f64(number));
@@ -34,12 +34,12 @@ pub(in crate::server) fn set_runtime_gauges(objects: usize) {
         "consul.runtime.num_goroutines",
         u64::try_from(task_and_worker_counts().0).unwrap_or(u64::MAX),
     );
-    // Nothing collects garbage here.
+    // There is no garbage collector.
     set("consul.runtime.total_gc_pause_ns", 0);
     set("consul.runtime.total_gc_runs", 0);
 }
 
-/// Adds `process_…`, for a process that began at a moment.
+/// Adds the standard Prometheus `process_*` metrics to `snapshot`.
 pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, started_at: Now) {
     let memory = read_memory_usage();
     let metric = |name: &str, value: f64| Metric { name: name.to_owned(), labels: vec![], value };
@@ -64,19 +64,20 @@ pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, sta
     }
 }
 
-/// Tasks that are alive, each of which stands for what Go calls a goroutine, and the threads that work on them.
+/// Returns the number of live Tokio tasks (reported as goroutines) and the number of worker
+/// threads.
 pub(in crate::server) fn task_and_worker_counts() -> (usize, usize) {
     let runtime = tokio::runtime::Handle::try_current().map(|handle| handle.metrics());
     runtime.map_or((0, 1), |it| (it.num_alive_tasks(), it.num_workers()))
 }
 
-/// How many processors this process may use.
+/// Returns the number of CPUs in this process's affinity mask.
 pub(in crate::server) fn cpu_count() -> usize {
     let set = sched_getaffinity(getpid()).unwrap_or_default();
     (0..CpuSet::count()).filter(|number| set.is_set(*number) == Ok(true)).count()
 }
 
-/// Reads `/proc/self/status`; zeros where there is none.
+/// Reads the memory usage from `/proc/self/status`. Returns zeros if that file is unavailable.
 fn read_memory_usage() -> MemoryUsage {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |name: &str| {

@@ -1,5 +1,5 @@
-//! What is known of the running agent → `AgentStats` of `/v1/agent/self`: Consul's sections with Consul's keys, and
-//! `catalog` and `notices`, which are ours.
+//! Collects the `AgentStats` of `/v1/agent/self`: Consul's sections and keys, plus lictor's own
+//! `catalog` and `notices`.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::telemetry::process;
 
-/// Section → key → value.
+/// Statistics by section and key.
 pub(in crate::server) type AgentStats = BTreeMap<String, BTreeMap<String, String>>;
 
 type StatsSection = Vec<(&'static str, String)>;
 
-/// What is known at one moment.
+/// A snapshot of the agent's state, from which the statistics are computed.
 pub(in crate::server) struct StatsCollector<'a> {
     pub(in crate::server) handle: &'a RunningAgentHandle,
     pub(in crate::server) cluster: &'a ClusterStatus,
     pub(in crate::server) view: &'a View,
-    /// What the agent states.
+    /// The services and checks registered with this agent.
     pub(in crate::server) local: &'a LocalView,
 }
 
@@ -44,7 +44,7 @@ impl StatsCollector<'_> {
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
             ("serf_lan", self.gossip_section(&members, self.handle.agent.event_lamport_time())),
-            // Nobody fires events between datacenters.
+            // User events are never sent over the WAN pool.
             ("serf_wan", self.gossip_section(&servers, LAMPORT_INITIAL)),
         ];
         let text = |(key, value): (&str, String)| (key.to_owned(), value);
@@ -54,7 +54,8 @@ impl StatsCollector<'_> {
         sections.into_iter().filter(|(_, pairs)| !pairs.is_empty()).map(section).collect()
     }
 
-    /// Current conditions of this agent that need an operator's attention. `lictor status` prints each message.
+    /// Returns the current conditions that need an operator's attention. `lictor status` prints
+    /// each message.
     fn notices_section(&self) -> StatsSection {
         let blocked_udp = |pool: &PoolHandle| pool.blocked_udp().map(|blocked| blocked.to_string());
         let prefetch = self.handle.responder.prefetch_state().and_then(PrefetchState::notice);
@@ -67,8 +68,8 @@ impl StatsCollector<'_> {
         notices.into_iter().filter_map(|(key, message)| Some((key, message?))).collect()
     }
 
-    /// What a gossip says of itself that has these members. This server is its only one, so that nothing waits to be
-    /// told, and nobody came or asked since its start.
+    /// Returns the Serf statistics of a pool with the given members. Queue lengths, the health
+    /// score, and the member and query clocks are reported as constants.
     fn gossip_section(&self, members: &[Member], event_time: u64) -> StatsSection {
         let count = |status| members.iter().filter(|member| member.status == status).count();
         let zero = || "0".to_owned();
@@ -172,7 +173,8 @@ impl StatsCollector<'_> {
         }
     }
 
-    /// The servers as Go prints a list of structures, which is what Consul's users search.
+    /// Formats the Raft peers as Go prints a slice of structs, because Consul users search for that
+    /// format.
     fn raft_configuration(&self) -> String {
         let local = (&self.handle.identity.node, self.handle.identity.id.as_str());
         let servers = self.cluster.peers.iter().map(|peer| {
@@ -192,11 +194,11 @@ fn build_info_section() -> StatsSection {
     ]
 }
 
-/// What runs the program. A task stands for what Go calls a goroutine; the version of a compiler is nothing that the
-/// program knows.
+/// Returns the runtime statistics, with Tokio tasks reported as goroutines. The compiler version is
+/// unknown and omitted.
 fn runtime_section() -> StatsSection {
     let (tasks, workers) = process::task_and_worker_counts();
-    // Go's words for them, which is what Consul prints.
+    // Use Go's architecture names, as Consul does.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -212,14 +214,15 @@ fn runtime_section() -> StatsSection {
     ]
 }
 
-/// What is behind the version, if this is no release yet.
+/// The pre-release suffix of the version. Empty for a release.
 const PRERELEASE: &str = env!("CARGO_PKG_VERSION_PRE");
 
-/// Where Lamport's clocks begin.
+/// Initial value of a Lamport clock.
 const LAMPORT_INITIAL: u64 = 1;
 
-/// The version of Consul's protocol among servers whose rules hold here: servers are known by ids.
+/// The Consul Raft protocol version that matches lictor's behavior, in which servers are identified
+/// by ID.
 const RAFT_PROTOCOL: &str = "3";
 
-/// The version of saved states that Consul's servers speak of among each other.
+/// The Raft snapshot version that Consul servers report.
 const SNAPSHOT_VERSION: &str = "1";

@@ -1,4 +1,5 @@
-//! The metrics of each interval → datagrams for statsd or DogStatsD. Nothing that is counted waits for the network.
+//! Sends each interval's metrics to statsd or DogStatsD. Recording a metric never waits for the
+//! network.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::api_backend::RunningAgentHandle;
 use crate::server::start::spawn_restarting;
 
-/// Starts a task for each server that is stated.
+/// Spawns a task for each configured statsd or DogStatsD server.
 pub(in crate::server) fn spawn_sinks(
     settings: &StatsdSettings,
     handle: &Arc<RunningAgentHandle>,
@@ -40,7 +41,8 @@ pub(in crate::server) fn spawn_sinks(
 #[derive(Clone)]
 struct StatsdSink {
     address: String,
-    /// The tags of all metrics; nothing for plain statsd, which has the values of labels in the names.
+    /// DogStatsD tags added to every metric. `None` for plain statsd, where label values are
+    /// appended to the name.
     tags: Option<Vec<String>>,
 }
 
@@ -62,7 +64,8 @@ impl StatsdSink {
         }
     }
 
-    /// Looks the name up each time: the server may have moved.
+    /// Sends the datagrams. The address is resolved on every call, because the server may have
+    /// moved.
     async fn send(&self, datagrams: &[String]) -> io::Result<()> {
         if let Some(path) = self.address.strip_prefix("unix://") {
             let socket = UnixDatagram::unbound()?;
@@ -72,7 +75,8 @@ impl StatsdSink {
             }
             return Ok(());
         }
-        // `:8125` is this machine to Go, and IPv4 comes first there: statsd seldom listens on `::1`.
+        // As in Go, `:8125` means localhost. IPv4 is preferred, because statsd rarely listens on
+        // `::1`.
         let host = if self.address.starts_with(':') { "127.0.0.1" } else { "" };
         let resolved = lookup_host(format!("{host}{}", self.address)).await?.min();
         let server = resolved.ok_or_else(|| io::Error::other("the name has no address"))?;
@@ -105,7 +109,7 @@ impl StatsdSink {
     }
 
     fn format_line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
-        // Clients choose some labels, and must not begin a metric of their own with them.
+        // Some labels come from clients, so sanitize them to prevent metric injection.
         let is_special =
             |it: char| it.is_whitespace() || is_terminal_control(it) || ":|,#@".contains(it);
         let sanitize = |text: &str| text.replace(is_special, "_");
@@ -122,7 +126,8 @@ impl StatsdSink {
     }
 }
 
-/// Single values are not kept. These have the same count, sum, least and greatest value.
+/// Synthesizes timer values with the sample's count, sum, minimum and maximum, since individual
+/// values are not stored.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
 fn timer_values(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
     let mut values = vec![format!("{min}|ms")];
@@ -145,12 +150,12 @@ fn pack_datagrams(lines: &[String]) -> Vec<String> {
     datagrams
 }
 
-/// Fits into one Ethernet frame.
+/// Small enough to fit into one Ethernet frame.
 const DATAGRAM_BYTES_MAX: usize = 1_400;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for the other machine to say that nothing listens there.
+/// How long to wait for an ICMP error that shows that the statsd port is closed.
 const ICMP_ERROR_WAIT: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

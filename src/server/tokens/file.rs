@@ -1,4 +1,5 @@
-//! The tokens that an agent was given while it ran ⇄ `acl-tokens.json` in its data dir, in Consul's form.
+//! Loads and saves the agent's tokens in `acl-tokens.json` in the data directory, in Consul's
+//! format.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +27,7 @@ struct PersistedTokens {
     config_file_service_registration: Option<TokenSecret>,
 }
 
-/// Lays the tokens of the file over those of the configuration.
+/// Overrides the configured tokens with those in the file.
 pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
     let text = match fs::read(path) {
         Ok(text) => text,
@@ -70,5 +71,5 @@ pub(super) fn save_tokens(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
     durable::write_atomically(path, &serde_json::to_vec(&persisted)?)
 }
 
-/// The file's name; Consul's.
+/// The same file name that Consul uses.
 pub(super) const FILE_NAME: &str = "acl-tokens.json";

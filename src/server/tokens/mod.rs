@@ -1,8 +1,8 @@
-//! Principal × catalog → Authorizer.
+//! Resolves principals to authorizers, using the ACL data in the catalog.
 //!
-//! What a token may do is worked out once, and again when any token, policy or role has changed. An agent that is no
-//! server asks one about each secret that it is shown for the first time, and follows what the token grants from then on:
-//! a change counts at once, and what is known goes on while no server can be asked.
+//! Authorizers are cached, and rebuilt after any token, policy or role changes. A client agent
+//! fetches each token from a server on first use and then subscribes to it. Changes therefore apply
+//! immediately, and cached tokens keep working while no server is reachable.
 
 mod file;
 
@@ -35,28 +35,27 @@ use crate::server::clock;
 pub(in crate::server) use crate::server::tokens::secondary::SecondaryTokenResolver;
 pub(in crate::server) use crate::server::tokens::store::AgentTokenStore;
 
-/// The tokens that the catalog has, and those of this agent.
+/// Resolves the tokens in the catalog and this agent's own tokens.
 pub(in crate::server) struct CatalogTokenResolver {
     reader: ViewReader,
-    /// At an agent that is no server: what it holds of the catalog.
+    /// The catalog cache from which tokens are fetched, or `None` if the full catalog is local.
     catalog_cache: Option<CatalogCache>,
     config: AclConfig,
     rules: RuleSettings,
     agent_tokens: AgentTokenStore,
     data_dir: Option<PathBuf>,
-    /// What the recovery token may do.
+    /// The permissions of the agent recovery token.
     recovery: Authorizer,
-    /// By secret: what was worked out.
+    /// Cached authorizers, keyed by token secret.
     authorizers: Mutex<HashMap<Box<str>, CachedAuthorizer>>,
 }
 
-/// What a token may do, as of some state of the catalog.
 #[derive(Clone)]
 struct CachedAuthorizer {
-    /// The last change of any token, policy or role that was looked at.
+    /// The revision of the ACL table that this entry was built from.
     revision: Revision,
     expires: Option<Now>,
-    /// Nothing where nobody has the secret.
+    /// `None` if no valid token has this secret.
     authorizer: Option<Authorizer>,
 }
 
@@ -92,7 +91,8 @@ impl CatalogTokenResolver {
         }
     }
 
-    /// The same, but while nobody says what a token may do, it may do nothing, whatever `down_policy` is.
+    /// Replaces a `down_policy` of `allow` with `extend-cache`, so that a token that cannot be
+    /// resolved is always denied.
     pub(in crate::server) fn without_down_policy_allow(mut self) -> Self {
         if self.config.down_policy == DownPolicy::Allow {
             self.config.down_policy = DownPolicy::ExtendCache;
@@ -100,15 +100,16 @@ impl CatalogTokenResolver {
         self
     }
 
-    /// Whether a token with this secret is known, whatever it grants.
+    /// Returns whether a token with this secret is known to exist.
     fn has_token(&self, secret: SecretHash) -> bool {
         let view = self.reader.load();
-        // Every catalog has the token of those who show none, also one that nobody told of it.
+        // Check `covers_token` too, because every catalog contains the anonymous token, even a
+        // cache that never fetched it.
         view.covers_token(secret) && view.grants_for_secret(secret).is_some()
     }
 
     fn is_recovery_token(&self, secret: &TokenSecret) -> bool {
-        // By their hashes, so that the time tells nothing about the secret.
+        // Compare hashes, so that the timing does not leak the secret.
         let hash = |secret: &TokenSecret| SecretHash::from_secret(secret.as_str());
         self.agent_tokens
             .load()
@@ -117,7 +118,8 @@ impl CatalogTokenResolver {
             .is_some_and(|agent_tokens| hash(agent_tokens) == hash(secret))
     }
 
-    /// What a token may do that no server says anything about; nothing where what is known counts.
+    /// Applies `down_policy` to a token that is unresolved or stale. Returns `None` if the token
+    /// should be resolved normally.
     fn apply_down_policy(
         &self,
         view: &View,
@@ -157,7 +159,8 @@ impl CatalogTokenResolver {
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
         let authorizer = grants.map(|grants| grants.authorizer(&self.rules));
-        // Answers that were made under it stay right where nothing changed for this token.
+        // Reuse the previous authorizer if the permissions are unchanged, so that answers cached
+        // under it stay valid.
         let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
             (Some(authorizer), Some(before)) => Some(authorizer.reuse_if_equal(&before)),
             (authorizer, _) => authorizer,
@@ -196,9 +199,10 @@ impl TokenResolver for CatalogTokenResolver {
         Some(Box::pin(async move {
             match cache.subscribe(&key).await {
                 Ok(SubscribeOutcome::Absent) => Err(TokenError::Unknown),
-                // So many ask at one time that it is no sign of an outage.
+                // Too many concurrent lookups do not indicate an outage, so `down_policy` does not
+                // apply.
                 Err(RemoteQueryError::Overloaded) => Err(TokenError::Denied),
-                // While no server answers, the operator's policy decides.
+                // If the servers are unreachable, `authorizer` applies `down_policy` later.
                 Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge)
                 | Err(RemoteQueryError::Unreachable(_)) => Ok(()),
             }
@@ -232,7 +236,8 @@ impl TokenResolver for CatalogTokenResolver {
     }
 }
 
-/// What DNS may see that shows everything.
+/// The authorizer for DNS when `dns_reads_all` is set. It can read all services, nodes and prepared
+/// queries.
 static READS_ALL: LazyLock<Authorizer> = LazyLock::new(|| {
     let kinds = [NamedResource::Service, NamedResource::Node, NamedResource::Query];
     let none = RuleSet::new(DefaultPolicy::Deny);

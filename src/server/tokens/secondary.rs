@@ -1,4 +1,4 @@
-//! The tokens of a datacenter together with those of the primary one.
+//! Resolves tokens in a secondary datacenter, falling back to the primary datacenter.
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
@@ -11,10 +11,11 @@ use lictor_state::catalog::reply::Topic;
 
 use crate::server::tokens::CatalogTokenResolver;
 
-/// What tokens of this datacenter and of the primary one may do. Who has a secret here decides about it.
+/// Resolves tokens from both this datacenter and the primary one. A local token takes precedence if
+/// both have the same secret.
 pub(in crate::server) struct SecondaryTokenResolver {
     local: CatalogTokenResolver,
-    /// What the primary datacenter says, which is asked when a secret is shown for the first time.
+    /// Resolves the primary datacenter's tokens, which are fetched on first use.
     primary: CatalogTokenResolver,
 }
 
@@ -26,7 +27,8 @@ impl SecondaryTokenResolver {
         Self { local, primary }
     }
 
-    /// Who says what a principal may do, as far as that is known now.
+    /// Returns the resolver that currently knows the principal's token, defaulting to the local
+    /// one.
     fn resolver_for(&self, principal: &Principal) -> &CatalogTokenResolver {
         let Some(secret) = self.local.secret_for(principal) else { return &self.local };
         let hash = SecretHash::from_secret(secret.as_str());
@@ -46,7 +48,8 @@ impl TokenResolver for SecondaryTokenResolver {
             hash.is_some_and(|hash| !self.primary.reader.load().covers_token(hash))
         };
         match result {
-            // It may be known there: clients take `ACL not found` for the last word.
+            // The token may still exist in the primary datacenter, and clients treat
+            // `ACL not found` as final.
             Err(TokenError::Unknown) if is_unresolved() => Err(TokenError::Denied),
             result => result,
         }
@@ -70,7 +73,8 @@ impl TokenResolver for SecondaryTokenResolver {
         let primary_reader = self.primary.reader.clone();
         Some(Box::pin(async move {
             match local {
-                // Nothing is known of it here: a server that has it would say so at once.
+                // No local lookup is pending, so this datacenter is already known not to have the
+                // token.
                 None => {}
                 Some(local) => match local.await {
                     Err(TokenError::Unknown) => {}
@@ -78,11 +82,12 @@ impl TokenResolver for SecondaryTokenResolver {
                 },
             }
             match primary {
-                // It was there, and is gone.
+                // The token is cached from the primary datacenter, but has since been deleted.
                 None => return Err(TokenError::Unknown),
                 Some(primary) => primary.await?,
             }
-            // Nobody there may have answered. Then it opens nothing, whatever `down_policy` is.
+            // The primary datacenter may have been unreachable. In that case, deny access
+            // regardless of `down_policy`.
             let is_known = primary_reader.load().grants_for_secret(hash).is_some();
             if is_known { Ok(()) } else { Err(TokenError::Denied) }
         }))

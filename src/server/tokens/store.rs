@@ -1,4 +1,4 @@
-//! The tokens that this agent uses itself: those of the configuration, and those that it is given while it runs.
+//! Stores the tokens that this agent uses itself, whether they are configured or set at runtime.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use lictor_state::acl::stored::ANONYMOUS_SECRET;
 
 use crate::server::tokens::file;
 
-/// The tokens of this agent. Clones are the same ones.
+/// This agent's own tokens. Clones share the same state.
 #[derive(Clone)]
 pub(in crate::server) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
 
 struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
-    /// Where those are kept that the agent is given; nowhere, if they are not.
+    /// The file that persists the tokens, or `None` if persistence is disabled.
     file_path: Option<PathBuf>,
     is_acl_enabled: bool,
 }
@@ -42,7 +42,8 @@ impl AgentTokenStore {
         self.0.current.load()
     }
 
-    /// As whom this agent writes at another one that is a server: by Consul's choice of its tokens.
+    /// Returns the principal with which this agent sends a write to a server. Internal principals
+    /// are replaced with agent tokens, in Consul's order of precedence.
     pub(in crate::server) fn principal_for_writes(&self, principal: &Principal) -> Principal {
         let tokens = self.load();
         let (first, second) = match principal {
@@ -57,10 +58,10 @@ impl AgentTokenStore {
         Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
     }
 
-    /// Uses another token from now on, or none.
+    /// Replaces one of the agent's tokens, or clears it if `secret` is `None`.
     ///
     /// # Errors
-    /// A text for people, where it cannot be kept.
+    /// Returns a human-readable message if the token cannot be persisted.
     pub(in crate::server) fn set_token(
         &self,
         kind: AgentTokenKind,

@@ -1,4 +1,4 @@
-//! The servers of all datacenters → the way to each of the others, and how far it is.
+//! Routes requests to other datacenters, and sorts the datacenters by round-trip time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::cluster::pool::PoolHandle;
 use crate::server::relay::ServerRelay;
 
-/// All datacenters, as a server knows them. Clones are the same ones.
+/// A server's routing table for all known datacenters. Clones share the same state.
 #[derive(Clone)]
 pub(in crate::server) struct DatacenterRouter(Arc<DatacenterRouterInner>);
 
@@ -32,15 +32,15 @@ struct DatacenterRouterInner {
     transport: Arc<dyn RpcTransport>,
     tls: AgentTls,
     bind_addr: IpAddr,
-    /// How long a request waits for a server.
+    /// How long a request waits for an available server.
     hold_timeout: Duration,
-    /// Ends the waits of requests that were passed on.
+    /// When cancelled, makes forwarded blocking queries return.
     stop: CancellationToken,
-    /// Whether it is told to join other datacenters.
+    /// Whether any WAN join addresses are configured.
     joins_wan: bool,
-    /// The way to the primary datacenter, if that is another one.
+    /// The route to the primary datacenter, or `None` if this datacenter is the primary.
     primary: Option<(Datacenter, ServerRoute)>,
-    /// This datacenter first, then the nearest.
+    /// The local datacenter first, then the others by round-trip time.
     entries: ArcSwap<Vec<DatacenterEntry>>,
 }
 
@@ -52,7 +52,7 @@ struct DatacenterEntry {
 }
 
 impl DatacenterRouter {
-    /// Knows only this datacenter, until somebody [follows](Self::watch_wan_pool) the pool of all servers.
+    /// Creates a router that knows only the local datacenter until [`Self::watch_wan_pool`] runs.
     pub(in crate::server) fn new(
         config: &Config,
         transport: Arc<dyn RpcTransport>,
@@ -77,7 +77,8 @@ impl DatacenterRouter {
         }))
     }
 
-    /// Has a server of the primary datacenter answer an agent of this one; nothing where this is the primary one.
+    /// Forwards a local agent's subscription to the primary datacenter. Returns `None` if this
+    /// datacenter is the primary.
     pub(in crate::server) async fn forward_to_primary(
         &self,
         body: Bytes,
@@ -86,7 +87,7 @@ impl DatacenterRouter {
         Some(route.forward_subscription(&*self.0.transport, body).await)
     }
 
-    /// The way to the primary datacenter, if that is another one.
+    /// Returns `None` if this datacenter is the primary.
     pub(in crate::server) fn route_to_primary(&self) -> Option<ServerRoute> {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
@@ -95,8 +96,9 @@ impl DatacenterRouter {
         Arc::clone(&self.0.transport)
     }
 
-    /// Whether a datacenter is another one that is known, by its folded name. Until a server that is told to join others
-    /// has found any, each name may be one of theirs.
+    /// Returns whether the case-folded name belongs to a known remote datacenter. While a
+    /// configured WAN join has not found any datacenter yet, every name but the local one counts as
+    /// remote.
     pub(in crate::server) fn is_remote_datacenter(&self, folded: &str) -> bool {
         let (local, entries) = (&self.0.local, self.0.entries.load());
         let is_waiting =
@@ -105,17 +107,17 @@ impl DatacenterRouter {
             && (entries.iter().any(|entry| entry.has_name(folded)) || is_waiting())
     }
 
-    /// The other datacenters, the nearest first.
+    /// Returns the remote datacenters, nearest first.
     pub(in crate::server) fn remote_datacenters(&self) -> Vec<Datacenter> {
         let entries = self.0.entries.load();
         let names = entries.iter().map(|entry| entry.area.datacenter.clone());
         names.filter(|name| *name != self.0.local).collect()
     }
 
-    /// Has a server of another datacenter answer a DNS query.
+    /// Forwards a DNS query to a server in another datacenter.
     ///
     /// # Errors
-    /// [`RemoteQueryError`], where none does in time.
+    /// Returns an error if no server responds within `timeout`.
     pub(in crate::server) async fn resolve(
         &self,
         folded: &str,
@@ -130,7 +132,7 @@ impl DatacenterRouter {
         route.resolve(&*self.0.transport, request, timeout).await
     }
 
-    /// Keeps up with the servers until the stop.
+    /// Updates the routes from the WAN pool until `stop` is cancelled.
     pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle, stop: CancellationToken) {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -145,7 +147,7 @@ impl DatacenterRouter {
         }
     }
 
-    /// Knows these servers from now on, and where they are.
+    /// Rebuilds the routes from the WAN pool's members and their network coordinates.
     pub(in crate::server) fn update(
         &self,
         servers: &[Member],
@@ -199,7 +201,8 @@ impl DatacenterRouter {
     }
 }
 
-/// A route of its own order, so that servers spread over those of another datacenter.
+/// Creates a route with a random server order, which spreads the load over the remote datacenter's
+/// servers.
 #[expect(clippy::disallowed_methods, reason = "nothing is decided by it but who gets whose calls")]
 fn new_route() -> ServerRoute {
     ServerRoute::new(fastrand::u64(..))
@@ -210,7 +213,8 @@ impl DatacenterEntry {
         self.area.datacenter.folded() == folded
     }
 
-    /// The usual round trip to its servers; the longest where nothing was measured.
+    /// Returns the median round-trip time to the datacenter's servers, or `Duration::MAX` if none
+    /// has a coordinate.
     fn median_rtt(&self, local: &Coordinate) -> Duration {
         let measured = self.area.servers.iter().filter_map(|(_, coordinate)| coordinate.as_ref());
         let mut times: Vec<Duration> =
@@ -241,7 +245,7 @@ impl DatacenterDirectory for DatacenterRouter {
     }
 }
 
-/// How often the datacenters are put in order anew.
+/// How often the datacenters are re-sorted by round-trip time.
 const SORT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which datacenters are known, in which order, and how their servers are reached.
+//! Tests how the router lists, sorts and reaches datacenters.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use lictor_state::cluster::NullTransport;
 
 use super::*;
 
-/// A server as the pool of all datacenters has it.
+/// Builds a server's entry in the WAN pool.
 fn wan_member(node: &str, datacenter: &str, last_octet: u8, status: MemberStatus) -> Member {
     let tags = [("role", "consul"), ("dc", datacenter), ("port", "8300"), ("raft_id", "1")];
     Member {
@@ -20,7 +20,7 @@ fn wan_member(node: &str, datacenter: &str, last_octet: u8, status: MemberStatus
     }
 }
 
-/// A place so many milliseconds from the origin.
+/// Returns a network coordinate at the given distance from the origin.
 fn coordinate_at(milliseconds: f64) -> Coordinate {
     let mut numbers = Coordinate::origin().values();
     numbers.vec[0] = milliseconds / 1_000.0;
@@ -47,7 +47,7 @@ fn datacenters_are_sorted_by_rtt() {
     router.update(&servers, Coordinate::origin(), &measured);
     expect![[r#"["dc1", "near", "far", "away"]"#]].assert_eq(&format!("{:?}", names(&router)));
     assert!(router.relay_to("near").is_some());
-    // Its servers may come back, but nobody waits for them.
+    // A datacenter whose servers have all failed stays known, but requests do not wait for it.
     assert!(router.relay_to("away").is_none() && router.is_remote_datacenter("away"));
     assert!(router.relay_to("dc1").is_none() && router.relay_to("nowhere").is_none());
 }

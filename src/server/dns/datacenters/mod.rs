@@ -1,4 +1,4 @@
-//! At a server: questions about other datacenters → what their servers say.
+//! Resolves DNS questions about other datacenters by querying their servers. Used only on servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use lictor_dns::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResu
 use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::caller::ForwardedCaller;
 
-/// What a datacenter says of one of its names.
+/// Resolves `question` in the datacenter `folded_name`.
 pub(super) async fn query_datacenter(
     datacenters: &DatacenterRouter,
     folded_name: &str,
@@ -29,7 +29,8 @@ pub(super) async fn query_datacenter(
     })
 }
 
-/// What the first datacenter says that has instances for a prepared query; else what the last one said.
+/// Tries the failover datacenters of a prepared query in order. Returns the first answer with
+/// instances, or else the last result.
 pub(super) async fn query_with_failover(
     datacenters: &DatacenterRouter,
     query: &PreparedQuery,
@@ -38,7 +39,7 @@ pub(super) async fn query_with_failover(
     caller: &ForwardedCaller,
 ) -> UpstreamResult {
     let mut last = UpstreamResult::Failed(UpstreamError::Unreachable);
-    // One that is silent must not use up the time of the next.
+    // Split the timeout, so that an unresponsive datacenter cannot use up the time of the next one.
     let time_limit =
         REMOTE_DATACENTER_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {
@@ -47,7 +48,8 @@ pub(super) async fn query_with_failover(
             send_query(datacenters, (datacenter.folded(), time_limit), question, caller, visit);
         let pending = pending.await;
         match pending {
-            // It has instances, if perhaps none of the type that was asked for.
+            // NOERROR means that the datacenter has instances, though possibly no records of the
+            // requested type.
             Ok(UpstreamResult::Answered(answer)) if answer.rcode == ResponseCode::NoError => {
                 return UpstreamResult::Answered(answer);
             }
@@ -78,7 +80,8 @@ async fn send_query(
     }))
 }
 
-/// How long other datacenters may take for an answer. Agents that asked a server for it wait a little longer.
+/// Timeout for a query to another datacenter. A client agent that forwarded the query waits
+/// slightly longer.
 const REMOTE_DATACENTER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]

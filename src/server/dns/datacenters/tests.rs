@@ -1,4 +1,5 @@
-//! Three datacenters in one process: what an agent of the first one says of the others.
+//! Tests cross-datacenter DNS queries from a client agent in `dc1`, with three datacenters in one
+//! process.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::servers::tests::{LoopbackTransport, TestAgent, TestServer, dns_config};
 
-/// The servers of all datacenters, by the address of their RPC.
+/// The servers of all datacenters, keyed by RPC address.
 #[derive(Clone, Default)]
 struct TestFederation(Arc<Mutex<BTreeMap<SocketAddr, Arc<TestServer>>>>);
 
@@ -31,7 +32,7 @@ impl RpcTransport for TestFederation {
 }
 
 impl TestFederation {
-    /// A server in each of the datacenters `dc1`, `dc2` and `dc3`, which know each other.
+    /// Starts one server each in `dc1`, `dc2` and `dc3`, all federated with each other.
     fn start(&self) -> [Arc<TestServer>; 3] {
         let members = [1, 2, 3].map(|number: u8| {
             let tags = [("role", "consul"), ("port", "8300"), ("raft_id", "1")];
@@ -61,7 +62,7 @@ impl TestFederation {
     }
 }
 
-/// Registers an instance that other datacenters reach at another address.
+/// Registers a `web` instance on a node that has a separate WAN address.
 fn register(server: &TestServer, node: &str, last_octet: u8) {
     server.apply(serde_json::json!({
         "op": "register", "node": node,
@@ -174,7 +175,8 @@ async fn failover_picks_first_datacenter_with_instances() {
         )
         .await;
     register(&second, "n2", 2);
-    // All types are answered by the same one, and its name may say where the query is stored.
+    // The same datacenter answers for every qtype, and the name may include the datacenter that
+    // stores the query.
     let questions = "best.query.consul A, best.query.consul AAAA, best.query.dc1.consul A";
     agent
         .check(
@@ -213,7 +215,7 @@ async fn failover_picks_first_datacenter_with_instances() {
     "#]],
         )
         .await;
-    // A query of another datacenter is that one's own, and looks around from there.
+    // A query stored in another datacenter is executed there, and fails over from there.
     create_prepared_query(&third);
     third
         .apply(serde_json::json!({"op": "deregister", "node": "n3", "target": {"service": "web"}}));

@@ -1,4 +1,5 @@
-//! Tracks whether a server's catalog is loaded and how old it is, so that no answer has to ask the consensus.
+//! Tracks whether a server's catalog is loaded and how old it is, so that answering a query never
+//! has to consult Raft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::responder::DnsResponder;
 
-/// The last sample of the catalog's age.
+/// The most recent sample of the catalog's age.
 pub(super) struct CatalogAge {
     age_ms: AtomicU64,
-    /// Until when queries wait for a catalog that is not published yet.
+    /// After this deadline, queries no longer wait for the catalog to be published.
     load_deadline: Instant,
 }
 
@@ -31,7 +32,7 @@ impl CatalogAge {
 }
 
 impl DnsResponder {
-    /// Samples the age of this server's catalog until `stop`.
+    /// Periodically samples the age of this server's catalog until `stop` is cancelled.
     pub(in crate::server) async fn sample_catalog_age(
         self: Arc<Self>,
         proposer: Arc<dyn Proposer>,
@@ -54,8 +55,8 @@ impl DnsResponder {
         }
     }
 
-    /// Whether this server has just restarted and is about to publish its catalog. A server that belongs to no cluster
-    /// has none to wait for.
+    /// Returns whether this server has just restarted and is about to publish its stored catalog.
+    /// Always false for a server that is not in a cluster.
     pub(super) fn is_loading_stored_catalog(&self) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
         !self.reader.load().is_ready()
@@ -63,12 +64,13 @@ impl DnsResponder {
             && self.primary.proposer.as_ref().is_some_and(is_member)
     }
 
-    /// Waits while [`DnsResponder::is_loading_stored_catalog`] holds: a late answer serves a client better than SERVFAIL.
+    /// Waits while [`DnsResponder::is_loading_stored_catalog`] is true, because a late answer is
+    /// better for the client than SERVFAIL.
     pub(in crate::server::dns) async fn await_stored_catalog(&self) {
         if self.reader.load().is_ready() {
             return;
         }
-        // The first publication wakes every waiter.
+        // The topic does not matter, because the first published view wakes every waiter.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         if self.is_loading_stored_catalog() {
             let _ = timeout_at(self.age.load_deadline, published.changed()).await;
@@ -78,5 +80,6 @@ impl DnsResponder {
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shorter, because answers are marked stale, or fail under `max_stale`, until a sample shows the new leader.
+/// Sampling interval while the catalog is stale. It is short because answers stay marked stale, or
+/// fail under `max_stale`, until a sample shows the new leader.
 const STALE_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Query bytes → reply bytes: what every DNS listener calls.
+//! Turns query bytes into reply bytes. Every DNS listener calls this module.
 
 mod age;
 
@@ -39,42 +39,41 @@ use crate::server::dns::servers::ServerResolver;
 use crate::server::dns::token::DnsToken;
 use crate::server::dns::zone_state::ZoneState;
 
-/// The View and the settings that answers are made of.
+/// Answers DNS queries from the catalog view, the zones and the settings.
 pub(in crate::server) struct DnsResponder {
     pub(in crate::server::dns) reader: ViewReader,
-    /// Says what clients may see.
+    /// The ACL token that determines which data DNS clients may see.
     pub(in crate::server) token: DnsToken,
-    /// The settings; a reload swaps them.
+    /// Replaced on reload.
     pub(in crate::server) config: ArcSwap<ResponderConfig>,
     pub(in crate::server::dns) zones: ZoneState,
     pub(in crate::server::dns) primary: PrimaryState,
-    /// At a server: how long ago the catalog was last known to be current.
+    /// Time since the catalog was last known to be current. Only sampled on servers.
     age: CatalogAge,
-    /// What cookies are made with.
     cookie_secret: CookieSecret,
-    /// What the listeners' generators start from.
+    /// Seeds the random number generator of each listener's worker.
     seed: u64,
-    /// Answers what needs others.
+    /// Handles queries that need upstream lookups.
     pub(in crate::server::dns) fetcher: UpstreamFetcher,
     node: NodeName,
 }
 
-/// All that a batch of answers is made of, loaded once.
+/// The state needed to answer a batch of queries, loaded once per batch.
 pub(in crate::server) struct ResponderSnapshot {
     view: Guard<Arc<View>>,
-    /// What the agent's token may see of it.
+    /// The permissions of the agent's DNS token.
     acl: Authorizer,
-    /// Whether a server has to say that first.
+    /// Whether a server must resolve the DNS token before queries can be answered.
     needs_token_lookup: bool,
     config: Guard<Arc<ResponderConfig>>,
     zones: Guard<Arc<ZoneSet>>,
     now: Now,
-    /// How long ago the catalog was last known to be current.
+    /// Time since the catalog was last known to be current.
     age: Duration,
 }
 
 impl DnsResponder {
-    /// A front whose shuffles and cookies come from `rng`.
+    /// Creates a responder. `rng` seeds record shuffling and the cookie secret.
     pub(in crate::server) fn new(
         catalog: DnsCatalog,
         tokens: Arc<dyn TokenResolver>,
@@ -109,7 +108,8 @@ impl DnsResponder {
         responder
     }
 
-    /// What is known now. Hold it for one batch: it keeps old state alive.
+    /// Captures the current state. Hold the snapshot for one batch only, because it keeps old state
+    /// in memory.
     pub(in crate::server) fn snapshot(&self) -> ResponderSnapshot {
         let now = clock::now();
         let (acl, needs_token_lookup) = self.token.current_authorizer(now);
@@ -124,7 +124,7 @@ impl DnsResponder {
         }
     }
 
-    /// The same, with the rights of a caller that has its own.
+    /// Like `snapshot`, but uses the caller's delegated permissions if it has any.
     pub(in crate::server::dns) fn snapshot_for(
         &self,
         caller: Option<&DnsCaller>,
@@ -139,7 +139,7 @@ impl DnsResponder {
         self.fetcher.servers().map_or_else(|| self.age.get(), ServerResolver::age)
     }
 
-    /// Makes the answer to one query, into `out`, of what is known.
+    /// Answers one query from local and cached data, writing the reply to `out`.
     pub(in crate::server) fn respond(
         &self,
         snapshot: &ResponderSnapshot,
@@ -161,7 +161,8 @@ impl DnsResponder {
         }
     }
 
-    /// Makes the answer to a query that [`QueryDisposition::Fetch`] came of. Takes a time.
+    /// Answers a query for which `respond` returned [`QueryDisposition::Fetch`], waiting for its
+    /// upstream lookups.
     pub(in crate::server) async fn resolve_pending(
         self: Arc<Self>,
         lookups: Vec<PendingLookup>,
@@ -181,10 +182,9 @@ impl DnsResponder {
         )
     }
 
-    /// Answers a query that an agent which is no server passes on, or a server of another datacenter.
-    ///
+    /// Answers a query forwarded by a client agent or by a server in another datacenter.
     /// # Errors
-    /// A refusal, where the body is no query that can be answered from here.
+    /// Returns an RPC refusal if the body is not a query that this server can answer.
     pub(in crate::server) async fn answer_forwarded(
         self: &Arc<Self>,
         body: &[u8],
@@ -197,7 +197,8 @@ impl DnsResponder {
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
         let upstream = self.fetcher.upstream_source(FetchResults::NONE, Some(&caller));
         let incoming = IncomingQuery { bytes: &query, transport, source };
-        // No transfer comes this way: the agent could name any client.
+        // Only updates may be forwarded, not zone transfers, because the agent could claim any
+        // client address.
         if responder::primary::is_signed_update(&incoming) {
             let mut replies = self.start_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
@@ -206,7 +207,7 @@ impl DnsResponder {
             || self.config.load().settings.stale_age_max < self.age();
         let reply = match self.fetcher.try_answer(self, &upstream, &incoming) {
             Ok(reply) => reply,
-            // Agents ask their own recursors.
+            // Refuse queries that need a recursor: agents use their own recursors.
             Err(lookups)
                 if lookups.iter().any(|lookup| matches!(lookup, PendingLookup::Recursor(_))) =>
             {
@@ -218,14 +219,15 @@ impl DnsResponder {
                 self.fetcher.resolve_pending(self, pending).await
             }
         };
-        // SERVFAIL would reach the client. After a refusal, the agent asks another server or repeats an earlier answer.
+        // A SERVFAIL would be passed on to the client. A refusal makes the agent try another server
+        // or use a cached answer.
         if is_outdated && reply.as_deref().is_some_and(is_servfail) {
             return Err(RpcError::Refused("this server has no current catalog".to_owned()));
         }
         reply.map(Bytes::from).ok_or_else(refused)
     }
 
-    /// Makes the answer to one query, into `out`, of what is known and what others said.
+    /// Answers one query from `snapshot` and the results in `upstream`, writing the reply to `out`.
     pub(in crate::server) fn respond_with(
         &self,
         snapshot: &ResponderSnapshot,
@@ -235,7 +237,7 @@ impl DnsResponder {
         out: &mut Vec<u8>,
     ) -> QueryDisposition {
         let context = self.query_context(snapshot, upstream);
-        // A bug that one query finds must not take the thread that others are answered by.
+        // A panic caused by one query must not kill the thread that answers the others.
         match catch_panic(|| responder::respond(&context, incoming, worker, out)) {
             Ok(outgoing) => {
                 if let QueryDisposition::Reply(stats) = &outgoing
@@ -271,18 +273,19 @@ impl DnsResponder {
         }
     }
 
-    /// A worker for one listener.
+    /// Creates a worker for one listener.
     pub(in crate::server) fn new_worker(&self) -> DnsWorker {
-        // Listeners may share a sequence: shuffles need to be even, not secret.
+        // All listeners can use the same seed, because shuffling only has to be uniform, not
+        // unpredictable.
         DnsWorker::new(fastrand::Rng::with_seed(self.seed))
     }
 
-    /// Counts what a listener answers.
+    /// Creates the metrics for one listener.
     pub(in crate::server) fn new_metrics(&self, transport: DnsTransport) -> QueryMetrics {
         QueryMetrics::new(transport, &self.node)
     }
 
-    /// Answers by these settings and from these zones from now on.
+    /// Replaces the settings and zones that queries are answered from.
     pub(in crate::server) fn configure(&self, config: DnsConfig, zones: ZoneSet) {
         let config = effective_config(config, self.fetcher.forwarder());
         self.config.store(Arc::new(config));
@@ -291,27 +294,27 @@ impl DnsResponder {
     }
 }
 
-/// Whether an answer holds no record that was asked for.
+/// Returns whether a complete reply has an error rcode or an empty answer section.
 fn is_negative_answer(stats: &AnswerStats, reply: &[u8]) -> bool {
-    // RFC 1035 §4.1.1: the number of answers stands in the seventh and eighth octet.
+    // RFC 1035 §4.1.1: ANCOUNT is the seventh and eighth octets of the header.
     !stats.is_truncated
         && (stats.rcode != ResponseCode::NoError || reply.get(6..8) == Some(&[0, 0]))
 }
 
 fn is_servfail(reply: &[u8]) -> bool {
-    // RFC 1035 §4.1.1: RCODE is the low half of the fourth octet.
+    // RFC 1035 §4.1.1: RCODE is the low four bits of the fourth octet.
     reply.get(3).is_some_and(|flags| flags & 0x0f == ResponseCode::ServFail.low())
 }
 
-/// The settings as they take effect: whether others are asked depends on whether there are any.
+/// Builds the responder's configuration. Recursion is enabled only if there are recursors.
 fn effective_config(config: DnsConfig, forwarder: &Forwarder) -> ResponderConfig {
     ResponderConfig::new(DnsConfig { is_recursive: forwarder.has_recursors(), ..config })
 }
 
-/// The port of clients whose own one is not known: any but 0 would do.
+/// Placeholder for a client whose source port is unknown. Any nonzero value works.
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
 
-/// Counts and tells of a query that met a bug, and answers it.
+/// Logs and counts a panic caused by a query, and writes a SERVFAIL reply.
 fn handle_panic(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
     metrics::counter!("lictor.dns.panics").increment(1);
     let CaughtPanic { reason, location } = panic;
@@ -324,7 +327,7 @@ fn handle_panic(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDi
     write_servfail(query, out)
 }
 
-/// The shortest way to say that we failed: the query's head with QR and SERVFAIL.
+/// Writes a minimal SERVFAIL reply: the query's header with QR set and all sections empty.
 pub(super) fn write_servfail(query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
     let Some([id_high, id_low, flags, ..]) = query.get(..12) else {
         return QueryDisposition::Ignore;

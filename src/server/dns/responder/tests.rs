@@ -10,7 +10,7 @@ use lictor_state::publish::view_channel;
 
 use super::*;
 
-/// What others said, with a bug in it.
+/// An `UpstreamSource` that panics when it is used.
 struct PanickingUpstream;
 
 impl UpstreamSource for PanickingUpstream {
@@ -21,7 +21,7 @@ impl UpstreamSource for PanickingUpstream {
 
 #[tokio::test]
 async fn panic_is_answered_with_servfail() {
-    // Somebody has to be there who could be asked.
+    // A recursor must be configured, or the responder would not consult the upstream source.
     let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
     let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
@@ -47,6 +47,6 @@ async fn panic_is_answered_with_servfail() {
         &mut reply,
     );
     assert!(matches!(outgoing, QueryDisposition::Reply(_)));
-    // The id; QR, RD; SERVFAIL; nothing in any section.
+    // ID 7, flags QR and RD, rcode SERVFAIL, and all sections empty.
     assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
 }

@@ -1,4 +1,5 @@
-//! At an agent that is no server: what `dns` lacks of the catalog → what servers say.
+//! Fetches from the servers the catalog data and answers that a client agent's DNS responder is
+//! missing.
 
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
@@ -24,10 +25,10 @@ use tokio::time::Instant;
 
 use crate::server::dns::caller::ForwardedCaller;
 
-/// The servers, as DNS asks them.
+/// Performs a client agent's DNS lookups against the servers.
 pub(in crate::server::dns) struct ServerResolver {
     pub(in crate::server::dns) cache: CatalogCache,
-    /// The last reply to each question that a server answered, for times without servers.
+    /// The last server reply to each question, used while no server is reachable.
     replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
 }
 
@@ -35,7 +36,8 @@ pub(in crate::server::dns) struct ServerResolver {
 struct CachedReply {
     bytes: Bytes,
     received_at: Instant,
-    /// Hash of the rights that the reply was made for. It is not repeated under other rights.
+    /// Hash of the permissions that the reply was produced under. The reply is not reused under
+    /// other permissions.
     permissions_hash: u64,
 }
 
@@ -49,12 +51,13 @@ impl ServerResolver {
         Self { cache, replies: Cache::with_weighter(estimated_items, weight, ReplyWeighter) }
     }
 
-    /// How long ago a server last confirmed what is held.
+    /// Returns the time since a server last confirmed that the cache is current.
     pub(in crate::server::dns) fn age(&self) -> Duration {
         self.cache.age()
     }
 
-    /// Has a part of the catalog held; says why, where it is not.
+    /// Subscribes to a catalog excerpt. Returns `None` once it is cached, or else the reason why it
+    /// is not.
     pub(in crate::server::dns) async fn subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
@@ -67,14 +70,15 @@ impl ServerResolver {
         }
     }
 
-    /// Has a part of the catalog held as it is now, where a server can say it.
+    /// Brings a cached excerpt up to date, if a server is reachable.
     pub(in crate::server::dns) async fn refresh_excerpt(&self, key: &ExcerptKey) {
         if let Err(error) = self.cache.refresh(key, Revision(0)).await {
             tracing::debug!(?key, error = %error, "what is held is explained");
         }
     }
 
-    /// Has a server carry out a signed update. Another try does no harm: the servers know it by its signature.
+    /// Forwards a signed update to a server. Retries are safe, because the servers deduplicate
+    /// updates by signature.
     pub(in crate::server::dns) async fn forward_update(
         &self,
         update: &[u8],
@@ -92,7 +96,8 @@ impl ServerResolver {
         self.cache.resolve(&request, UPDATE_TIMEOUT).await.ok()
     }
 
-    /// Has a server answer a question; where none does, repeats what one said before.
+    /// Forwards a question to a server. If no server responds, returns the cached reply marked as
+    /// stale.
     pub(in crate::server::dns) async fn resolve(
         &self,
         upstream_query: &UpstreamQuery,
@@ -108,7 +113,7 @@ impl ServerResolver {
                 .get(upstream_query)
                 .filter(|cached| cached.permissions_hash == permissions_hash)
         };
-        // While all servers are gone, there is no point in waiting for them with an answer at hand.
+        // During an outage, use a short timeout if there is a cached answer to fall back on.
         let is_outage = STALE_AGE_MIN <= self.cache.age() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.cache.resolve(&request, time_limit).await {
@@ -116,8 +121,8 @@ impl ServerResolver {
                 let Some(answer) = query.parse_reply(&bytes) else {
                     return UpstreamResult::Failed(UpstreamError::Useless);
                 };
-                // Made-up names would push out real ones, and a name may exist by then. "No such type" is kept,
-                // since resolvers wait for AAAA before they use A.
+                // Do not cache NXDOMAIN: random names would evict real ones, and the name may exist
+                // later. NODATA is cached, because resolvers wait for AAAA before they use A.
                 if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
                     self.replies.remove(upstream_query);
                 } else {
@@ -144,7 +149,7 @@ impl ServerResolver {
     }
 }
 
-/// An answer of before, which nobody should keep.
+/// Marks a cached answer as stale and sets its TTLs to 0, so that resolvers do not cache it.
 fn mark_stale(mut answer: UpstreamAnswer, received_at: Instant) -> UpstreamAnswer {
     let sections = [&mut answer.answers, &mut answer.authorities, &mut answer.additionals];
     let records = sections.into_iter().flatten();
@@ -158,14 +163,14 @@ impl Weighter<UpstreamQuery, CachedReply> for ReplyWeighter {
     }
 }
 
-/// Time for a server that is back, where an answer of before is at hand.
+/// How long to wait for a server during an outage if a cached answer is available.
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What a usual reply takes beside its bytes, and about what it has.
+/// Approximate size of a typical reply, also used as the per-entry overhead of the cache.
 const TYPICAL_REPLY_BYTES: usize = 256;
 
 #[cfg(test)]
 pub(super) mod tests;
 
-/// How long an update waits for a server: longer than an election.
+/// Timeout for a forwarded update. It is longer than a Raft election.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);

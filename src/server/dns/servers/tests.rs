@@ -1,4 +1,4 @@
-//! DNS at an agent that is no server, with a server in the same process.
+//! Tests DNS on a client agent, with a server in the same process.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::DnsCatalog;
 use crate::server::dns::responder::DnsResponder;
 
-/// A server, as the agent reaches it.
+/// An in-process server that a test agent reaches through `LoopbackTransport`.
 pub(in crate::server::dns) struct TestServer {
     catalog: Mutex<Catalog>,
     publisher: ViewPublisher,
@@ -54,7 +54,7 @@ pub(in crate::server::dns) fn new_responder(
     catalog: DnsCatalog,
     config: DnsConfig,
 ) -> Arc<DnsResponder> {
-    // No name has to be looked up.
+    // The future is ready immediately, because there are no recursor host names to resolve.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
     let (tokens, forwarder) = (Arc::new(AclsDisabled), Arc::new(forwarder));
@@ -67,7 +67,7 @@ impl TestServer {
         Self::with_datacenters("dc1", None)
     }
 
-    /// A server of a datacenter, which may know others.
+    /// Creates a server in `datacenter`, with an optional router to other datacenters.
     pub(in crate::server::dns) fn with_datacenters(
         datacenter: &str,
         others: Option<DatacenterRouter>,
@@ -132,7 +132,7 @@ impl Calls for LoopbackTransport {
     }
 }
 
-/// An agent that answers DNS.
+/// A client agent with a DNS responder.
 pub(in crate::server::dns) struct TestAgent {
     responder: Arc<DnsResponder>,
     stop: CancellationToken,
@@ -168,8 +168,10 @@ impl TestAgent {
         Self { responder, stop, tasks }
     }
 
-    /// Asks questions, one a line, and shows each with its answer, and whether a server had to be asked for it. The `.dns`
-    /// files show that the rest of a message is as at a server.
+    /// Sends the comma-separated `questions` and compares a transcript of the answers, which also
+    /// shows whether a server was needed.
+    ///
+    /// The `.dns` test files check that the rest of each message is the same as on a server.
     pub(in crate::server::dns) async fn check(&self, questions: &str, expected: Expect) {
         let mut output = String::new();
         for question in questions.split(", ") {
@@ -255,7 +257,8 @@ async fn only_first_query_contacts_a_server() {
     "#]],
         )
         .await;
-    // The node came with the service, but nobody follows it. What does not exist is asked for each time.
+    // The node was cached along with the service, but has no subscription of its own. Nonexistent
+    // names are looked up every time.
     let questions = "n1.node.consul A, none.service.consul A, none.service.consul A";
     agent
         .check(
@@ -362,7 +365,7 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
 async fn oversized_service_is_always_resolved_by_a_server() {
     let server = TestServer::new();
     for number in 0..=EXCERPT_INSTANCES_MAX {
-        // All at one address, so that the answer is short.
+        // All instances share one address, so that the answer is short.
         server.register(&format!("n{number}"), "10.0.0.1", "web");
     }
     let agent = TestAgent::start(&server);

@@ -1,4 +1,4 @@
-//! Why a connection ended, for the log and the metrics.
+//! Defines the reasons for closing a DNS connection, and reports them in the log and metrics.
 
 use std::error::Error;
 use std::fmt::{self, Display};
@@ -8,42 +8,42 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-/// Why a connection ended.
 #[derive(Debug)]
 pub(super) enum CloseReason {
-    /// The client closed it, between two messages.
+    /// The client closed the connection between two messages.
     Closed,
-    /// What came was no query, or half a message.
+    /// The client sent something other than a query, or closed the connection in the middle of a
+    /// message.
     Malformed,
-    /// The client let us wait too long.
+    /// Waiting for the client timed out.
     TimeoutKind(TimeoutKind),
-    /// Its place was given to another connection.
+    /// The connection's slot was given to a new connection.
     Evicted,
-    /// It held many bytes, and all connections together too many.
+    /// The connection buffered many bytes while the total for all connections was over the limit.
     Overloaded,
     Stopped,
-    /// The network failed, or the client hung up.
+    /// A network error occurred, or the client aborted the connection.
     Failed(io::Error),
 }
 
-/// What was waited for too long.
+/// The event that a connection timed out waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimeoutKind {
     Handshake,
     Idle,
-    /// The rest of a message.
+    /// Waiting for the rest of a message.
     PartialMessage,
-    /// The client to read.
+    /// Waiting for the client to read replies.
     Write,
 }
 
 impl CloseReason {
-    /// A fault of HTTP/2 or QUIC.
+    /// Wraps an HTTP/2 or QUIC error.
     pub(super) fn from_error(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Failed(io::Error::other(error))
     }
 
-    /// Counts and logs it.
+    /// Records the close reason in the metrics and the debug log.
     pub(super) fn report(&self, client: SocketAddr) {
         match self {
             Self::TimeoutKind(kind) => {
@@ -64,7 +64,7 @@ impl From<io::Error> for CloseReason {
 }
 
 impl TimeoutKind {
-    /// Runs work that waits for this, and fails where it takes longer than `limit`.
+    /// Runs `future`, and fails with this kind of timeout if it takes longer than `limit`.
     pub(super) async fn with_timeout<T>(
         self,
         limit: Duration,
@@ -73,7 +73,7 @@ impl TimeoutKind {
         timeout(limit, future).await.unwrap_or(Err(CloseReason::TimeoutKind(self)))
     }
 
-    /// What was waited for, as metrics and the log call it.
+    /// Returns the value of the `waited_for` metric label.
     fn label(self) -> &'static str {
         match self {
             Self::Handshake => "handshake",

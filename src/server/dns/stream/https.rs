@@ -1,6 +1,7 @@
-//! Requests for `/dns-query` → DNS replies as responses (RFC 8484), over HTTP/1.1 and HTTP/2.
+//! Serves DNS over HTTPS (RFC 8484) at `/dns-query`, over HTTP/1.1 and HTTP/2.
 //!
-//! A client is judged as over UDP, by its address and the agent's token for DNS: a token in its request means nothing.
+//! As over UDP, access depends on the client's address and the agent's DNS token. An ACL token in
+//! the request is ignored.
 
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
@@ -42,7 +43,7 @@ impl DnsStreamService {
         request.uri().path() == PATH
     }
 
-    /// Answers a request on a connection that the API's limits bound.
+    /// Answers an HTTP/1.1 request. The HTTP API's limits apply to its connection.
     pub(in crate::server) async fn answer_http1(
         self: Arc<Self>,
         request: Request<Body>,
@@ -64,7 +65,8 @@ impl DnsStreamService {
         response.map(Body::from)
     }
 
-    /// Serves a connection of HTTP/2 to its end. `is_blocked` is called for each request, so that a reload applies at once.
+    /// Serves an HTTP/2 connection until it closes. `is_blocked` is called for each request, so
+    /// that a reload takes effect immediately.
     pub(in crate::server) async fn serve_http2(
         &self,
         stream: impl ByteStream,
@@ -75,7 +77,8 @@ impl DnsStreamService {
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
-            // The rest of a reply waits in its exchange, where it is counted and timed.
+            // Keep h2's buffer small, so that the rest of a reply stays in `exchange`, where the
+            // byte limit and the timeout apply.
             .max_send_buffer_size(DNS_TCP_BUFFER_EXEMPT_BYTES)
             .handshake(stream);
         let mut connection =
@@ -100,7 +103,7 @@ impl DnsStreamService {
         };
         let reason = multiplexed::serve(&mut connection, exchange, &slot, &self.stop).await;
         reason.report(client);
-        // GOAWAY tells the client which requests to repeat, behind the replies that are queued.
+        // Send GOAWAY after the queued replies, so that the client knows which requests to retry.
         connection.graceful_shutdown();
         let _ = timeout(GOAWAY_TIMEOUT, poll_fn(|context| connection.poll_closed(context))).await;
     }
@@ -118,16 +121,17 @@ impl DnsStreamService {
         let Some(reply) = self.answer(&query, DnsTransport::Https, client).await.next() else {
             return error_response((StatusCode::BAD_REQUEST, "this is no DNS query"));
         };
-        // §5.1. Rights and nearness go by the client, so no shared cache may keep it.
+        // RFC 8484 §5.1. Permissions and proximity depend on the client, so shared caches must not
+        // store the response.
         let freshness = HeaderValue::try_from(format!("private, max-age={}", max_age_secs(&reply)));
-        // §4.2.1: 200, whatever the code of DNS is.
+        // RFC 8484 §4.2.1: the status is 200 regardless of the DNS rcode.
         let mut response = build_response(DNS_MESSAGE, reply.into());
         response.headers_mut().extend(freshness.map(|value| (CACHE_CONTROL, value)));
         response
     }
 }
 
-/// The query in the parameter of a GET, or in the body of a POST (§4.1).
+/// Extracts the DNS query from the `dns` parameter of a GET or the body of a POST (RFC 8484 §4.1).
 fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static str)> {
     let content_type = head
         .headers
@@ -142,7 +146,7 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
             let mut parameters = head.uri.query().unwrap_or_default().split('&');
             let text = parameters.find_map(|parameter| parameter.strip_prefix("dns="));
             let text = text.map(|text| percent_decode_str(text).decode_utf8_lossy());
-            // Most encoders add `=`, although it is to be left out.
+            // Accept `=` padding: the RFC forbids it, but most encoders add it.
             let query =
                 text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
             query.ok_or((StatusCode::BAD_REQUEST, "the parameter `dns` needs a query in base64url"))
@@ -162,7 +166,7 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
     }
 }
 
-/// For how many seconds all of a reply may be kept.
+/// Returns how many seconds a reply may be cached, based on its smallest TTL.
 fn max_age_secs(reply: &[u8]) -> u32 {
     let Ok(message) = Message::from_vec(reply) else { return 0 };
     let ttl = |record: &Record| match &record.data {
@@ -201,7 +205,7 @@ impl<S: ByteStream> MultiplexedConnection for Connection<S, Bytes> {
     }
 }
 
-/// A body, or enough of it to see that it is too long.
+/// Reads a request body, stopping as soon as it exceeds `BODY_BYTES_MAX`.
 async fn read_body(
     mut stream: RecvStream,
     buffered: &mut StreamBufferGuard<'_>,
@@ -246,5 +250,5 @@ const BLOCKED: (StatusCode, &str) =
 const TOO_LARGE: (StatusCode, &str) =
     (StatusCode::PAYLOAD_TOO_LARGE, "a query has at most 65535 bytes");
 
-/// How long a client may take to see the end of its connection.
+/// How long to wait for an HTTP/2 connection to close after GOAWAY.
 const GOAWAY_TIMEOUT: Duration = Duration::from_millis(250);

@@ -1,20 +1,24 @@
-//! DNS over connections, around the same `respond` as UDP: TCP (RFC 7766, RFC 9210), TLS, [HTTPS](mod@https) and
-//! [QUIC](mod@quic). The last two have a stream for each query ([`mod@multiplexed`]).
+//! Serves DNS over connection-based transports: TCP (RFC 7766, RFC 9210), TLS, [HTTPS](mod@https)
+//! and [QUIC](mod@quic).
 //!
-//! Invariants
-//! - A connection costs others nothing: it has a place among a bounded number, no buffer while it waits, and
-//!   a bound on every queue and every wait. [`mod@connection`] says which.
-//! - All messages that have arrived are answered, many replies in one write, each as soon as it is made and
-//!   so in any order (RFC 7766 §6.2.1.1, §7).
-//! - Who comes while all places are taken gets that of a connection that waits for its client;
-//!   [`mod@slots`] says why.
-//! - All transports share the places. A connection takes one before its handshake, and gives way during it.
-//! - A stop takes no further connection or query, and sends the answers that are under way.
+//! All of them call the same `respond` as UDP. HTTPS and QUIC use one stream per query (see
+//! [`mod@multiplexed`]).
 //!
-//! hickory's listener is not used: it answers one query of a connection at a time and writes replies anew, has no
-//! bound on connections, and tries again at once where no file descriptor is left. Nor is its stream of
-//! messages (`hickory_net::tcp::TcpStream`): that takes two reads and one write a message, drops replies that a
-//! slow reader leaves queued, and does not tell a half message from silence. Framing is `tokio_util`'s.
+//! Invariants:
+//! - One connection cannot starve the others. It occupies one of a limited number of slots, has no
+//!   buffer while idle, and has a limit on every queue and every wait (see [`mod@connection`]).
+//! - Every received message is answered. Replies are batched into one write and sent as soon as
+//!   they are ready, possibly out of order (RFC 7766 §6.2.1.1, §7).
+//! - If all slots are taken, a new connection evicts an idle one (see [`mod@slots`]).
+//! - All transports share the slots. A connection takes a slot before its handshake, and can be
+//!   evicted during the handshake.
+//! - On shutdown, no new connections or queries are accepted, and in-flight answers are still sent.
+//!
+//! hickory's listener is not used, because it answers one query per connection at a time,
+//! re-encodes replies, has no connection limit, and retries without a pause when file descriptors
+//! run out. Its message stream (`hickory_net::tcp::TcpStream`) is not used either: it needs two
+//! reads and one write per message, drops the replies queued for a slow reader, and cannot
+//! distinguish a partial message from an idle connection. Framing uses `tokio_util`.
 
 mod service;
 
@@ -49,14 +53,16 @@ pub(in crate::server) use self::service::DnsStreamService;
 use self::slots::{ConnectionSlot, ConnectionSlots};
 use crate::server::dns::responder::DnsResponder;
 
-/// A port of its own for encrypted DNS.
+/// A dedicated listener for encrypted DNS.
 pub(in crate::server) enum EncryptedListener {
     Tls(TcpListener, AgentTls),
     Quic(QuicListener),
 }
 
-/// Starts to answer on listeners, at most `connections_max` clients at one time, of which half may be one client's.
-/// Dropping the result ends it, connections included.
+/// Starts serving DNS on the listeners. At most `connections_max` connections are open at once, and
+/// one client may use half of them.
+///
+/// Dropping the returned server closes the listeners and all connections.
 pub(in crate::server) fn start_listeners(
     plain: Vec<TcpListener>,
     encrypted: Vec<EncryptedListener>,
@@ -85,8 +91,7 @@ pub(in crate::server) fn start_listeners(
     StreamServer { tasks, service }
 }
 
-/// Serves one connection that is no socket, in a server of its own, and says how it ended; for `tests/fuzz`, which
-/// makes up what comes.
+/// Serves a single in-memory connection and returns the reason why it closed. Used by `tests/fuzz`.
 #[doc(hidden)]
 pub async fn serve_single_connection<S, A>(stream: S, answer: A) -> String
 where
@@ -101,20 +106,20 @@ where
 
 #[must_use = "listeners answer until `stop`"]
 pub(in crate::server) struct StreamServer {
-    /// One a listener; each owns its connections.
+    /// One task per listener. Each task owns the tasks of its connections.
     tasks: JoinSet<()>,
     pub(super) service: Arc<DnsStreamService>,
 }
 
 impl StreamServer {
-    /// Takes no more connections and queries, and waits for the answers that are under way.
+    /// Stops accepting connections and queries, and waits for in-flight answers.
     pub(in crate::server) async fn stop(mut self) {
         self.service.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }
 }
 
-/// Serves one listener until the stop, then its connections to their end.
+/// Accepts connections on one listener until shutdown, then drains the open connections.
 async fn serve_listener(
     listener: TcpListener,
     tls: Option<AgentTls>,
@@ -127,7 +132,7 @@ async fn serve_listener(
         &mut connections,
         &service.stop,
         |connections, stream, client| {
-            // Without a place the connection is closed here, and the client may try again.
+            // If no slot is available, the connection is dropped here and the client may retry.
             if let Some(slot) = service.admit(client) {
                 let (tls, service) = (tls.clone(), Arc::clone(&service));
                 connections.spawn(async move {
@@ -154,13 +159,13 @@ async fn serve_tcp_connection(
     service: &DnsStreamService,
     slot: &ConnectionSlot,
 ) -> CloseReason {
-    // Replies that are ready leave at once; waiting for more of them is done here.
+    // Disable Nagle's algorithm, because the connection loop already batches replies.
     let _ = stream.set_nodelay(true);
     let answer = |transport| move |bytes: &[u8]| service.answer(bytes, transport, client);
     let Some(tls) = tls else {
         return connection::serve(stream, answer(DnsTransport::Tcp), slot, &service.stop).await;
     };
-    // In a box, so that connections in clear text keep no room for TLS.
+    // Box the future, so that plaintext connections do not reserve memory for the TLS state.
     Box::pin(async {
         match service.await_handshake(tls.accept_dns(stream).err_into(), slot).await {
             Ok(stream) => {

@@ -1,7 +1,8 @@
-//! A connection that has a stream for each query → the same bounds as a connection of TCP has.
+//! Applies the limits of a TCP connection to connections that use one stream per query.
 //!
-//! HTTP/2 and QUIC let a client open [`DNS_TCP_IN_FLIGHT_MAX`] streams at a time. A stream that is late or holds
-//! too much ends its whole connection; one that the client cancels does not.
+//! HTTP/2 and QUIC clients may open [`DNS_TCP_IN_FLIGHT_MAX`] streams at a time. A stream that
+//! times out or buffers too much closes the whole connection. A stream that the client cancels does
+//! not.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,15 +14,15 @@ use tokio_util::sync::CancellationToken;
 use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
 use crate::server::dns::stream::slots::ConnectionSlot;
 
-/// A connection of HTTP/2 or QUIC.
+/// An HTTP/2 or QUIC connection.
 pub(super) trait MultiplexedConnection {
     type Stream;
 
-    /// Waits for the next stream, and does the connection's own work meanwhile. A cancelled wait loses nothing.
+    /// Waits for the next stream while driving the connection. This method is cancel safe.
     fn accept(&mut self) -> impl Future<Output = Result<Self::Stream, CloseReason>> + Send;
 }
 
-/// Has `exchange` serve each stream, until the connection is to be closed.
+/// Runs `exchange` for each incoming stream until the connection has to be closed.
 pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<(), CloseReason>>>(
     streams: &mut S,
     exchange: impl Fn(S::Stream) -> F,
@@ -37,7 +38,8 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
             }
         }
         tokio::select! {
-            // What ends the connection goes first, then answers: no flood of streams puts them off.
+            // Check shutdown and eviction first and finished answers next, so that a flood of
+            // streams cannot starve either.
             biased;
             () = stop.cancelled(), if reason.is_none() => reason = Some(CloseReason::Stopped),
             () = slot.evicted(), if reason.is_none() => reason = Some(CloseReason::Evicted),
@@ -47,7 +49,8 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
             },
             stream = streams.accept() => match stream {
                 Err(reason) => return reason,
-                // Cancelled streams make room for new ones while their answers are still being made.
+                // Cancelling streams lets a client open new ones while the old answers are still in
+                // progress, so limit the total.
                 Ok(_) if 2 * DNS_TCP_IN_FLIGHT_MAX <= in_flight.len() => return CloseReason::Overloaded,
                 Ok(_) if reason.is_some() => {}
                 Ok(stream) => {
@@ -60,13 +63,13 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
     }
 }
 
-/// The bytes that all streams of a connection hold.
+/// Tracks the bytes buffered by all streams of one connection.
 pub(super) struct BufferedBytes<'s> {
     slot: &'s ConnectionSlot,
     sum: AtomicUsize,
 }
 
-/// The part of one stream, until it is dropped.
+/// One stream's share of a connection's buffered bytes, released on drop.
 pub(super) struct StreamBufferGuard<'s> {
     total: &'s BufferedBytes<'s>,
     bytes: usize,
@@ -83,9 +86,10 @@ impl<'s> BufferedBytes<'s> {
 }
 
 impl StreamBufferGuard<'_> {
-    /// Notes how many bytes the stream holds now; fails where all connections together hold too many.
+    /// Records how many bytes the stream has buffered. Fails if the limit for all connections is
+    /// exceeded.
     pub(super) fn set_buffered(&mut self, bytes: usize) -> Result<(), CloseReason> {
-        // One task polls all streams of a connection.
+        // A separate load and store is safe, because one task polls all streams of a connection.
         let sum = self.total.sum.load(Ordering::Relaxed) - self.bytes + bytes;
         self.total.sum.store(sum, Ordering::Relaxed);
         self.bytes = bytes;

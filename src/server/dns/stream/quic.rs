@@ -1,10 +1,12 @@
-//! DNS over QUIC (RFC 9250), on quinn.
+//! Serves DNS over QUIC (RFC 9250) using quinn.
 //!
-//! hickory's listener is quinn too, but waits for each handshake before it accepts the next connection, and keeps its
-//! endpoint private: one client that stalls would stop all others for 5 s at a time.
+//! hickory's listener also uses quinn, but it finishes each handshake before accepting the next
+//! connection and does not expose its endpoint. One stalled client would block all others for 5 s
+//! at a time.
 //!
-//! Each client first has to return a Retry packet (§5.3), so a forged address gets no place and no certificate. 0-RTT and
-//! migration are off: updates could be replayed, and rights go by a client's address.
+//! Every client must first validate its address with a Retry packet (§5.3), so a spoofed address
+//! gets neither a slot nor the certificate. 0-RTT is disabled because updates could be replayed,
+//! and migration because permissions depend on the client's address.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -40,8 +42,9 @@ pub(in crate::server) struct QuicListener {
 }
 
 impl QuicListener {
+    /// Creates a QUIC endpoint on `socket`.
     /// # Errors
-    /// Where the system does not take the options that QUIC sets on a socket.
+    /// Returns an error if the OS rejects the socket options that QUIC needs.
     pub(in crate::server) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
         let (config, runtime) = (Some(server_config(tls)?), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
@@ -52,7 +55,7 @@ impl QuicListener {
         self.endpoint.local_addr()
     }
 
-    /// Serves until the stop, then its connections to their end.
+    /// Accepts connections until shutdown, then drains the open connections.
     pub(super) async fn serve(self, service: Arc<DnsStreamService>) {
         let mut connections = JoinSet::new();
         while let Some(Some(incoming)) =
@@ -61,7 +64,7 @@ impl QuicListener {
             while connections.try_join_next().is_some() {}
             let client = incoming.remote_address();
             if !incoming.remote_address_validated() {
-                // It fails only for a client that has returned one.
+                // `retry` only fails if the client has already responded to a Retry packet.
                 let _ = incoming.retry();
             } else if let Some(slot) = service.admit(client) {
                 let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
@@ -71,11 +74,12 @@ impl QuicListener {
             }
         }
         drain_and_log(connections).await;
-        // Clients learn of the end only by a packet.
+        // Give the endpoint time to send its close packets, which are the only way that clients
+        // learn of the shutdown.
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
-    /// Begins a handshake, with the certificate of the last reload.
+    /// Starts a handshake with the most recently loaded certificate.
     fn accept(&self, incoming: Incoming) -> Result<Connecting, CloseReason> {
         incoming.accept_with(Arc::new(server_config(&self.tls)?)).map_err(CloseReason::from_error)
     }
@@ -120,7 +124,7 @@ async fn serve_quic_connection(
             .await
     };
     let reason = multiplexed::serve(&mut connection, exchange, slot, &service.stop).await;
-    // §4.3: the code tells the client whether it made a mistake, or met a limit.
+    // RFC 9250 §4.3: the error code distinguishes a client's protocol error from a server limit.
     let code = match reason {
         CloseReason::Malformed => DOQ_PROTOCOL_ERROR,
         CloseReason::Overloaded | CloseReason::Evicted => DOQ_EXCESSIVE_LOAD,
@@ -144,7 +148,7 @@ impl MultiplexedConnection for Connection {
     }
 }
 
-/// §4.2: one message behind its length, and then the end of the stream.
+/// Reads one length-prefixed query, which must be followed by the end of the stream (RFC 9250 §4.2).
 async fn read_query(
     mut stream: RecvStream,
     buffered: &mut StreamBufferGuard<'_>,
@@ -182,7 +186,7 @@ async fn write_replies(
         TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, write).await?;
     }
     stream.finish().map_err(CloseReason::from_error)?;
-    // quinn holds the bytes until the client has acknowledged them.
+    // Wait for the client's acknowledgement, because quinn buffers the bytes until then.
     let acknowledged = stream.stopped().map_err(CloseReason::from_error);
     TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, acknowledged).await.map(drop)
 }
@@ -193,13 +197,13 @@ const DOQ_PROTOCOL_ERROR: u8 = 2;
 
 const DOQ_EXCESSIVE_LOAD: u8 = 4;
 
-/// What a connection may have sent and not seen acknowledged.
+/// Maximum number of unacknowledged bytes per connection.
 const SEND_WINDOW_BYTES: u64 = 64 * 1024;
 
-/// First packets that wait to be accepted, like the backlog of TCP.
+/// Maximum number of connection attempts waiting to be accepted, like a TCP listen backlog.
 const INCOMING_MAX: usize = 4_096;
 
-/// All that their senders have sent behind them.
+/// Maximum total bytes buffered for connection attempts that have not been accepted yet.
 const INCOMING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! A message of any connection → its replies: what the listeners of all transports but UDP share.
+//! Admits connections and answers their messages, for every DNS transport except UDP.
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
@@ -18,25 +18,23 @@ use crate::server::dns::responder::DnsResponder;
 use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
 use crate::server::dns::stream::slots::{ConnectionSlot, ConnectionSlots};
 
-/// What admits and answers all connections.
+/// The state shared by all connection-based DNS listeners.
 pub(in crate::server) struct DnsStreamService {
-    /// What answers are made of.
     responder: Arc<DnsResponder>,
-    /// What they are made with.
     state: Mutex<WorkerState>,
     slots: Arc<ConnectionSlots>,
     pub(super) stop: CancellationToken,
 }
 
-/// What is kept between two queries. Held for the few microseconds of one answer: connections share it, so
-/// that what one of them asked is remembered for the others.
+/// State reused across queries, locked only for the few microseconds of one answer. All connections
+/// share it, so they also share the answer cache.
 struct WorkerState {
     worker: DnsWorker,
-    /// An encrypted transport has numbers from its first query on.
+    /// The metrics of an encrypted transport are created on its first query.
     metrics_by_transport: BTreeMap<DnsTransport, QueryMetrics>,
 }
 
-/// A reply that is there, or one that takes time.
+/// The replies to a message, available either immediately or later.
 type PendingReply = Either<Ready<DnsReplies>, BoxFuture<'static, DnsReplies>>;
 
 impl DnsStreamService {
@@ -49,13 +47,14 @@ impl DnsStreamService {
         Self { responder: Arc::clone(responder), state, slots, stop }
     }
 
-    /// A place for a new connection, if there is one.
+    /// Acquires a slot for a new connection, or returns `None` if none is available.
     pub(super) fn admit(&self, client: SocketAddr) -> Option<ConnectionSlot> {
         metrics::counter!("lictor.dns.tcp.accepted").increment(1);
         self.slots.try_acquire(client.ip())
     }
 
-    /// Waits for a handshake. Its client has asked nothing yet, so it gives way like an idle one.
+    /// Waits for a handshake to complete. The client has not sent a query yet, so the connection
+    /// counts as idle and can be evicted.
     pub(super) async fn await_handshake<T>(
         &self,
         handshake: impl Future<Output = Result<T, CloseReason>>,
@@ -63,7 +62,7 @@ impl DnsStreamService {
     ) -> Result<T, CloseReason> {
         slot.mark_idle();
         tokio::select! {
-            // What ends the connection goes first.
+            // Check shutdown and eviction before the handshake.
             biased;
             () = self.stop.cancelled() => Err(CloseReason::Stopped),
             () = slot.evicted() => Err(CloseReason::Evicted),
@@ -71,7 +70,8 @@ impl DnsStreamService {
         }
     }
 
-    /// The replies to a message, at once or later; none where it is no query.
+    /// Returns a future for the replies to a message. There are no replies if the message is not a
+    /// query.
     pub(super) fn answer(
         &self,
         bytes: &[u8],

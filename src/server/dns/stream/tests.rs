@@ -1,4 +1,4 @@
-//! The bounds of connections with a stream for each query, on HTTP/2 and a virtual clock.
+//! Tests the limits on multiplexed connections, using HTTP/2 and a virtual clock.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::server::dns::servers::tests::{dns_config, new_responder};
 
 const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
-/// How many whole seconds a connection lasts whose client does this, and then nothing.
+/// Runs `client`, leaves its connection idle, and returns the connection's lifetime in whole
+/// seconds.
 async fn connection_lifetime<T>(
     client: impl AsyncFnOnce(DuplexStream, &DnsStreamService) -> T,
 ) -> Duration {
@@ -34,7 +35,7 @@ async fn connection_lifetime<T>(
     Duration::from_secs(ended.as_secs())
 }
 
-/// A client that takes so many bytes of each answer.
+/// Connects an HTTP/2 client whose flow-control window is `window` bytes per stream.
 async fn connect(stream: DuplexStream, window: u32) -> (SendRequest<Bytes>, JoinSet<()>) {
     let (sender, connection) =
         Builder::new().initial_window_size(window).handshake(stream).await.unwrap();

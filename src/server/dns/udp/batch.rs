@@ -1,7 +1,9 @@
-//! Datagrams by the dozen: `recvmmsg` and `sendmmsg` through nix's safe calls.
+//! Receives and sends batches of datagrams with `recvmmsg` and `sendmmsg`, through nix's safe
+//! wrappers.
 //!
-//! nix gives all messages of one `sendmmsg` the same control messages, so that a call carries replies that
-//! leave from one address; on a socket that is bound to an address that is all of them.
+//! nix applies the same control messages to every message of a `sendmmsg` call, so all replies in
+//! one call share a source address. This only splits batches on sockets bound to a wildcard
+//! address.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -15,25 +17,22 @@ use nix::sys::socket::{
 };
 use socket2::Socket;
 
-/// A datagram as it came.
 pub(in crate::server::dns::udp) struct ReceivedQuery<'b> {
     pub(in crate::server::dns::udp) bytes: &'b [u8],
     pub(in crate::server::dns::udp) source: SocketAddr,
-    /// The address that it was sent to, where the socket does not tell.
+    /// The datagram's destination address. Only set if the socket is bound to a wildcard address.
     pub(in crate::server::dns::udp) local: Option<PacketInfo>,
 }
 
-/// An address of ours that was asked.
+/// The local address that a query was sent to.
 #[derive(Clone, Copy)]
 pub(in crate::server::dns::udp) enum PacketInfo {
-    /// Of IPv4.
     V4(libc::in_pktinfo),
-    /// Of IPv6.
     V6(libc::in6_pktinfo),
 }
 
 impl PacketInfo {
-    /// What the kernel is told, so that a reply leaves from there.
+    /// Returns the control message that makes the kernel send a reply from this address.
     fn control_message(&self) -> ControlMessage<'_> {
         match self {
             Self::V4(info) => ControlMessage::Ipv4PacketInfo(info),
@@ -41,7 +40,7 @@ impl PacketInfo {
         }
     }
 
-    /// Whether replies for both leave from the same address.
+    /// Returns whether replies for `self` and `other` have the same source address.
     fn has_same_address(self, other: Self) -> bool {
         match (self, other) {
             (Self::V4(one), Self::V4(other)) => {
@@ -56,11 +55,10 @@ impl PacketInfo {
     }
 }
 
-/// Room for one batch of queries.
+/// The buffers for receiving one batch of queries.
 pub(in crate::server::dns::udp) struct QueryBatch {
-    /// Where they are read to.
     buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH_SIZE]>,
-    /// What the kernel says about each.
+    /// Per-datagram headers, filled in by the kernel.
     headers: MultiHeaders<SockaddrStorage>,
 }
 
@@ -74,7 +72,7 @@ impl QueryBatch {
         Self { buffers, headers: headers() }
     }
 
-    /// Waits for datagrams and hands over those that have arrived.
+    /// Blocks until at least one datagram has arrived, then passes the batch to `handle`.
     pub(in crate::server::dns::udp) fn receive(
         &mut self,
         socket: &Socket,
@@ -83,7 +81,7 @@ impl QueryBatch {
         let mut is_control_lost = false;
         {
             let mut slices = self.buffers.each_mut().map(|buffer| [IoSliceMut::new(buffer)]);
-            // The first is waited for, the rest is what is there already.
+            // Block for the first datagram only, then take any others that are already queued.
             let flags = MsgFlags::MSG_WAITFORONE;
             let fd = socket.as_raw_fd();
             let received = recvmmsg(fd, &mut self.headers, slices.iter_mut(), flags, None)?;
@@ -94,7 +92,8 @@ impl QueryBatch {
             handle(&mut datagrams);
         }
         if is_control_lost {
-            // nix does not give the kernel the whole room again that it took less of.
+            // Recreate the headers, because nix does not reset the control buffer length after the
+            // kernel has reduced it.
             self.headers = headers();
         }
         Ok(())
@@ -105,14 +104,14 @@ fn headers() -> MultiHeaders<SockaddrStorage> {
     MultiHeaders::preallocate(BATCH_SIZE, Some(nix::cmsg_space!(libc::in6_pktinfo)))
 }
 
-/// A message as a datagram; nothing if it was cut, since no query is that long.
+/// Converts a received message. Returns `None` if it was truncated, since no query is that long.
 fn parse_datagram<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<ReceivedQuery<'b>> {
     if message.flags.contains(MsgFlags::MSG_TRUNC) {
         return None;
     }
     let local = message.cmsgs().ok()?.find_map(|message| match message {
-        // `ipi_spec_dst` is where the packet arrived and where the reply leaves from; naming the interface too
-        // would override the routing table.
+        // `ipi_spec_dst` is the address the packet arrived at, and becomes the reply's source.
+        // Clear the interface index, which would override the routing table.
         ControlMessageOwned::Ipv4PacketInfo(info) => {
             Some(PacketInfo::V4(libc::in_pktinfo { ipi_ifindex: 0, ..info }))
         }
@@ -130,19 +129,19 @@ fn socket_address(storage: &SockaddrStorage) -> Option<SocketAddr> {
     storage.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into()))
 }
 
-/// Replies that wait to be sent together.
+/// Replies queued to be sent with one system call.
 pub(in crate::server::dns::udp) struct ReplyBatch {
-    /// What is being written.
+    /// The reply currently being written.
     draft: Vec<u8>,
-    /// What they say; those beyond `addresses` are room for the next ones.
+    /// The encoded replies. Buffers past `addresses.len()` are empty and kept for reuse.
     replies: Box<[Vec<u8>; BATCH_SIZE]>,
-    /// For whom they are.
+    /// The destination of each queued reply.
     addresses: Vec<Option<SockaddrStorage>>,
-    /// The address that all of them leave from, where it has to be said.
+    /// The source address of all queued replies, if it must be set explicitly.
     local: Option<PacketInfo>,
-    /// What the kernel is told about each.
+    /// Message headers for `sendmmsg`, without control messages.
     headers: MultiHeaders<SockaddrStorage>,
-    /// The same, with the address that they leave from.
+    /// Message headers for `sendmmsg`, with space for the source address control message.
     headers_with_source: MultiHeaders<SockaddrStorage>,
 }
 
@@ -158,12 +157,13 @@ impl ReplyBatch {
         }
     }
 
-    /// Room for the next reply. It counts once it has an address.
+    /// Returns the buffer to write the next reply into. The reply is only queued by `push`.
     pub(in crate::server::dns::udp) fn draft(&mut self) -> &mut Vec<u8> {
         &mut self.draft
     }
 
-    /// Says for whom the draft is, and from which of our addresses.
+    /// Queues the draft for `destination`, to be sent from `local`. Flushes the batch if it is full
+    /// or the source address changes.
     pub(in crate::server::dns::udp) fn push(
         &mut self,
         destination: SocketAddr,
@@ -208,7 +208,8 @@ impl ReplyBatch {
             sent += match count {
                 Ok(count) => count.max(1),
                 Err(errno) => {
-                    // It is about the first of them; the others may have better luck.
+                    // The error applies only to the first remaining reply, so skip it and try the
+                    // others.
                     tracing::debug!(%errno, "a reply could not be sent");
                     1
                 }
@@ -216,7 +217,7 @@ impl ReplyBatch {
         }
         for reply in self.replies.iter_mut().take(self.addresses.len()) {
             reply.clear();
-            // A few clients that take large answers are not to hold memory for all who come after them.
+            // Shrink the buffer, so that a few large answers do not pin memory forever.
             reply.shrink_to(REPLY_BYTES_RETAINED);
         }
         self.addresses.clear();
@@ -235,14 +236,14 @@ pub(in crate::server::dns::udp) fn send_one(
     sendmsg(fd, &[IoSlice::new(reply)], from.as_slice(), flags, Some(&address)).map(drop)
 }
 
-/// What a socket with one address needs to be told about it.
+/// A socket bound to a specific address needs no control messages.
 const NO_CONTROL: [ControlMessage<'static>; 0] = [];
 
-/// Datagrams that are read and sent with one system call.
+/// Maximum number of datagrams received or sent per system call.
 const BATCH_SIZE: usize = 32;
 
-/// Room that stays for each reply of a batch, in bytes.
+/// Capacity that each reply buffer may keep between batches.
 const REPLY_BYTES_RETAINED: usize = 4_096;
 
-/// Largest query that is read, in bytes. Queries are small; large updates come over TCP.
+/// Size of the largest UDP query accepted. Queries are small, and large updates use TCP.
 const DATAGRAM_BYTES_MAX: usize = 4_096;

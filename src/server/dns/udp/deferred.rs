@@ -1,5 +1,5 @@
-//! Datagrams whose answers take time: they leave the thread that reads the socket, and are sent by it when they
-//! are made.
+//! Finishes slow UDP answers on the async runtime, so that they do not block the socket's thread.
+//! Each reply is sent from the socket that received the query.
 
 use std::sync::Arc;
 
@@ -10,25 +10,23 @@ use tokio_util::task::TaskTracker;
 
 use crate::server::dns::udp::batch::{ReceivedQuery, send_one};
 
-/// Queries of one socket that wait for others.
+/// The queries of one socket whose answers are still pending.
 pub(in crate::server::dns::udp) struct DeferredReplies {
-    /// Where replies are sent from.
     socket: Arc<Socket>,
-    /// Where the waiting is done.
     runtime: Handle,
     tasks: TaskTracker,
-    /// Ends the waiting: whoever asked asks another server.
+    /// Cancels the pending answers on drop. Their clients will retry with another server.
     stop: CancellationToken,
 }
 
 impl DeferredReplies {
-    /// Waits on the runtime that this is called on.
+    /// Creates an instance that spawns its tasks on the current tokio runtime.
     pub(in crate::server::dns::udp) fn new(socket: Arc<Socket>) -> Self {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         Self { socket, runtime: Handle::current(), tasks, stop }
     }
 
-    /// Sends the reply to a query once it is made.
+    /// Spawns a task that awaits `answer` and sends the reply.
     pub(in crate::server::dns::udp) fn spawn_reply(
         &self,
         datagram: &ReceivedQuery<'_>,

@@ -1,9 +1,10 @@
-//! DNS over UDP: one thread a core and socket, datagrams in, datagrams out, without a runtime in between.
+//! Serves DNS over UDP on dedicated threads, one socket and thread per core, without an async
+//! runtime.
 //!
-//! All threads bind the same address with SO_REUSEPORT, and the kernel spreads clients over them. What has
-//! arrived is read with one system call, answered, and sent with another. On a wildcard address a reply
-//! leaves from the address that was asked (packet info): a resolver drops what comes from elsewhere
-//! (RFC 2181 §4.1).
+//! All sockets bind the same address with SO_REUSEPORT, and the kernel distributes clients across
+//! them. Each batch of datagrams is read with one system call, answered, and sent with another. On
+//! a wildcard address, packet info is used to reply from the address that was queried, because
+//! resolvers drop replies from any other (RFC 2181 §4.1).
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,19 +25,17 @@ mod batch;
 
 mod deferred;
 
-/// UDP sockets that are bound to one address, not yet answering.
+/// UDP sockets that are bound to one address but not yet being served.
 pub(in crate::server) struct UdpSockets {
     pub(in crate::server) sockets: Vec<Socket>,
-    /// Where they are bound.
     pub(in crate::server) address: SocketAddr,
 }
 
 #[must_use = "threads run until `stop`"]
 pub(in crate::server) struct UdpThreads {
-    /// Their sockets, which a stop closes for reading.
+    /// Kept so that `stop` can shut the sockets down, which wakes the threads.
     sockets: Vec<Arc<Socket>>,
     threads: Vec<JoinHandle<()>>,
-    /// Whether they should end.
     is_stopping: Arc<AtomicBool>,
 }
 
@@ -52,7 +51,7 @@ impl UdpSockets {
             let deferred = DeferredReplies::new(Arc::clone(&socket));
             let mut supervisor = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
             threads.push(thread.spawn(move || {
-                // The kernel goes on handing clients to this socket: somebody has to answer them.
+                // Restart after a panic, because the kernel keeps routing clients to this socket.
                 while supervisor.should_restart_after_blocking(|| {
                     serve(&socket, &responder, &deferred, &is_stopping)
                 }) {}
@@ -63,24 +62,26 @@ impl UdpSockets {
 }
 
 impl UdpThreads {
-    /// Ends the threads and waits for them.
+    /// Stops the threads and waits for them to exit.
     pub(in crate::server) fn stop(self) {
         self.is_stopping.store(true, Ordering::Release);
-        // Those with a time limit wake by themselves, and go on to the next process.
+        // Sockets with a read timeout are not shut down: they are handed over to the next process,
+        // and their threads wake on their own.
         for socket in self.sockets.iter().filter(|it| !matches!(it.read_timeout(), Ok(Some(_)))) {
-            // Wakes a blocked receive; "not connected" is the expected word of a datagram socket.
+            // This wakes a blocked receive. The "not connected" error is expected for a datagram
+            // socket.
             let _ = socket.shutdown(std::net::Shutdown::Both);
         }
         for thread in self.threads {
-            // One that pauses after a panic goes on, and ends.
+            // Wake a thread that is backing off after a panic, so that it exits.
             thread.thread().unpark();
-            // Its panics were told when they came.
+            // Any panics were already logged when they happened.
             let _ = thread.join();
         }
     }
 }
 
-/// Answers until told to stop.
+/// Answers queries on `socket` until `is_stopping` is set.
 fn serve(
     socket: &Socket,
     responder: &Arc<DnsResponder>,
@@ -95,7 +96,8 @@ fn serve(
             let snapshot = responder.snapshot();
             let started = metrics.start_batch();
             for datagram in datagrams {
-                // Nobody can listen there, or it is a reflection aimed at a broadcast (RFC 8085 §5.1).
+                // Drop the datagram: its source cannot receive a reply, or it is a reflection
+                // attack aimed at a broadcast address (RFC 8085 §5.1).
                 if datagram.source.port() == 0 || datagram.source.ip().is_unspecified() {
                     continue;
                 }
@@ -134,7 +136,8 @@ fn serve(
         if let Err(errno) = received
             && errno != nix::errno::Errno::EAGAIN
         {
-            // ICMP errors of earlier replies arrive here and end with the call.
+            // ICMP errors for earlier replies surface here. The failed call consumes the error, so
+            // it is safe to continue.
             tracing::trace!(%errno, "datagrams could not be received");
         }
         outbox.send(socket);

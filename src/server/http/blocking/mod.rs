@@ -3,13 +3,13 @@
 use axum::http::{Method, Request, Uri};
 use percent_encoding::percent_decode_str;
 
-/// Whether a request may be a blocking query. Whether it is one, its endpoint knows.
+/// Returns whether a request may be a blocking query. Only its endpoint knows for certain.
 pub(super) fn may_block<B>(request: &Request<B>) -> bool {
     let query = request.uri().query().unwrap_or_default();
     request.method() == Method::GET && query.split('&').any(is_blocking_param)
 }
 
-/// The address of a blocking query without what has it wait; nothing for one that does not wait.
+/// Returns `uri` without its blocking parameters, or `None` if it has none.
 pub(in crate::server) fn strip_blocking_params(uri: &Uri) -> Option<Uri> {
     let (blocking, others): (Vec<_>, Vec<_>) =
         uri.query()?.split('&').partition(|p| is_blocking_param(p));
@@ -22,7 +22,6 @@ fn is_blocking_param(parameter: &str) -> bool {
     BLOCKING_PARAMS.iter().any(|name| parameter.starts_with(name))
 }
 
-/// Parameters of blocking queries.
 const BLOCKING_PARAMS: [&str; 2] = ["index=", "hash="];
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the clients of blocking queries receive on their connections.
+//! Tests the responses that clients of blocking queries receive on their connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -20,11 +20,11 @@ use crate::server::http::connection::serve_connection;
 use crate::server::http::tests::TestApi;
 use crate::server::http::{CONNECTION_METRICS, HttpServerContext};
 
-/// A server with a number that clients wait for at `/watch`, as they do for a key.
+/// A server with a counter that clients watch at `/watch`, like a key in a blocking query.
 struct WatchFixture {
     server: HttpServerContext,
     tasks: JoinSet<()>,
-    /// What wakes who waits.
+    /// Wakes the blocked handlers.
     publisher: ViewPublisher,
     state: Arc<WatchedState>,
 }
@@ -32,9 +32,9 @@ struct WatchFixture {
 #[derive(Default)]
 struct WatchedState {
     number: AtomicU64,
-    /// How often anybody looked at it.
+    /// Number of times that a handler has read `number`.
     reads: AtomicUsize,
-    /// How much is answered beside it.
+    /// Number of padding bytes in each response.
     padding: AtomicUsize,
 }
 
@@ -54,7 +54,7 @@ impl WatchFixture {
         Self { server, tasks: JoinSet::new(), publisher, state }
     }
 
-    /// A client that asked, and of whose answer so many bytes are on their way at one time.
+    /// Opens a connection with a `bytes`-sized buffer and sends a watch request on it.
     async fn start_watch(&mut self, header: &str, bytes: usize) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(bytes);
         let permit = self.server.limiter.try_acquire(PeerAddress::UnixSocket).unwrap();
@@ -68,7 +68,7 @@ impl WatchFixture {
         client
     }
 
-    /// Clients that ask the same, until all of them wait.
+    /// Opens `count` watches and returns once all of them are blocked.
     async fn start_watches(&mut self, count: usize) -> Vec<DuplexStream> {
         let mut clients = Vec::new();
         for _ in 0..count {
@@ -77,7 +77,7 @@ impl WatchFixture {
         clients
     }
 
-    /// Changes the number. Returns how often anybody looked at it then.
+    /// Increments the counter and returns the number of handler reads that this caused.
     async fn publish_change(&self) -> usize {
         let before = self.reads();
         self.state.number.fetch_add(1, Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl WatchFixture {
     }
 }
 
-/// Waits for the number to change, as the API does for a key.
+/// Waits for the counter to change, as the API does for a key.
 async fn watch(
     Extension(reader): Extension<ViewReader>,
     Extension(state): Extension<Arc<WatchedState>>,
@@ -118,7 +118,7 @@ async fn send_request(client: &mut DuplexStream, header: &str) {
     tokio::time::sleep(SETTLE_TIME).await;
 }
 
-/// The whole of one answer, and nothing of the next.
+/// Reads exactly one complete response.
 async fn read_response(client: &mut DuplexStream) -> String {
     let mut answer = Vec::new();
     while !answer.ends_with(b".") {
@@ -128,7 +128,7 @@ async fn read_response(client: &mut DuplexStream) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-/// Checks that each client gets an answer that ends with this text.
+/// Asserts that each client receives a 200 response that ends with `expected`.
 async fn assert_all_receive(clients: &mut [DuplexStream], expected: &str) {
     for client in clients {
         let answer = read_response(client).await;
@@ -154,7 +154,7 @@ async fn every_change_reaches_every_client() {
     let mut fixture = WatchFixture::new();
     let mut clients = fixture.start_watches(60).await;
     for round in 1..=3 {
-        // Once for whether there is news, once for the answer.
+        // Each handler reads twice: once to detect the change and once to build the response.
         assert_eq!(fixture.publish_change().await, 2 * clients.len());
         assert_all_receive(&mut clients, &format!(" {round} news.")).await;
         for client in &mut clients {
@@ -191,7 +191,7 @@ async fn slow_readers_get_full_response_and_block_nobody() {
     let mut slow = [fixture.start_watch("", 1_000).await, fixture.start_watch("", 1_000).await];
     let mut quick = fixture.start_watches(3).await;
     fixture.state.padding.store(10_000, Ordering::Relaxed);
-    // Nothing is read until all are told.
+    // No client reads until all handlers have been woken.
     fixture.publish_change().await;
     assert_all_receive(&mut quick, " 1 news.").await;
     assert_all_receive(&mut slow, " 1 news.").await;
@@ -209,7 +209,7 @@ async fn pipelined_requests_are_answered_in_order() {
     let mut fixture = WatchFixture::new();
     let mut clients = fixture.start_watches(3).await;
     for client in &mut clients {
-        // Two more, of which one is a part of a head still.
+        // Pipeline two more requests, the second with an incomplete head.
         send_request(client, "").await;
         client.write_all(b"GET /watch?index=1 HT").await.unwrap();
     }
@@ -239,8 +239,8 @@ async fn response_during_shutdown_closes_connection() {
     }
 }
 
-/// How long a handler waits.
+/// The handler's blocking timeout.
 const WAIT: Duration = Duration::from_secs(300);
 
-/// Time enough for all that does not wait.
+/// Long enough for all work that does not block to finish.
 const SETTLE_TIME: Duration = Duration::from_millis(10);

@@ -1,4 +1,4 @@
-//! Path → a listener on a Unix socket, whose file is removed with it.
+//! Listens on a Unix socket, and removes the socket file when the listener is dropped.
 
 use std::fs::Permissions;
 use std::io;
@@ -13,19 +13,18 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::server::sockets::BACKLOG;
 
-/// A listener on a Unix socket. Dropping it removes the socket's file.
+/// A Unix socket listener. Dropping it removes the socket file.
 pub(in crate::server) struct UnixSocketListener {
     listener: UnixListener,
     path: PathBuf,
-    /// Which file that is: device and number.
+    /// The device and inode numbers of the socket file.
     file: (u64, u64),
 }
 
-/// Binds a Unix socket in place of one that nobody listens on any more.
-///
+/// Binds a Unix socket, replacing a stale socket file that has no listener.
 /// # Errors
-/// The system's; [`io::ErrorKind::AddrInUse`] where somebody listens there, [`io::ErrorKind::AlreadyExists`] where
-/// something else has the name.
+/// Returns [`io::ErrorKind::AddrInUse`] if another process is listening on the path,
+/// [`io::ErrorKind::AlreadyExists`] if the path is not a socket, or any other OS error.
 pub(super) fn bind(
     path: &Path,
     settings: &UnixSocketPermissions,
@@ -35,7 +34,7 @@ pub(super) fn bind(
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::unix(path)?)?;
     let prepared = apply_permissions(path, settings).and_then(|file| {
-        // Only from here on can anybody connect: nobody gets in before owner and mode say who may.
+        // Listen only now, so that no client can connect before the owner and mode are set.
         socket.listen(BACKLOG)?;
         Ok((UnixListener::from_std(socket.into())?, file))
     });
@@ -66,7 +65,7 @@ impl Accept for UnixSocketListener {
 
 impl Drop for UnixSocketListener {
     fn drop(&mut self) {
-        // Somebody else's may stand in its place by now.
+        // Another process may have replaced the file with its own socket by now.
         if fs_err::symlink_metadata(&self.path)
             .is_ok_and(|metadata| file_identity(&metadata) == self.file)
         {
@@ -75,7 +74,7 @@ impl Drop for UnixSocketListener {
     }
 }
 
-/// Takes the file of a socket away that nobody listens on.
+/// Removes the socket file at `path` if no process is listening on it.
 fn remove_stale(path: &Path) -> io::Result<()> {
     let metadata = match fs_err::symlink_metadata(path) {
         Ok(metadata) => metadata,
@@ -87,7 +86,7 @@ fn remove_stale(path: &Path) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    // A full queue must not be waited for: it is one of somebody who listens.
+    // Do not block on a full backlog, which already proves that there is a listener.
     socket.set_nonblocking(true)?;
     match socket.connect(&SockAddr::unix(path)?) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs_err::remove_file(path),
@@ -96,7 +95,8 @@ fn remove_stale(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a socket's file the owner and mode that are stated, and says which file it is.
+/// Applies the configured owner and mode to the socket file, and returns its device and inode
+/// numbers.
 fn apply_permissions(path: &Path, settings: &UnixSocketPermissions) -> io::Result<(u64, u64)> {
     let (user, group) = (settings.user.map(Uid::from_raw), settings.group.map(Gid::from_raw));
     if user.is_some() || group.is_some() {

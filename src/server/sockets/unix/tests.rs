@@ -4,7 +4,7 @@ fn bind_at(path: &Path) -> io::Result<UnixSocketListener> {
     bind(path, &UnixSocketPermissions::default())
 }
 
-/// A name in a folder that vanishes.
+/// Returns a socket path in a temporary directory.
 fn temp_socket_path() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("http.sock");
@@ -23,7 +23,7 @@ async fn drop_removes_socket_file() {
 #[tokio::test]
 async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
     let (_dir, path) = temp_socket_path();
-    // What a process leaves behind that was killed.
+    // Leave a stale socket file behind, as a killed process would.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     let _listener = bind_at(&path).unwrap();
     let error = bind_at(&path).err().unwrap();

@@ -1,4 +1,4 @@
-//! View × View → what differs on nodes other than ours.
+//! Computes the differences between two catalog views, excluding the local node.
 
 use std::sync::Arc;
 
@@ -15,22 +15,19 @@ use crate::server::telemetry::catalog_log::LogSubject;
 
 #[derive(Debug)]
 pub(super) enum CatalogChange<'a> {
-    /// A node is there.
     NodeAdded(&'a Node),
-    /// A node is gone, with all that was on it.
+    /// A node was removed, along with its services and checks.
     NodeRemoved(&'a NodeName),
-    /// A service is there.
     ServiceAdded(&'a NodeName, &'a Service),
-    /// A service is another one.
     ServiceUpdated(&'a NodeName, &'a Service),
-    /// A service is gone, with its checks.
+    /// A service was removed, along with its checks.
     ServiceRemoved(&'a NodeName, &'a ServiceId),
-    /// A check says something else than before, or something bad for the first time.
+    /// A check changed its status, or was added with a non-passing one. The second field is the
+    /// previous status.
     CheckStatus(&'a Check, Option<HealthStatus>),
 }
 
 impl CatalogChange<'_> {
-    /// What the difference is about.
     pub(super) fn subject(&self) -> LogSubject {
         match *self {
             Self::NodeAdded(node) => LogSubject::Node(node.name.clone()),
@@ -44,7 +41,7 @@ impl CatalogChange<'_> {
     }
 }
 
-/// All differences but those on our own node, by node.
+/// Returns the changes from `before` to `after`, grouped by node and excluding `local_node`.
 pub(super) fn diff_views<'a>(
     before: &'a View,
     after: &'a View,

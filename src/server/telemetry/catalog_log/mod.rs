@@ -1,8 +1,8 @@
-//! What the cluster and the catalog say → lines of the log: who leads, what came and went on other nodes, and sessions
-//! that ended while they held locks.
+//! Logs leader changes, catalog changes on other nodes, and sessions that ended while holding
+//! locks.
 //!
-//! Of its own node the agent tells by itself, with who changed it. The rest is looked at once a second, so that a
-//! catalog that changes all the time costs no more than one comparison in that time.
+//! The agent logs changes to its own node separately, with their source. This module polls once per
+//! second, so that a busy catalog costs at most one comparison per second.
 
 mod diff;
 
@@ -26,32 +26,30 @@ use tracing::Level;
 use crate::server::clock;
 use crate::server::telemetry::catalog_log::diff::{CatalogChange, diff_views};
 
-/// What is looked at, and what was seen of it.
+/// Polls the catalog and the cluster status, and logs their changes.
 pub(in crate::server) struct CatalogChangeLogger {
     node: NodeName,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
-    /// The catalog at the last look.
+    /// The catalog view at the previous poll.
     last_view: Arc<View>,
-    /// The leader's number at the last look.
+    /// The leader's Raft ID at the previous poll.
     leader: Option<u64>,
     repeats: RepeatSuppressor<LogSubject>,
 }
 
-/// What a line is about.
+/// The object that a log line refers to. Repeated lines are suppressed per subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum LogSubject {
     Node(NodeName),
-    /// A service on a node.
     Service(NodeName, ServiceId),
-    /// A check on a node.
     Check(NodeName, CheckId),
-    /// The locks that sessions of a node lost.
+    /// Locks lost by the sessions of this node.
     Locks(NodeName),
 }
 
 impl CatalogChangeLogger {
-    /// Tells of what happens from now on.
+    /// Creates a logger that reports changes relative to the current view.
     pub(in crate::server) fn new(
         node: &NodeName,
         reader: &ViewReader,
@@ -67,7 +65,7 @@ impl CatalogChangeLogger {
         }
     }
 
-    /// Looks and tells until `stop`.
+    /// Polls for changes and logs them until `stop` is cancelled.
     pub(in crate::server) async fn run(mut self, stop: CancellationToken) {
         let started = clock::monotonic();
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
@@ -86,7 +84,7 @@ impl CatalogChangeLogger {
         }
         let view = self.reader.load_full();
         let previous = std::mem::replace(&mut self.last_view, Arc::clone(&view));
-        // A restored backup is told as one event, by who restored it.
+        // Skip the diff after a snapshot restore, which is logged elsewhere as a single event.
         let is_comparable =
             previous.is_ready() && previous.tables().restored == view.tables().restored;
         if is_comparable && previous.revision() < view.revision() && tracing::enabled!(Level::INFO)
@@ -195,7 +193,6 @@ fn log_summary(summary: &RepeatSummary<LogSubject>) {
     );
 }
 
-/// From one look to the next.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::diff::{CatalogChange, diff_views};
 
-/// A catalog that commands change, with what is told of it.
+/// A catalog under test, and its view at the previous diff.
 #[derive(Default)]
 struct DiffFixture {
     catalog: Catalog,
@@ -16,7 +16,8 @@ struct DiffFixture {
 }
 
 impl DiffFixture {
-    /// Applies commands, each the words of a line, and compares what is told of them together.
+    /// Applies one command per line of `commands`, and compares the resulting changes with
+    /// `expected`.
     fn check(&mut self, commands: &str, expected: &Expect) {
         let mut lines = Vec::new();
         for line in commands.lines() {

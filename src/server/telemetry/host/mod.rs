@@ -1,13 +1,13 @@
-//! Files of `/proc` → what `/v1/agent/host` says of this machine, under Consul's names.
+//! Collects host information from `/proc` for `/v1/agent/host`, using Consul's field names.
 //!
-//! What this system does not have is left out, or 0; what could not be read is listed under `KeyringErrors`.
+//! Values that the system does not provide are omitted or 0. Read failures are listed under
+//! `Errors`.
 
 use fs_err as fs;
 use lictor_base::model::time::Now;
 use nix::sys::statvfs::statvfs;
 use serde_json::{Map, Value, json};
 
-/// Reads what there is to know.
 pub(in crate::server) fn collect_host_info(now: Now) -> Value {
     let mut errors = Vec::new();
     let mut file = |path: &str| match fs::read_to_string(path) {
@@ -54,7 +54,7 @@ pub(in crate::server) fn collect_host_info(now: Now) -> Value {
     })
 }
 
-/// `MemTotal:  16384 kB` and its kin → bytes by name.
+/// Parses `/proc/meminfo` lines such as `MemTotal:  16384 kB` into byte counts by name.
 fn parse_meminfo(text: &str) -> Map<String, Value> {
     let mut stats = Map::new();
     for line in text.lines() {
@@ -69,7 +69,7 @@ fn parse_meminfo(text: &str) -> Map<String, Value> {
             "Shmem" => "shared".to_owned(),
             "HugePages_Total" => "hugepagestotal".to_owned(),
             "HugePages_Free" => "hugepagesfree".to_owned(),
-            // `Active(anon)` and `HugePages_Rsvd` have no place in Consul's answer.
+            // Consul's response omits entries such as `Active(anon)` and `HugePages_Rsvd`.
             other if other.contains(['(', '_']) => continue,
             other => other.to_ascii_lowercase(),
         };
@@ -84,7 +84,7 @@ fn parse_meminfo(text: &str) -> Map<String, Value> {
     stats
 }
 
-/// Blocks of `name : value` → processors.
+/// Parses `/proc/cpuinfo` into one object per processor.
 fn parse_cpuinfo(text: &str) -> Vec<Value> {
     let blocks = text.split("\n\n").filter(|block| block.contains("processor"));
     let describe = |block: &str| {
@@ -116,14 +116,14 @@ fn parse_cpuinfo(text: &str) -> Vec<Value> {
     blocks.map(describe).collect()
 }
 
-/// The value of a name in `os-release`.
+/// Returns the unquoted value of `name` in an `os-release` file.
 fn os_release_value<'a>(text: &'a str, name: &str) -> &'a str {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let mut values = pairs.filter(|(key, _)| *key == name).map(|(_, value)| value);
     values.next().unwrap_or_default().trim_matches('"')
 }
 
-/// The file system of `/`.
+/// Returns usage statistics for the root file system.
 fn root_disk_usage(mounts: &str) -> nix::Result<Value> {
     let stats = statvfs("/")?;
     let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
@@ -145,7 +145,8 @@ fn root_disk_usage(mounts: &str) -> nix::Result<Value> {
     }))
 }
 
-/// The kind of file system that is mounted at `/`; the last one, which hides the others.
+/// Returns the type of the file system mounted at `/`. If there are several, the last mount shadows
+/// the others.
 fn root_fs_type(mounts: &str) -> &str {
     let words = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     let mut fs_types = words.filter_map(|words| match words.as_slice() {

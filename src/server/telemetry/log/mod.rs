@@ -1,5 +1,7 @@
-//! Events → log lines, to standard output and maybe a file and syslog, with a level that a reload changes. A thread for
-//! each of them writes, so that nobody else waits for it.
+//! Sets up logging to standard output and, optionally, to a file and syslog.
+//!
+//! A reload can change the level. Each destination has its own writer thread, so logging never
+//! blocks the caller.
 
 pub(in crate::server) mod line;
 
@@ -28,20 +30,20 @@ use crate::server::telemetry::log::queue::LogQueue;
 use crate::server::telemetry::log::syslog::{SyslogFormat, SyslogWriter};
 use crate::server::telemetry::monitor::LogMonitors;
 
-/// Changes the level of a running log.
+/// Handle to the running logger, used to change its level.
 pub(in crate::server) struct LogHandle {
-    /// The filter in use.
+    /// Reload handle of the level filter.
     handle: reload::Handle<Targets, Registry>,
-    /// Where lines wait to be written: until this is dropped.
+    /// One queue per log destination. Dropping a queue stops its writer thread.
     queues: Vec<LogQueue>,
-    /// Who watches it over HTTP, each at a level of their own.
+    /// Clients that stream the log over HTTP, each at its own level.
     pub(in crate::server) monitors: LogMonitors,
 }
 
-/// Starts to log.
+/// Installs the global logger.
 ///
 /// # Errors
-/// Where the file cannot be opened; the path is in the text.
+/// Returns an error that includes the path if the log file cannot be opened.
 pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
     let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let log_format = LogFormat::new(settings.json);
@@ -58,7 +60,8 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
         layers.push(format_layer(SyslogFormat(log_format, settings.facility), writer));
         queues.push(queue);
     }
-    // A second log in one process happens only in tests, and then the first one stays.
+    // `try_init` fails only in tests that start a second logger in one process. The first logger
+    // then stays in place.
     let monitors = LogMonitors::default();
     let monitor_layer = monitors.clone().with_filter(monitors.clone());
     let _ = tracing_subscriber::registry()
@@ -69,12 +72,11 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
 }
 
 impl LogHandle {
-    /// How many lines found no place, for each of what is logged to.
+    /// Returns the counter of dropped lines for each log destination.
     pub(in crate::server) fn dropped_counters(&self) -> Vec<ErrorCounter> {
         self.queues.iter().map(LogQueue::dropped_counter).collect()
     }
 
-    /// Shows this level from now on.
     pub(in crate::server) fn set_level(&self, level: LogLevel) {
         if let Err(error) = self.handle.reload(level_filter(level)) {
             tracing::warn!(error = %error, "the log level could not be changed");
@@ -94,9 +96,10 @@ where
     format::layer().with_ansi(false).event_format(log_format).with_writer(writer).boxed()
 }
 
-/// Our own events at a level; what libraries say only from `warn` on, unless everything is traced.
+/// Builds a filter for lictor's events at `level`. Dependencies log only warnings and errors,
+/// except at `Trace`.
 pub(in crate::server) fn level_filter(level: LogLevel) -> Targets {
-    // A target is a prefix, so `lictor` covers all our crates.
+    // Targets match by prefix, so `lictor` covers all workspace crates.
     let directives = match level {
         LogLevel::Trace => "trace,openraft=info,fjall=info,lsm_tree=info",
         LogLevel::Debug => "warn,lictor=debug",

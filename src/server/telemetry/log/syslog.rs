@@ -1,4 +1,4 @@
-//! Lines of the log → datagrams for the machine's syslog, which adds the time and the host.
+//! Sends log lines as datagrams to the local syslog daemon, which adds the timestamp and hostname.
 
 use std::os::unix::net::UnixDatagram;
 use std::{fmt, io, process};
@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 
 use crate::server::telemetry::log::line::LogFormat;
 
-/// A line behind its priority and tag (RFC 3164 §4.1).
+/// Prefixes each log line with its syslog priority and tag (RFC 3164 §4.1).
 pub(super) struct SyslogFormat(pub(super) LogFormat, pub(super) SyslogFacility);
 
 impl FormatEvent<Registry, DefaultFields> for SyslogFormat {
@@ -22,7 +22,7 @@ impl FormatEvent<Registry, DefaultFields> for SyslogFormat {
         event: &Event<'_>,
     ) -> fmt::Result {
         let Self(log_format, facility) = self;
-        // Severities and tag are Consul's, since rules of rsyslog select by them.
+        // Use the same severities and tag as Consul, because rsyslog rules match on them.
         let severity = match *event.metadata().level() {
             Level::ERROR => 3,
             Level::WARN => 4,
@@ -40,7 +40,8 @@ impl FormatEvent<Registry, DefaultFields> for SyslogFormat {
     }
 }
 
-/// Sends each line by the socket's path, so that a syslog that restarts gets the next one.
+/// Sends each line on an unconnected socket, so that logging resumes after the syslog daemon
+/// restarts.
 pub(super) struct SyslogWriter {
     socket: UnixDatagram,
     is_failing: bool,

@@ -7,7 +7,7 @@ use super::*;
 
 const CONTROL_CHARS: &str = "\"\r\0\u{1b}[2J\u{7f}\u{9b}\u{2028}\u{202e}";
 
-/// Logs one event that has credentials and control characters in its message and in each kind of field.
+/// Logs an event with credentials and control characters in its message and in every kind of field.
 fn log_hostile_event(
     log_format: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
 ) -> String {

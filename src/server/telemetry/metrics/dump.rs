@@ -1,4 +1,4 @@
-//! SIGUSR1 → what was counted, on standard error, as Consul writes it.
+//! Dumps the metrics to standard error on SIGUSR1, in Consul's format.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -11,11 +11,11 @@ use tokio_util::sync::CancellationToken;
 use crate::server::telemetry::metrics::MetricsRecorder;
 
 impl MetricsRecorder {
-    /// Writes the numbers of the last interval at each SIGUSR1, until `stop`.
+    /// Dumps the last interval's metrics on every SIGUSR1 until `stop` is cancelled.
     pub(in crate::server) async fn dump_on_signal(self, stop: CancellationToken) {
         let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
         while stop.run_until_cancelled(signals.recv()).await.is_some() {
-            // Nobody reads them where this fails.
+            // Ignore write errors, which mean that stderr has no reader.
             let _ = std::io::stderr().write_all(format_dump(&self.interval_snapshot()).as_bytes());
         }
     }

@@ -1,8 +1,9 @@
-//! Counted events → snapshots: the recorder behind the `metrics` facade.
+//! Implements the recorder behind the `metrics` facade, and takes snapshots of the recorded
+//! metrics.
 //!
-//! Numbers are kept for the whole life of the program, which is what Prometheus reads, and for intervals of ten
-//! seconds, which is what Consul's JSON shows. A distribution keeps its sum and how many values
-//! fell between the powers of two, not the values, so its memory does not grow.
+//! Metrics are aggregated over the process lifetime for Prometheus, and over ten-second intervals
+//! for Consul's JSON format. A histogram stores a sum and power-of-two bucket counts instead of the
+//! values, so its memory use is bounded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,70 +29,67 @@ mod dump;
 
 mod naming;
 
-/// All that was counted; clones are the same one.
+/// Stores all recorded metrics. Clones share the same state.
 #[derive(Clone)]
 pub(in crate::server) struct MetricsRecorder {
     registry: Arc<MetricRegistry>,
-    /// The intervals that Consul's JSON speaks of.
+    /// The ten-second intervals that Consul's JSON format reports.
     intervals: Arc<Mutex<IntervalState>>,
-    /// What numbers are called outside.
+    /// Renames and filters metrics for export.
     naming: Arc<MetricNaming>,
     pub(in crate::server) started_at: Now,
-    /// Announces the end of each interval.
+    /// Signalled at the end of each interval.
     pub(in crate::server) interval_ended: watch::Sender<()>,
 }
 
-/// The interval that runs, and the last whole one.
+/// The current metrics interval and the last completed one.
 #[derive(Default)]
 struct IntervalState {
-    /// When the running one began.
+    /// Start time of the current interval.
     started_at: Now,
-    /// What counters stood at then.
+    /// Counter values at the start of the current interval.
     counters_at_start: HashMap<Key, u64>,
-    /// The last whole one.
+    /// Snapshot of the last completed interval.
     last: Option<MetricsSnapshot>,
 }
 
-/// Every number by name and labels.
+/// All metrics, keyed by name and labels.
 #[derive(Default)]
 struct MetricRegistry {
     counters: MetricMap<AtomicU64>,
-    /// Each holds the bits of an `f64`.
+    /// Each value holds the bits of an `f64`.
     gauges: MetricMap<AtomicU64>,
     histograms: MetricMap<SharedHistogram>,
 }
 
-/// The numbers of one kind.
 #[derive(Default)]
 struct MetricMap<T>(DashMap<Key, Arc<T>, RandomState>);
 
-/// The values of one distribution.
 #[derive(Default)]
 struct SharedHistogram(Mutex<HistogramWindows>);
 
-/// The same values over two spans of time.
+/// A histogram's statistics for the process lifetime and for the current interval.
 #[derive(Default)]
 struct HistogramWindows {
     cumulative: HistogramStats,
-    /// Since the interval began.
     interval: HistogramStats,
 }
 
-/// What is kept of the values.
+/// Aggregate statistics of a histogram's values.
 #[derive(Clone, Default)]
 struct HistogramStats {
     count: u64,
     sum: f64,
-    /// The sum of their squares.
     sum_of_squares: f64,
     min: f64,
     max: f64,
-    /// How many by the power of two that they do not exceed.
+    /// Value counts by exponent. Bucket `n` counts the values in (2^(n-1), 2^n].
     buckets: BTreeMap<i32, u64>,
 }
 
 impl MetricsRecorder {
-    /// Becomes the program's recorder; the first one does, later ones count nothing.
+    /// Creates a recorder and installs it globally. If one is already installed, the new recorder
+    /// receives no metrics.
     pub(in crate::server) fn install(config: TelemetryConfig) -> Self {
         let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(config)));
         let metrics = Self {
@@ -107,7 +105,7 @@ impl MetricsRecorder {
         metrics
     }
 
-    /// What was counted since the start.
+    /// Returns the metrics accumulated since startup.
     pub(in crate::server) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
         let mut snapshot =
             MetricsSnapshot { timestamp: clock::format_go_time(now), ..Default::default() };
@@ -121,7 +119,8 @@ impl MetricsRecorder {
         sort_snapshot(self.naming.apply(snapshot))
     }
 
-    /// What was counted in the last whole interval; in the one that runs, where there is none yet.
+    /// Returns the metrics of the last completed interval, or of the current one if none has
+    /// completed yet.
     pub(in crate::server) fn interval_snapshot(&self) -> MetricsSnapshot {
         let intervals = self.lock_intervals();
         let mut snapshot =
@@ -130,7 +129,7 @@ impl MetricsRecorder {
         sort_snapshot(self.naming.apply(snapshot))
     }
 
-    /// Ends an interval whenever it is time, until `stop`.
+    /// Rotates the interval every `INTERVAL` until `stop` is cancelled.
     pub(in crate::server) async fn run_intervals(self, stop: CancellationToken) {
         self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);
@@ -141,7 +140,7 @@ impl MetricsRecorder {
         }
     }
 
-    /// Ends an interval and begins the next one.
+    /// Completes the current interval and starts the next one.
     fn rotate_interval(&self, now: Now) {
         let mut intervals = self.lock_intervals();
         intervals.last = Some(self.current_interval(&intervals));
@@ -155,7 +154,7 @@ impl MetricsRecorder {
             .for_each(|_, histogram| histogram.lock().interval = HistogramStats::default());
     }
 
-    /// What was counted since the interval began; what was not touched is not named.
+    /// Returns the metrics of the current interval, omitting those that were not updated in it.
     fn current_interval(&self, intervals: &IntervalState) -> MetricsSnapshot {
         let timestamp = clock::format_go_time(intervals.started_at);
         let mut snapshot = MetricsSnapshot { timestamp, ..Default::default() };
@@ -208,7 +207,7 @@ impl Recorder for MetricsRecorder {
 
 impl<T: Default> MetricMap<T> {
     fn get_or_insert(&self, key: &Key) -> Arc<T> {
-        // Nearly every key is known, and needs neither a copy nor the lock for writers.
+        // Fast path: an existing key needs neither a clone nor the write lock.
         let existing = self.0.get(key).map(|number| Arc::clone(&number));
         existing.unwrap_or_else(|| Arc::clone(&self.0.entry(key.clone()).or_default()))
     }
@@ -265,7 +264,7 @@ impl HistogramStats {
         }
     }
 
-    /// The upper bound of the bucket that a share of the values reaches.
+    /// Estimates a quantile as the upper bound of the bucket that contains it.
     fn quantile(&self, fraction: f64) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "statistics")]
         let rank = self.count as f64 * fraction;
@@ -281,7 +280,7 @@ impl HistogramStats {
     }
 }
 
-/// The least power of two that a value does not exceed.
+/// Returns the exponent of the smallest power of two that is at least `value`.
 fn bucket_exponent(value: f64) -> i32 {
     if value.is_finite() && 0.0 < value {
         #[expect(clippy::cast_possible_truncation, reason = "a float's exponent has 11 bits")]
@@ -292,7 +291,6 @@ fn bucket_exponent(value: f64) -> i32 {
     }
 }
 
-/// A count as the JSON's kind of number.
 #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
 fn to_f64(count: u64) -> f64 {
     count as f64
@@ -310,10 +308,10 @@ fn build_metric(key: &Key, value: f64) -> Metric {
     Metric { name: key.name().to_owned(), labels: key.labels().map(label).collect(), value }
 }
 
-/// How long an interval is: Consul's.
+/// Length of a metrics interval, the same as in Consul.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The shares that Consul's Prometheus text shows.
+/// The quantiles that Consul's Prometheus output includes.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
 #[cfg(test)]

@@ -1,30 +1,30 @@
-//! Metrics as they are counted → as an operator wants them to be called.
+//! Renames and filters metrics according to the telemetry configuration.
 
 use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::telemetry_config::TelemetryConfig;
 
 pub(in crate::server) struct MetricNaming {
-    /// What the operator wants.
     config: TelemetryConfig,
-    /// What this machine is called, which Consul puts into the names of gauges.
+    /// The hostname, which Consul includes in gauge names.
     host: String,
 }
 
 impl MetricNaming {
-    /// Names the metrics of this machine.
     pub(in crate::server) fn new(config: TelemetryConfig) -> Self {
         let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
         Self { config, host: host.unwrap_or_default() }
     }
 
-    /// Gives all their names, and leaves out what is not to be told.
+    /// Applies the configured prefix and hostname to the metric names, and removes the metrics that
+    /// are filtered out.
     pub(in crate::server) fn apply(&self, mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
         let with_host: Vec<Metric> = if self.config.disable_hostname || self.host.is_empty() {
             Vec::new()
         } else {
             snapshot.gauges.iter().filter_map(|gauge| self.with_host(gauge)).collect()
         };
-        // Both: who reads one agent wants to know the names, and dashboards of Consul's users have the machine's in them.
+        // Report each gauge under both names: the plain one is predictable, and Consul dashboards
+        // expect the one with the hostname.
         snapshot.gauges.extend(with_host);
         for metric in snapshot.gauges.iter_mut().chain(&mut snapshot.counters) {
             self.replace_prefix(&mut metric.name);
@@ -50,7 +50,7 @@ impl MetricNaming {
     }
 }
 
-/// What names begin with here that are Consul's.
+/// Prefix of the Consul-compatible metric names, which the configured prefix replaces.
 const CONSUL_PREFIX: &str = "consul.";
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use metrics::Level;
 
 use super::*;
 
-/// A recorder that is not the program's.
+/// Creates a recorder without installing it globally.
 fn test_recorder() -> MetricsRecorder {
     let registry = Arc::default();
     let naming = Arc::new(MetricNaming::new(TelemetryConfig::default()));
@@ -25,7 +25,7 @@ fn record_sample(metrics: &MetricsRecorder, name: &'static str, value: f64) {
     metrics.register_histogram(&Key::from_static_name(name), &metadata).record(value);
 }
 
-/// Counters with their values, and samples with count and greatest value.
+/// Formats each counter with its value, and each sample with its count and maximum.
 fn format_snapshot(snapshot: &MetricsSnapshot) -> String {
     let counters = snapshot.counters.iter().map(|c| format!("{} {}", c.name, c.value));
     let samples = snapshot.samples.iter().map(|s| format!("{} {}x{}", s.name, s.count, s.max));

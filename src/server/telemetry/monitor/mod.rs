@@ -1,8 +1,8 @@
-//! Events → the log lines of those who watch over HTTP, each at a level and in a form of its own.
+//! Streams log lines to HTTP clients, each with its own level and format.
 //!
-//! Nobody waits for a reader: each has room for [`MONITOR_LINES_MAX`] lines, what finds none is dropped, and the next
-//! line that does find some is preceded by one that says how many are missing. Without watchers, no event costs more
-//! than it does without this layer.
+//! Logging never waits for a client. Each client buffers up to [`MONITOR_LINES_MAX`] lines, and
+//! further lines are dropped. The next line that fits is preceded by a notice with the number of
+//! dropped lines. Without clients, this layer adds no cost to events.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,37 +25,35 @@ use tracing_subscriber::layer::{Context, Filter};
 use crate::server::telemetry::log::level_filter;
 use crate::server::telemetry::log::line::{EventFields, LogFormat};
 
-/// All who watch the log; clones are the same ones.
+/// The set of clients that are streaming the log. Clones share the same set.
 #[derive(Clone, Default)]
 pub(in crate::server) struct LogMonitors {
-    /// Them, for reading.
     watchers: Arc<ArcSwap<Vec<Arc<LogWatcher>>>>,
-    /// Held while somebody comes or goes.
+    /// Serializes additions to and removals from `watchers`.
     update_lock: Arc<Mutex<()>>,
 }
 
-/// Who watches the log.
+/// A client that is streaming the log.
 struct LogWatcher {
-    /// What is to be seen.
+    /// The client's level filter.
     targets: Targets,
-    /// The form of its lines.
     format: LogFormat,
     lines: mpsc::Sender<Bytes>,
-    /// Lines that found no room since one did.
+    /// Number of lines dropped since the last one that was queued.
     dropped: AtomicU64,
 }
 
-/// Somebody watches as long as this is there.
+/// Unregisters the watcher when dropped.
 struct LogWatcherGuard {
     monitors: LogMonitors,
     watcher: Arc<LogWatcher>,
 }
 
 impl LogMonitors {
-    /// Begins to watch.
+    /// Subscribes to the log at the given level.
     ///
     /// # Errors
-    /// A text for people, where too many watch already.
+    /// Returns a user-facing message if there are already too many subscribers.
     pub(in crate::server) fn subscribe(
         &self,
         level: LogLevel,
@@ -88,7 +86,7 @@ impl LogMonitors {
             self.watchers.store(Arc::new(watchers));
             result
         };
-        // What nobody was interested in is remembered where events arise.
+        // tracing caches per callsite whether any layer is interested, so that cache is now stale.
         tracing::callsite::rebuild_interest_cache();
         result
     }
@@ -120,7 +118,7 @@ impl<S: Subscriber> Layer<S> for LogMonitors {
     }
 }
 
-/// Lets events through that somebody wants to see, whatever the agent's own log shows.
+/// Enables the events that any watcher wants, regardless of the agent's own log level.
 impl<S> Filter<S> for LogMonitors {
     fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
         self.is_enabled_for(metadata)
@@ -146,7 +144,8 @@ impl LogWatcher {
 
     fn send(&self, line: &Bytes) {
         let dropped = self.dropped.load(Ordering::Relaxed);
-        // Two places are taken at once, so that the line that says what is missing does not push another one out.
+        // Reserve two slots at once, so that the notice about dropped lines does not displace the
+        // line itself.
         let needed = if 0 < dropped { 2 } else { 1 };
         let Ok(mut permits) = self.lines.try_reserve_many(needed) else {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -164,7 +163,7 @@ impl LogWatcher {
     }
 }
 
-/// The line that stands where others are missing.
+/// Renders the notice that replaces `count` dropped lines.
 fn dropped_lines_notice(count: u64, format: LogFormat) -> Bytes {
     let message = "lines are missing here: this reader was slower than the log".to_owned();
     let fields = EventFields { message, extra: vec![("count", json!(count))] };

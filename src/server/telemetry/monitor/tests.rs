@@ -7,7 +7,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 
 use crate::server::telemetry::monitor::LogMonitors;
 
-/// What came, without the time that each line begins with.
+/// Returns the received lines without their leading timestamps.
 fn drain(monitor: &mut LogSubscription) -> Vec<String> {
     let mut lines = Vec::new();
     while let Ok(line) = monitor.lines.try_recv() {
@@ -23,7 +23,7 @@ fn drain(monitor: &mut LogSubscription) -> Vec<String> {
     lines
 }
 
-/// Does something whose log nobody but the monitors sees.
+/// Runs `work` under a subscriber that logs only to `monitors`.
 fn with_monitors(monitors: &LogMonitors, work: impl FnOnce()) {
     let layer = monitors.clone().with_filter(monitors.clone());
     with_default(tracing_subscriber::registry().with(layer), work);
@@ -75,8 +75,8 @@ fn slow_monitor_drops_lines_and_gets_a_notice() {
 #[test]
 fn closed_monitor_frees_its_slot() {
     let monitors = LogMonitors::default();
-    // Under a subscriber, as in the program: without one, who comes and goes here would have events of other threads
-    // held for what nobody is interested in.
+    // Run under a subscriber, as in production. Without one, adding or removing a watcher here
+    // would cache the callsites of other threads as disabled.
     with_monitors(&monitors, || {
         let watch = || monitors.subscribe(LogLevel::Info, false);
         let mut all: Vec<_> = (0..MONITORS_MAX).map(|_| watch().unwrap()).collect();

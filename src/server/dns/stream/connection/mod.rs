@@ -1,19 +1,20 @@
-//! Bytes of one connection → messages → replies → bytes.
+//! Serves length-prefixed DNS messages on one TCP or TLS connection.
 //!
-//! The loop has three steps: answer all messages that are there, write what was answered, wait. While replies
-//! cannot be written nothing is read, and while too many answers are under way neither: a client that asks
-//! faster than it reads slows itself down, and nobody else.
+//! The loop has three steps: answer all buffered messages, write the replies, and wait. Nothing is
+//! read while a write is blocked or too many answers are in flight. A client that sends faster than
+//! it reads therefore slows down only itself.
 //!
-//! | what the client does | what ends the connection |
+//! | client behavior | when the connection closes |
 //! |---|---|
-//! | nothing | [`DNS_TCP_IDLE_TIMEOUT`](lictor_base::model::limits::DNS_TCP_IDLE_TIMEOUT), less where places run out (RFC 7766 §6.2.3) |
-//! | sends a part of a message | [`DNS_TCP_MESSAGE_TIMEOUT`] after its first byte, however many follow |
-//! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write began; [`TRANSFER_TIMEOUT`] after a transfer did |
-//! | sends what is no query: a reply, or less than a header | that message: where the length of one is wrong, so are all behind it |
-//! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_BUFFERED_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_BUFFERED_BYTES_MAX) |
-//! | closes its side | the end of its replies (RFC 7766 §6.2.4 lets clients close when they like) |
+//! | stays idle | after [`DNS_TCP_IDLE_TIMEOUT`](lictor_base::model::limits::DNS_TCP_IDLE_TIMEOUT), or sooner if slots are scarce (RFC 7766 §6.2.3) |
+//! | sends a partial message | [`DNS_TCP_MESSAGE_TIMEOUT`] after its first byte, even if more bytes follow |
+//! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write starts, or [`TRANSFER_TIMEOUT`] after a transfer starts |
+//! | sends a reply, or less than a header | at that message, because one wrong length breaks the framing of all later ones |
+//! | causes many bytes to be buffered | once the total for all connections exceeds [`DNS_TCP_BUFFERED_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_BUFFERED_BYTES_MAX) |
+//! | closes its side | after the last reply (RFC 7766 §6.2.4 lets clients close at any time) |
 //!
-//! The last two, and a stop, end reading; what was asked before is still answered.
+//! A malformed message, a close by the client and a shutdown only stop the reading. Queries
+//! received earlier are still answered.
 
 use std::io;
 use std::iter::Peekable;
@@ -37,10 +38,11 @@ use tokio_util::sync::CancellationToken;
 use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
 use crate::server::dns::stream::slots::ConnectionSlot;
 
-/// Serves one connection until it ends.
+/// Serves one connection until it closes.
 ///
-/// `answer` is called for one message after the other; what it returns is polled once at once, and with
-/// others later where that did not finish it. It gives the replies, or nothing for what is no query.
+/// `answer` is called for each message in order. Its future is polled once immediately and, if
+/// still pending, later along with the other in-flight answers. The future yields the replies, or
+/// none if the message is not a query.
 pub(super) async fn serve<S, A, F, R>(
     stream: S,
     answer: A,
@@ -73,30 +75,30 @@ where
 
 struct DnsConnection<S, F, R: IntoIterator> {
     stream: S,
-    /// Two bytes of length before each message (RFC 1035 §4.2.2).
+    /// Each message has a two-byte length prefix (RFC 1035 §4.2.2).
     codec: LengthDelimitedCodec,
-    /// What came and is no whole message yet.
+    /// Received bytes that have not been decoded into messages yet.
     received: BytesMut,
-    /// What is to be written.
+    /// Encoded replies waiting to be written.
     replies: BytesMut,
-    /// Answers that take time.
+    /// Answers that were not ready immediately.
     in_flight: FuturesUnordered<F>,
-    /// The further messages of a zone transfer, which are written before anything else is read.
+    /// The remaining messages of a zone transfer. They are written before anything else is read.
     transfer: Option<Peekable<R::IntoIter>>,
-    /// Whether a message has begun and not ended.
+    /// Whether a message has been partially received.
     is_mid_message: bool,
-    /// When it began, or a message ended or was answered, whichever was last.
+    /// When the connection opened or a message last started, completed or was answered.
     last_activity: Instant,
-    /// Why nothing more is read.
+    /// Once set, nothing more is read, and the connection closes after the in-flight answers.
     close_reason: Option<CloseReason>,
 }
 
-/// What a wait brought.
+/// An event that wakes the connection loop.
 enum ConnectionEvent<R> {
-    /// So many bytes; none where the client has closed its side.
+    /// The number of bytes read. 0 means that the client closed its side.
     Received(usize),
     Answered(R),
-    /// Another connection needs this one's place.
+    /// A new connection needs this connection's slot.
     Evicted,
     Stop,
 }
@@ -120,7 +122,8 @@ where
         }
     }
 
-    /// Answers what is there, and writes; where there was nothing, waits.
+    /// Answers the buffered messages and writes the replies. If there is nothing to write, waits
+    /// for the next event.
     async fn step(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
@@ -132,13 +135,14 @@ where
             return Err(CloseReason::Overloaded);
         }
         if !self.replies.is_empty() {
-            // There may be further messages, which had to wait for the room that is now there.
+            // Return after writing instead of waiting: more messages may be buffered that did not
+            // fit in the reply queue.
             return self.write_all().await;
         }
         if self.in_flight.is_empty()
             && let Some(reason) = self.close_reason.take()
         {
-            // TLS ends with a word to the client.
+            // Shut the stream down, so that TLS sends `close_notify`.
             timeout(DNS_TCP_WRITE_TIMEOUT, self.stream.shutdown()).await.ok();
             return Err(reason);
         }
@@ -146,7 +150,7 @@ where
         self.handle_event(event)
     }
 
-    /// Answers the messages that are there, as far as there is room for their replies.
+    /// Answers buffered messages while there is capacity for their replies.
     async fn answer_buffered(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
@@ -162,17 +166,17 @@ where
                 Some(replies) => self.queue_replies(replies)?,
                 None => self.in_flight.push(answer),
             }
-            // Lets others run in between, however many messages came at once.
+            // Yield to other tasks, however many messages arrived at once.
             consume_budget().await;
         }
         if !self.is_mid_message {
-            // Thousands of connections wait without a buffer.
+            // Free the buffer, because thousands of connections may be idle at once.
             self.received = BytesMut::new();
         }
         Ok(())
     }
 
-    /// Whether another message may be answered.
+    /// Returns whether the connection can start answering another message.
     fn has_capacity(&self) -> bool {
         self.close_reason.is_none()
             && self.transfer.is_none()
@@ -192,7 +196,7 @@ where
         Ok(())
     }
 
-    /// Writes all replies that there are.
+    /// Writes the queued replies, followed by the rest of any zone transfer.
     async fn write_all(&mut self) -> Result<(), CloseReason> {
         self.write_queued().await?;
         let deadline = self.last_activity + TRANSFER_TIMEOUT;
@@ -216,7 +220,6 @@ where
         TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, write).await
     }
 
-    /// Waits until there is something to do.
     async fn next_event(
         &mut self,
         slot: &ConnectionSlot,
@@ -231,8 +234,8 @@ where
         let Self { stream, received, in_flight, .. } = self;
         let event = async {
             tokio::select! {
-                // What ends the connection goes first, so that no stream of queries puts it off; then
-                // answers, so that it does not put those off either.
+                // Check shutdown and eviction first and finished answers next, so that a steady
+                // stream of queries cannot starve either.
                 biased;
                 () = stop.cancelled(), if is_open => Ok(ConnectionEvent::Stop),
                 () = slot.evicted(), if is_open => Ok(ConnectionEvent::Evicted),
@@ -240,7 +243,7 @@ where
                 count = receive(stream, received), if is_reading => {
                     Ok(ConnectionEvent::Received(count?))
                 }
-                // Nothing is read any more, and nothing is under way.
+                // Reading has stopped and no answers are in flight.
                 else => Ok(ConnectionEvent::Stop),
             }
         };
@@ -252,8 +255,8 @@ where
         }
     }
 
-    /// Until when the client has time, and for what. Answers have limits of their own: nothing is asked of
-    /// the client while it waits for them.
+    /// Returns the client's deadline and the kind of timeout. There is no idle deadline while
+    /// answers are in flight, because they have their own timeouts.
     fn deadline(&self, slot: &ConnectionSlot, is_reading: bool) -> (Option<Instant>, TimeoutKind) {
         if self.is_mid_message && is_reading {
             (Some(self.last_activity + DNS_TCP_MESSAGE_TIMEOUT), TimeoutKind::PartialMessage)
@@ -264,7 +267,6 @@ where
         }
     }
 
-    /// Takes note of what happened.
     fn handle_event(&mut self, event: ConnectionEvent<R>) -> Result<(), CloseReason> {
         let reason = match event {
             ConnectionEvent::Received(0) if self.is_mid_message => CloseReason::Malformed,
@@ -287,7 +289,7 @@ where
     }
 }
 
-/// Receives what is there, and says how much.
+/// Appends the available bytes to `received` and returns their number.
 async fn receive<S: AsyncRead + Unpin>(
     stream: &mut S,
     received: &mut BytesMut,
@@ -295,7 +297,8 @@ async fn receive<S: AsyncRead + Unpin>(
     std::future::poll_fn(|context| poll_receive(stream, received, context)).await
 }
 
-/// The space that bytes come into lasts for one poll only: who waits holds none.
+/// Reads through a stack buffer that lives for one poll only, so that a waiting connection holds no
+/// read buffer.
 fn poll_receive<S: AsyncRead + Unpin>(
     stream: &mut S,
     received: &mut BytesMut,
@@ -308,7 +311,7 @@ fn poll_receive<S: AsyncRead + Unpin>(
     Poll::Ready(Ok(buffer.filled().len()))
 }
 
-/// Bytes that are received at one time: some 300 usual queries.
+/// Maximum bytes per read; enough for about 300 typical queries.
 const RECEIVED_BYTES_MAX: usize = 16 * 1024;
 
 #[cfg(test)]

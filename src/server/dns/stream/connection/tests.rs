@@ -13,23 +13,24 @@ use tokio_util::io::InspectWriter;
 use super::*;
 use crate::server::dns::stream::slots::ConnectionSlots;
 
-/// What a client does, or what befalls its connection.
+/// One step of a test script: a client action or an external event.
 enum ClientStep {
-    /// Sends these messages at once.
+    /// Sends these messages in one write.
     Query(&'static [&'static str]),
-    /// Sends these bytes.
+    /// Sends bytes without adding a length prefix.
     Raw(Vec<u8>),
-    /// Lets seconds pass.
+    /// Sleeps for this many seconds.
     Sleep(u64),
     Finish,
     Stop,
-    /// Another connection needs the place.
+    /// Opens another connection that needs this one's slot.
     Evict,
 }
 
 use ClientStep::{Evict, Finish, Query, Raw, Sleep, Stop};
 
-/// Answers with the same text; `NtextN` takes N seconds for it, and what begins with `!` is no query.
+/// Echoes a message. A leading digit delays the reply by that many seconds, and a leading `!` marks
+/// a message that is not a query.
 fn echo(message: &[u8]) -> BoxFuture<'static, Option<Vec<u8>>> {
     let reply = Some(message.to_vec());
     match message.first() {
@@ -45,12 +46,13 @@ fn echo(message: &[u8]) -> BoxFuture<'static, Option<Vec<u8>>> {
     }
 }
 
-/// A message as it stands on a stream.
+/// Prepends the two-byte length prefix to a message.
 fn framed(message: &[u8]) -> Vec<u8> {
     [&u16::try_from(message.len()).unwrap().to_be_bytes()[..], message].concat()
 }
 
-/// What the client sees of a script: each reply, and the end, with the second in which it came.
+/// Runs a script and returns a transcript of the replies and the close reason, each with its time
+/// in seconds.
 async fn run_script(steps: Vec<ClientStep>) -> String {
     let (client, server) = duplex(1 << 20);
     let limiter = Arc::new(ConnectionSlots::new(8, 1));
@@ -62,7 +64,8 @@ async fn run_script(steps: Vec<ClientStep>) -> String {
         let mut others = Vec::new();
         for step in steps {
             match step {
-                // Who was hung up on may still write.
+                // Write errors are ignored, because the script may continue after the server has
+                // closed the connection.
                 Query(messages) => {
                     let bytes: Vec<u8> =
                         messages.iter().flat_map(|m| framed(m.as_bytes())).collect();
@@ -75,7 +78,8 @@ async fn run_script(steps: Vec<ClientStep>) -> String {
                 Evict => others.push(limiter.try_acquire(LOCALHOST).unwrap()),
             }
         }
-        // The client's side stays open as long as there is somebody to see.
+        // Return the writer, so that the client's side stays open while the test observes the
+        // connection.
         (writer, others)
     };
     let observe = async move {
@@ -146,7 +150,7 @@ async fn malformed_message_closes_connection() {
     check(vec![Raw(vec![0, 9]), Finish], &[malformed]).await;
     check(vec![Raw(vec![0, 9, 1]), Finish], &[malformed]).await;
     check(vec![Query(&["a"]), Raw(vec![0, 9, 1]), Finish], &["0s a", malformed]).await;
-    // The length of that would be 18,245.
+    // The first two bytes, `GE`, are read as a message length of 18,245.
     let http = b"GET / HTTP/1.1\r\n\r\n".to_vec();
     check(vec![Raw(http)], &["5s the rest of a message did not come in time"]).await;
 }
@@ -155,7 +159,7 @@ async fn malformed_message_closes_connection() {
 async fn idle_connection_times_out() {
     check(vec![], &["10s no query came"]).await;
     check(vec![Sleep(9), Query(&["a"])], &["9s a", "19s no query came"]).await;
-    // While it waits for us it is not idle.
+    // The connection is not idle while the client waits for an answer.
     let slow = vec![Query(&["9a"]), Sleep(5), Query(&["9b"])];
     check(slow, &["9s 9a", "14s 9b", "24s no query came"]).await;
 }
@@ -168,7 +172,7 @@ async fn partial_message_times_out() {
     let slow = framed(&[b'x'; 100]).into_iter().flat_map(|byte| [Raw(vec![byte]), Sleep(1)]);
     check(slow.collect(), &[late]).await;
     check(vec![Query(&["a"]), Raw(vec![0, 9])], &["0s a", late]).await;
-    // Only what is on its way counts.
+    // The timeout restarts for each message.
     let again = vec![Raw(vec![0]), Sleep(4), Raw(vec![1, b'a', 0]), Sleep(4), Raw(vec![1, b'b'])];
     check(again, &["4s a", "8s b", "18s no query came"]).await;
 }
@@ -210,7 +214,8 @@ async fn connection_over_buffer_limit_is_closed() {
     assert!(matches!(end, CloseReason::Overloaded), "{end}");
 }
 
-/// A client that sends all of this and reads nothing: how many messages are answered, when, and the end.
+/// Sends `bytes` without ever reading. Returns the number of messages answered, the elapsed seconds
+/// and the close reason.
 async fn run_without_reading(bytes: Vec<u8>, buffer_bytes: usize) -> (usize, u64, CloseReason) {
     let (mut client, server) = duplex(buffer_bytes);
     let answered = AtomicUsize::new(0);
@@ -223,7 +228,7 @@ async fn run_without_reading(bytes: Vec<u8>, buffer_bytes: usize) -> (usize, u64
         let slot = Arc::new(ConnectionSlots::new(8, 8)).try_acquire(LOCALHOST).unwrap();
         serve(server, count, &slot, &CancellationToken::new()).await
     };
-    // It keeps its side open until the other one hangs up.
+    // The client keeps its side open until the server closes the connection.
     let (_, end) = tokio::join!(client.write_all(&bytes), end);
     (answered.load(Ordering::Relaxed), started.elapsed().as_secs(), end)
 }
@@ -234,7 +239,7 @@ async fn client_that_does_not_read_times_out() {
         run_without_reading(framed(&[b'x'; 998]).repeat(10_000), 1_000).await;
     assert!(matches!(end, CloseReason::TimeoutKind(TimeoutKind::Write)), "{end}");
     assert_eq!(second, 10);
-    // What waits is the queue and one reply; one more is in the pipe.
+    // The reply queue may exceed its limit by one reply, and one more reply fits in the pipe.
     assert!(answered <= DNS_TCP_QUEUED_BYTES_MAX / 1_000 + 2, "{answered}");
 }
 
@@ -242,7 +247,7 @@ async fn client_that_does_not_read_times_out() {
 async fn in_flight_queries_are_limited() {
     let messages = [framed(b"9").repeat(DNS_TCP_IN_FLIGHT_MAX), framed(b"!")].concat();
     let transcript = run_script(vec![Raw(messages)]).await;
-    // What ends it is read when there is room again.
+    // The malformed message is only read once an in-flight answer has finished.
     assert!(transcript.ends_with("9s what came was no query"), "{transcript}");
     assert_eq!(transcript.lines().count(), DNS_TCP_IN_FLIGHT_MAX + 1);
 }

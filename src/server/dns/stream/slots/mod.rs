@@ -1,15 +1,19 @@
-//! Who may be connected: places in all and for each client, and who has to leave where they are taken.
+//! Limits the number of DNS connections, in total and per client, and picks a connection to evict
+//! when a limit is reached.
 //!
-//! RFC 9210 §4.2 leaves it to the server whether it then refuses the new connection or closes an idle one. The
-//! new one has a query; one that waits for its client has none, and RFC 7766 §6.2.4 has its client ready
-//! to find it closed. So the one that waits longest leaves: among the client's own, where it has all that one
-//! client may have, otherwise among everybody's. A program that forgets to close thereby never locks its
-//! machine out, nor a crowd that says nothing those who ask. The new one is refused only where nobody waits.
+//! RFC 9210 §4.2 lets a server either refuse the new connection or close an idle one. A new
+//! connection has a query to send, while an idle one does not, and its client must expect it to be
+//! closed (RFC 7766 §6.2.4). So the longest-idle connection is evicted: one of the client's own if
+//! the client is at its limit, otherwise any. A program that leaks connections therefore cannot
+//! lock out its host, and many silent connections cannot lock out active clients. A new connection
+//! is refused only if none is idle.
 //!
-//! Bytes that connections hold are bounded in all too: many that each send half of a large message, or do not
-//! read, would add up. Those that hold few, as usual queries and replies do, are never asked about.
+//! The total of buffered bytes is limited too, because many connections that send half of a large
+//! message, or never read, would add up. Connections that buffer only a few bytes, as typical
+//! queries and replies do, are exempt.
 //!
-//! "Longest" is found among the oldest few connections, so that a flood of new ones costs little each.
+//! Only the oldest connections are scanned for the longest-idle one, so that admission stays cheap
+//! during a connection flood.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
@@ -25,53 +29,52 @@ use lictor_base::model::lock::lock;
 use tokio::sync::Notify;
 
 pub(super) struct ConnectionSlots {
-    /// How many there are.
+    /// Maximum number of connections in total.
     max: usize,
-    /// How many one client may have.
+    /// Maximum number of connections per client.
     per_client_max: usize,
-    /// How many more there may be for a moment, while those that were told to leave still do.
+    /// How far either limit may be exceeded while evicted connections are still closing.
     evicting_max: usize,
-    /// How many are taken: the length of `taken.seats`, without the lock.
+    /// The length of `table.slots`, readable without the lock.
     count: AtomicUsize,
-    /// How often a connection began to wait: the order in which they did.
+    /// A counter that orders connections by when they became idle.
     idle_sequence: AtomicU64,
-    /// Bytes that connections hold, those that hold few left out.
+    /// Total bytes buffered by all connections, excluding those with small buffers.
     buffered_bytes: AtomicUsize,
-    /// Those that are taken.
     table: Mutex<SlotTable>,
 }
 
-/// Places that are taken.
+/// The slots that are in use.
 #[derive(Default)]
 struct SlotTable {
-    /// All, by their number: the oldest first.
+    /// Keyed by slot ID, so the oldest comes first.
     slots: BTreeMap<u64, Arc<SlotState>>,
-    /// Their numbers by client.
+    /// The slot IDs of each client.
     clients: HashMap<ClientNetwork, BTreeSet<u64>>,
-    /// How many ever were.
+    /// The most recently assigned slot ID.
     last_id: u64,
 }
 
-/// What the connection and the places know of each other.
+/// State shared between a connection and the slot table.
 struct SlotState {
-    /// Since when it waits for its client, as the order says; 0 while it works.
+    /// The value of `idle_sequence` when the connection became idle, or 0 while it is busy.
     idle_since: AtomicU64,
-    /// Says that it has to leave.
+    /// Signals that the connection has been evicted.
     eviction: Notify,
 }
 
-/// The place of one connection, until it is dropped.
+/// One connection's slot, released on drop.
 pub(super) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     client: ClientNetwork,
     id: u64,
-    /// What both sides know.
     state: Arc<SlotState>,
-    /// Its share of the bytes that are held.
+    /// This connection's share of `ConnectionSlots::buffered_bytes`.
     buffered_bytes: AtomicUsize,
 }
 
-/// Who counts as one: an IPv4 address, or an IPv6 network of 64 bits, which is what one customer has.
+/// Identifies a client for the per-client limit: an IPv4 address, or an IPv6 /64 prefix (one
+/// customer's allocation).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct ClientNetwork(IpAddr);
 
@@ -91,8 +94,10 @@ impl ConnectionSlots {
         }
     }
 
-    /// Gives a place to a new connection; another one may have to leave for it. None is given where nobody
-    /// can, or too many that were told to have not left yet.
+    /// Acquires a slot for a new connection, evicting an idle connection if necessary.
+    ///
+    /// Returns `None` if a limit is reached and no connection is idle, or if too many evicted
+    /// connections are still closing.
     pub(super) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionSlot> {
         let client = ClientNetwork::new(address);
         let mut table = self.lock();
@@ -116,7 +121,8 @@ impl ConnectionSlots {
         })
     }
 
-    /// Whether there is room for another one of a client's, now or soon.
+    /// Evicts an idle connection if a limit is reached. Returns whether `client` may open another
+    /// connection.
     fn evict_if_full(&self, table: &SlotTable, client: ClientNetwork) -> bool {
         let client_slots = table.clients.get(&client);
         let (count, client_count) = (table.slots.len(), client_slots.map_or(0, BTreeSet::len));
@@ -133,7 +139,7 @@ impl ConnectionSlots {
             _ => return true,
         };
         let Some(victim) = victim else { return false };
-        // Nobody is told twice.
+        // Mark the victim as busy, so that it is not chosen again.
         victim.idle_since.store(0, Ordering::Relaxed);
         victim.eviction.notify_one();
         metrics::counter!("lictor.dns.tcp.gave_way").increment(1);
@@ -145,14 +151,14 @@ impl ConnectionSlots {
     }
 }
 
-/// The one that waits longest for its client, as far as is looked.
+/// Returns the longest-idle connection among the first `EVICTION_SCAN_MAX`.
 fn longest_idle<'a>(slots: impl Iterator<Item = &'a Arc<SlotState>>) -> Option<&'a Arc<SlotState>> {
     let idle_since = |state: &&Arc<SlotState>| state.idle_since.load(Ordering::Relaxed);
     slots.take(EVICTION_SCAN_MAX).filter(|state| idle_since(state) != 0).min_by_key(idle_since)
 }
 
 impl ConnectionSlot {
-    /// Its connection waits for its client from now on, unless it did already.
+    /// Marks the connection as idle, and therefore evictable. Does nothing if it is already idle.
     pub(super) fn mark_idle(&self) {
         if self.state.idle_since.load(Ordering::Relaxed) == 0 {
             let order = 1 + self.slots.idle_sequence.fetch_add(1, Ordering::Relaxed);
@@ -160,23 +166,26 @@ impl ConnectionSlot {
         }
     }
 
-    /// Its connection has something to do for its client.
+    /// Marks the connection as busy, which protects it from eviction.
     pub(super) fn mark_busy(&self) {
         self.state.idle_since.store(0, Ordering::Relaxed);
     }
 
-    /// Waits until the place is wanted for another connection.
+    /// Waits until the connection is evicted to make way for a new one.
     pub(super) async fn evicted(&self) {
         self.state.eviction.notified().await;
     }
 
-    /// Takes note of how many bytes its connection holds, of messages that are not whole and replies that are
-    /// not written. Returns whether it may: not, where it is many and all together hold too many.
+    /// Records how many bytes of partial messages and unwritten replies the connection has
+    /// buffered.
+    ///
+    /// Returns `false` if the amount is too large to be exempt and the total for all connections
+    /// exceeds the limit.
     pub(super) fn try_set_buffered(&self, bytes: usize) -> bool {
         let after = if bytes <= DNS_TCP_BUFFER_EXEMPT_BYTES { 0 } else { bytes };
         let before = self.buffered_bytes.swap(after, Ordering::Relaxed);
         if before != after {
-            // One after the other, so that the sum never gets below what is held.
+            // Add before subtracting, so that the total never drops below the real amount.
             self.slots.buffered_bytes.fetch_add(after, Ordering::Relaxed);
             self.slots.buffered_bytes.fetch_sub(before, Ordering::Relaxed);
         }
@@ -184,7 +193,7 @@ impl ConnectionSlot {
             || self.slots.buffered_bytes.load(Ordering::Relaxed) <= DNS_TCP_BUFFERED_BYTES_MAX
     }
 
-    /// How long its connection may be idle.
+    /// Returns the idle timeout, which is shorter once three quarters of the slots are in use.
     pub(super) fn idle_timeout(&self) -> Duration {
         let high_watermark = self.slots.max - self.slots.max / 4;
         if self.slots.count.load(Ordering::Relaxed) < high_watermark {
@@ -220,10 +229,10 @@ impl ClientNetwork {
     }
 }
 
-/// The upper half of an address.
+/// Mask for the /64 prefix of an IPv6 address.
 const NETWORK_BITS: u128 = !0 << 64;
 
-/// Connections that are looked at to find one that can leave.
+/// Maximum number of connections examined when choosing one to evict.
 const EVICTION_SCAN_MAX: usize = 256;
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ fn acquire(limiter: &Arc<ConnectionSlots>, address: &str) -> Option<ConnectionSl
     limiter.try_acquire(address.parse().unwrap())
 }
 
-/// Takes places that all wait, in this order; then one more: which of the first had to leave for it.
+/// Opens idle connections from `addresses` in order, marks those in `busy` as busy, and then admits
+/// `newcomer`. `expected` is the index of the evicted connection, or `Err` for a refusal.
 fn check(addresses: &[&str], busy: &[usize], newcomer: &str, expected: Result<Option<usize>, ()>) {
     let limiter = Arc::new(ConnectionSlots::new(4, 2));
     let slots: Vec<ConnectionSlot> =
@@ -26,7 +27,6 @@ fn check(addresses: &[&str], busy: &[usize], newcomer: &str, expected: Result<Op
     );
 }
 
-/// Whether a place is wanted for another.
 fn is_evicted(slot: &ConnectionSlot) -> bool {
     use futures_util::FutureExt;
     slot.evicted().now_or_never().is_some()
@@ -37,7 +37,7 @@ fn longest_idle_connection_is_evicted() {
     check(&[], &[], A, Ok(None));
     check(&[A], &[], A, Ok(None));
     check(&[A, B, B], &[], C, Ok(None));
-    // A client that has all it may have leaves others alone.
+    // A client at its per-client limit evicts only its own connections.
     check(&[A, B, B], &[], B, Ok(Some(1)));
     check(&[A, B, B], &[1], B, Ok(Some(2)));
     check(&[A, B, B], &[1, 2], B, Err(()));
@@ -63,7 +63,7 @@ fn most_recently_active_is_evicted_last() {
     slots[0].mark_idle();
     let _third = acquire(&limiter, A).unwrap();
     assert_eq!(slots.each_ref().map(is_evicted), [false, true]);
-    // Told once, it is not chosen again.
+    // A connection that was already evicted is not chosen again.
     let _fourth = acquire(&limiter, A).unwrap();
     assert_eq!(slots.each_ref().map(is_evicted), [true, false]);
 }

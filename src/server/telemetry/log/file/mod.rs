@@ -1,8 +1,9 @@
-//! Lines of the log → files, of which a new one begins when one is full or old; their names are Consul's:
-//! `consul-1607012000123000000.log` has the nanoseconds since 1970 at which it began.
+//! Writes the log to files that are rotated by size or age.
 //!
-//! Where the setting names a folder, every file has such a name. Where it names a file, that is the one that is
-//! written to, and it is renamed when the next one begins, so that `tail -F` can follow the log.
+//! File names follow Consul: `consul-1607012000123000000.log` contains the file's creation time in
+//! Unix nanoseconds. If the setting names a directory, every file has such a name. If it names a
+//! file, that file is always the active one and is renamed on rotation, so that `tail -F` can
+//! follow the log.
 
 use std::fs::Permissions;
 use std::io::{self, Write};
@@ -16,25 +17,22 @@ use lictor_config::{LogPath, LogRotation};
 
 use crate::server::clock;
 
-/// The file that lines are written to, and where the next ones will be.
 pub(in crate::server) struct RotatingLogFile {
     path: LogPath,
-    /// When a new one begins.
     rotation: LogRotation,
-    /// The one that is written to.
+    /// The active log file.
     file: File,
     opened_at: Now,
-    /// How many bytes it has.
     size_bytes: u64,
-    /// The nanoseconds in the latest name: no two files have the same.
+    /// The timestamp in the latest file name. It strictly increases, which keeps the names unique.
     last_timestamp_ns: u64,
 }
 
 impl RotatingLogFile {
-    /// Begins a file in a folder, or opens the named one.
+    /// Opens the configured log file, or creates a timestamped one in the configured directory.
     ///
     /// # Errors
-    /// Where it cannot be opened; the path is in the text.
+    /// Returns an error that includes the path if the file cannot be opened.
     pub(in crate::server) fn open(
         path: &LogPath,
         rotation: LogRotation,
@@ -45,7 +43,7 @@ impl RotatingLogFile {
             &path.active_file.clone().unwrap_or_else(|| timestamped_path(path, timestamp_ns)),
         )?;
         let metadata = file.metadata()?;
-        // A terminal or pipe has no size, and stays where it is.
+        // Terminals and pipes have no size and are never rotated.
         let rotation = if metadata.is_file() { rotation } else { LogRotation::default() };
         if metadata.is_file() {
             remove_world_access(file.path());
@@ -64,13 +62,13 @@ impl RotatingLogFile {
         })
     }
 
-    /// Writes a line, before which a new file may begin.
+    /// Writes a line, rotating the file first if needed.
     fn write_line(&mut self, now: Now, line: &[u8]) -> io::Result<()> {
         if self.should_rotate(now) {
             let rotated = self.rotate(now);
             (self.opened_at, self.size_bytes) = (now, 0);
             if let Err(error) = rotated {
-                // The log goes on where it is, and this is the only place to say so.
+                // Keep using the current file, which is also the only place to report the failure.
                 writeln!(self.file, "==> no new log file: {error}")?;
             }
         }
@@ -91,7 +89,7 @@ impl RotatingLogFile {
             Some(named) => {
                 self.last_timestamp_ns = unix_nanos(self.opened_at).max(self.last_timestamp_ns + 1);
                 match fs::rename(named, timestamped_path(&self.path, self.last_timestamp_ns)) {
-                    // Another program has moved it already.
+                    // Another program has already moved the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     renamed => renamed?,
                 }
@@ -107,7 +105,7 @@ impl RotatingLogFile {
         removed
     }
 
-    /// Removes the oldest files but for as many as are to stay.
+    /// Removes the oldest rotated files, keeping at most `files_max`.
     fn remove_oldest(&self) -> io::Result<()> {
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
         let mut timestamps = list_timestamps(&self.path)?;
@@ -130,7 +128,7 @@ impl Write for RotatingLogFile {
     }
 }
 
-/// The timestamps in the names of this log's files.
+/// Returns the timestamps in the names of the existing log files.
 fn list_timestamps(path: &LogPath) -> io::Result<Vec<u64>> {
     let dir = if path.dir.as_os_str().is_empty() { Path::new(".") } else { &path.dir };
     let mut timestamps = Vec::new();
@@ -156,7 +154,8 @@ fn open_for_append(path: &PathBuf) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
-/// Removes the permissions of other users from an existing file. Only its owner can, so a failure is ignored.
+/// Removes the permissions of other users from an existing file. Errors are ignored, because only
+/// the owner can do this.
 fn remove_world_access(path: &Path) {
     let mode = fs::symlink_metadata(path)
         .ok()

@@ -5,7 +5,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 
-/// Writes lines at seconds after the start, and shows which files there are then.
+/// Writes each line at its offset in seconds, and compares the resulting files with `expect`.
 fn check(name: &str, rotation: LogRotation, lines: &[(u64, &str)], expect: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("agent-notes.log"), "not ours\n").unwrap();

@@ -1,12 +1,13 @@
-//! Event → a line of the log in Consul's two forms: text and JSON.
+//! Formats tracing events as log lines in Consul's text and JSON formats.
 //!
 //! ```text
 //! 2026-11-23T16:12:50.123Z [WARN]  agent: Check is now critical: check=web-1 service=web output="HTTP 500"
 //! {"@level":"warn","@message":"Check is now critical","@module":"agent","@timestamp":"…","check":"web-1", …}
 //! ```
-//! What clients and programs wrote stands in fields. A field is one word, or one text in quotes with everything escaped
-//! that could end it, begin a line or command a terminal; [`LOG_FIELD_CHARS_MAX`] characters of it are shown.
-//! Credentials are redacted here, in the message and in every field, so that no destination of the log receives them.
+//! Untrusted input from clients and scripts is logged in fields. A field value is either a bare
+//! word or a quoted string, in which quotes, newlines and terminal control characters are escaped.
+//! Values are truncated to [`LOG_FIELD_CHARS_MAX`] characters. Credentials are redacted here, in
+//! the message and in every field, so that no log destination receives them.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
@@ -22,21 +23,20 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The form of a log's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum LogFormat {
     Text,
-    /// For programs: an object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl LogFormat {
-    /// The form that `-log-json` chooses.
+    /// Selects the format according to `-log-json`.
     pub(in crate::server) fn new(is_json: bool) -> Self {
         if is_json { Self::Json } else { Self::Text }
     }
 
-    /// An event as a line, with its end.
+    /// Renders an event as a log line, including the trailing newline.
     pub(in crate::server) fn render_event(self, event: &Event<'_>) -> String {
         let metadata = event.metadata();
         let mut fields = EventFields::default();
@@ -44,7 +44,7 @@ impl LogFormat {
         self.render_line(*metadata.level(), &consul_module_name(metadata.target()), fields)
     }
 
-    /// A line that no event stands for.
+    /// Renders a log line from its parts, without a tracing event.
     pub(in crate::server) fn render_line(
         self,
         level: Level,
@@ -58,7 +58,7 @@ impl LogFormat {
                 let mut line = text_prefix(level, module, &message);
                 for (index, (name, value)) in extra.iter().enumerate() {
                     let colon = if index == 0 { ":" } else { "" };
-                    // Writing to a String cannot fail.
+                    // Writing to a `String` cannot fail.
                     let _ = write!(line, "{colon} {name}={}", QuotedValue(value));
                 }
                 line + "\n"
@@ -70,7 +70,8 @@ impl LogFormat {
                 object.insert("@module".to_owned(), json!(module));
                 object.insert("@timestamp".to_owned(), json!(timestamp()));
                 object.extend(extra.into_iter().map(|(name, value)| (name.to_owned(), value)));
-                // serde_json escapes only the control characters below the space.
+                // serde_json escapes only the control characters below U+0020, so escape the rest
+                // here.
                 escape_for_terminal(Value::Object(object).to_string().as_bytes(), &[]) + "\n"
             }
         }
@@ -93,7 +94,7 @@ where
 }
 
 fn text_prefix(level: Level, module: &str, message: &str) -> String {
-    // Words of four letters get a second space, so that the texts line up.
+    // Pad four-letter levels, so that the messages line up.
     let level = match level {
         Level::ERROR => "[ERROR]",
         Level::WARN => "[WARN] ",
@@ -102,12 +103,12 @@ fn text_prefix(level: Level, module: &str, message: &str) -> String {
         Level::TRACE => "[TRACE]",
     };
     let timestamp = timestamp();
-    // Milliseconds, as in Consul's lines; its JSON has microseconds.
+    // Consul's text format has millisecond precision, while its JSON format has microseconds.
     let time_ms = timestamp.get(..MILLISECONDS_END).unwrap_or(&timestamp);
     format!("{time_ms}Z {level} {module}: {}", EscapedMessage(message))
 }
 
-/// The name that Consul's log has for the part of the program that an event comes from: people filter by it.
+/// Maps a tracing target to the module name in Consul's log, which operators filter by.
 fn consul_module_name(target: &str) -> Cow<'_, str> {
     let is_in = |path: &str| {
         target.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
@@ -119,26 +120,26 @@ fn consul_module_name(target: &str) -> Cow<'_, str> {
     }
 }
 
-/// `2026-11-23T16:12:50.123456Z`.
+/// Returns the current time in the format `2026-11-23T16:12:50.123456Z`.
 fn timestamp() -> String {
     let mut text = String::new();
-    // Writing to a String cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut text));
     text
 }
 
-/// What an event says.
+/// The message and fields of a tracing event.
 #[derive(Debug, Default)]
 pub(in crate::server) struct EventFields {
     pub(in crate::server) message: String,
-    /// The others by name, in their order.
+    /// All fields other than the message, in recording order.
     pub(in crate::server) extra: Vec<(&'static str, Value)>,
 }
 
 impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(self.message, "{value:?}");
         } else {
             self.extra.push((field.name(), json!(truncate_field(&redact(&format!("{value:?}"))))));
@@ -177,21 +178,21 @@ fn truncate_field(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A value as one word, or in quotes where it is none.
+/// Displays a field value, in quotes if it contains whitespace or needs escaping.
 struct QuotedValue<'a>(&'a Value);
 
 impl fmt::Display for QuotedValue<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Value::String(text) = self.0 else { return write!(out, "{}", self.0) };
-        // Rust's quotes escape what is not printable too, such as marks that turn the direction of writing.
+        // `Debug` formatting also escapes non-printable characters, such as bidirectional controls.
         let quoted = format!("{text:?}");
         let is_bare = !text.contains(char::is_whitespace) && quoted.len() == text.len() + 2;
         out.write_str(if is_bare { text } else { &quoted })
     }
 }
 
-/// A message within one event of the log. Those of several lines go on behind a bar, so that none of them looks like an
-/// event of its own.
+/// Displays a log message with control characters escaped. Continuation lines start with `|`, so
+/// that they cannot be mistaken for separate events.
 struct EscapedMessage<'a>(&'a str);
 
 impl fmt::Display for EscapedMessage<'_> {
@@ -212,7 +213,7 @@ impl fmt::Display for EscapedMessage<'_> {
     }
 }
 
-/// Rooms and their parts, the closest first.
+/// Maps Rust module paths to Consul's log module names. The first match wins.
 const CONSUL_MODULE_NAMES: [(&str, &str); 9] = [
     ("lictor_api", "agent.http"),
     ("lictor::server::http", "agent.http"),
@@ -225,7 +226,7 @@ const CONSUL_MODULE_NAMES: [(&str, &str); 9] = [
     ("lictor::server::telemetry::catalog_log", "agent.server"),
 ];
 
-/// Where the milliseconds of a timestamp end.
+/// Length of a timestamp truncated to milliseconds.
 const MILLISECONDS_END: usize = "2026-11-23T16:12:50.123".len();
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use tracing::Level;
 
 use super::{EventFields, LogFormat, QuotedValue, consul_module_name, truncate_field};
 
-/// A line in both forms, without the time.
+/// Renders a line as text and as JSON, and compares both with `expected`, ignoring the timestamp.
 fn check(message: &str, value: &str, expected: &Expect) {
     let lines = [LogFormat::Text, LogFormat::Json].map(|log_format| {
         let extra = vec![("check", json!(value)), ("count", json!(3))];

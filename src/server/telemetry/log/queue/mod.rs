@@ -1,7 +1,8 @@
-//! Lines → a thread that writes them: who logs never waits for who reads.
+//! Queues log lines for a writer thread, so that logging never blocks.
 //!
-//! A pipe that nobody empties or a disk that hangs would else stop whatever thread logs, and with it DNS. A line
-//! that finds no place is dropped; where lines go on, one of them says how many are missing.
+//! Otherwise a full pipe or a hung disk would block every thread that logs, including DNS workers.
+//! If the queue is full, the line is dropped, and the number of dropped lines is logged when
+//! writing resumes.
 
 use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};
@@ -9,16 +10,16 @@ use std::sync::{Arc, OnceLock};
 use lictor_base::supervise::catch_panic;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
-/// The end of a queue that lines come out of.
+/// Handle to a log queue and its writer thread.
 pub(in crate::server) struct LogQueue {
-    /// How many lines found no place.
     dropped_counter: ErrorCounter,
-    /// Has what waits written before the program ends, as far as somebody reads.
+    /// Flushes the queued lines on drop, unless the destination is blocked.
     _guard: WorkerGuard,
 }
 
 impl LogQueue {
-    /// Has a thread write to `writer`; the first half is for who logs.
+    /// Spawns a thread that writes to `writer`. Returns the queue's non-blocking sender and its
+    /// handle.
     pub(in crate::server) fn start(
         writer: impl Write + Send + 'static,
         lines_max: usize,
@@ -33,25 +34,25 @@ impl LogQueue {
         (queue, Self { dropped_counter: counter, _guard: guard })
     }
 
-    /// How many lines found no place.
+    /// Returns the counter of lines dropped because the queue was full.
     pub(in crate::server) fn dropped_counter(&self) -> ErrorCounter {
         self.dropped_counter.clone()
     }
 }
 
-/// A writer that says how many lines are missing before the one that it writes.
+/// A writer that reports the number of lost lines before it writes the next line.
 struct LossReportingWriter<W> {
     writer: W,
-    /// How many were dropped; known once the queue is there.
+    /// Counter of dropped lines, set once the queue has been created.
     dropped: Arc<OnceLock<ErrorCounter>>,
-    /// How many of these were spoken of.
+    /// Number of dropped lines that have already been reported.
     reported: usize,
-    /// How many could not be written since one was, and why.
+    /// Number of failed writes since the last successful one, and the latest error.
     failed: Option<(usize, io::Error)>,
 }
 
 impl<W: Write> LossReportingWriter<W> {
-    /// Writes a line, behind what there is to say of missing ones.
+    /// Writes a line, preceded by notices about any dropped or failed lines.
     fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         let dropped = self.dropped.get().map_or(0, ErrorCounter::dropped_lines);
         let missing = dropped.saturating_sub(self.reported);
@@ -71,14 +72,15 @@ impl<W: Write> LossReportingWriter<W> {
 
 impl<W: Write> Write for LossReportingWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // A panic would end the thread, and the log with it.
+        // An uncaught panic would kill the writer thread and end all logging to this destination.
         let written = catch_panic(|| self.write_line(line));
         if let Err(error) = written.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())))
         {
             let count = self.failed.take().map_or(0, |(count, _)| count);
             self.failed = Some((count.saturating_add(1), error));
         }
-        // The queue hands over whole lines, and expects them to be written whole.
+        // Always report success, because the queue passes complete lines and expects each to be
+        // consumed in full.
         Ok(line.len())
     }
 

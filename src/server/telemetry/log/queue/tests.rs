@@ -2,7 +2,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::*;
 
-/// Says that a line came, and waits until it is let through.
+/// A writer that sends each line to `written` and then blocks on `gate`.
 struct GatedWriter {
     written: Sender<String>,
     gate: Receiver<()>,
@@ -11,7 +11,7 @@ struct GatedWriter {
 impl Write for GatedWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let _ = self.written.send(String::from_utf8_lossy(line).into_owned());
-        // Once the other end is gone, everything may pass.
+        // Once the sender is dropped, writes no longer block.
         let _ = self.gate.recv();
         Ok(line.len())
     }
@@ -27,7 +27,7 @@ fn full_queue_drops_and_counts_without_blocking() {
     let (gate_sender, gate) = channel();
     let (mut queue, handle) = LogQueue::start(GatedWriter { written, gate }, 10);
     queue.write_all(b"first\n").unwrap();
-    // The thread holds it now, and ten more find a place.
+    // The writer thread now blocks on the first line, and the queue has room for ten more.
     assert_eq!(lines.recv().unwrap(), "first\n");
     for number in 0..100 {
         queue.write_all(format!("{number}\n").as_bytes()).unwrap();
@@ -42,7 +42,7 @@ fn full_queue_drops_and_counts_without_blocking() {
     assert_eq!(lines.recv().unwrap(), "last\n");
 }
 
-/// Fails in ever other ways, then hands on what it is given.
+/// A writer that runs the given failures in turn, then sends all further lines to the channel.
 struct FailingWriter(Vec<fn() -> io::Result<()>>, Sender<String>);
 
 impl Write for FailingWriter {
