@@ -1,4 +1,4 @@
-//! `/v1/catalog/*` → lists and tables of datacenters, nodes and services.
+//! Implements `lictor catalog`, which lists datacenters, nodes and services.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::cli::listing::{ListResult, ListingFlags};
 use crate::cli::output::Output;
 use crate::cli::table::{self, render_with_header, row};
 
-/// What to list.
+/// Subcommands of `lictor catalog`.
 #[derive(Subcommand)]
 pub(super) enum CatalogCommand {
     /// Lists the known datacenters
@@ -27,21 +27,21 @@ pub(super) enum CatalogCommand {
     Services(ServiceFlags),
 }
 
-/// `lictor catalog datacenters`
+/// Flags of `lictor catalog datacenters`.
 #[derive(Args)]
 pub(super) struct DatacenterFlags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// `lictor catalog nodes`
+/// Flags of `lictor catalog nodes`.
 #[derive(Args)]
 pub(super) struct NodeFlags {
-    /// Shows whole ids, tagged addresses and metadata
+    /// Shows full IDs, tagged addresses and metadata
     #[arg(long)]
     detailed: bool,
-    /// Only nodes for which this expression holds
+    /// Only nodes that match this filter expression
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
     /// Sorts by round trip time from this node
@@ -53,12 +53,12 @@ pub(super) struct NodeFlags {
     /// Only nodes that run this service
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// `lictor catalog services`
+/// Flags of `lictor catalog services`.
 #[derive(Args)]
 pub(super) struct ServiceFlags {
     /// Only services on this node
@@ -70,7 +70,7 @@ pub(super) struct ServiceFlags {
     /// Shows the tags of each service
     #[arg(long)]
     tags: bool,
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
@@ -107,7 +107,7 @@ fn list_nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), CliError> {
         request = request.with_param("filter", flags.filter.clone());
     }
     let mut nodes: Vec<CatalogNode> = client.fetch_json(&request)?;
-    // A node runs several instances of a service: it is still one node.
+    // List a node only once, even if it runs several instances of the service.
     let mut seen = std::collections::BTreeSet::new();
     nodes.retain(|node| seen.insert(node.name.clone()));
     let pretty = if flags.detailed { format_nodes_detailed } else { format_nodes };
@@ -142,7 +142,8 @@ fn format_services_with_tags(services: &BTreeMap<String, Vec<String>>) -> String
     table::render_rows(&rows.collect::<Vec<_>>())
 }
 
-/// Name → tags of the services on one node; nothing for an unknown node.
+/// Returns the tags of each service on a node, keyed by service name. The map is empty for an
+/// unknown node.
 fn fetch_node_services(
     client: &AgentClient,
     node: &str,
@@ -194,7 +195,7 @@ fn with_node_meta<'a>(mut request: ApiRequest<'a>, node_meta: &[String]) -> ApiR
     request
 }
 
-/// A `key=value`.
+/// Validates that an argument has the form `key=value`.
 pub(super) fn parse_key_value(text: &str) -> Result<String, String> {
     if text.contains('=') {
         return Ok(text.to_owned());

@@ -1,4 +1,4 @@
-//! Words of a command line → a running program, and how it ended.
+//! Runs and supervises the child process of a CLI command.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::ExitStatusExt;
@@ -13,21 +13,21 @@ use crate::cli::error::CliError;
 use crate::cli::guard::ProcessGuard;
 use crate::cli::process_tree::{self, ProcessTree};
 
-/// The flags of commands that run a program.
+/// Flags of the commands that run a program.
 #[derive(Args)]
 pub(super) struct ShellFlags {
-    /// Has $SHELL run the program
+    /// Runs the program through $SHELL
     #[arg(long, value_name = "true|false", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
     shell: bool,
 }
 
 impl ShellFlags {
-    /// Whether the words are one line for the shell.
     pub(super) fn uses_shell(&self) -> bool {
         self.shell
     }
 
-    /// The words as one line for the shell, or as a program with its arguments.
+    /// Builds the command that runs `args`, either joined into one shell command line or as a
+    /// program with arguments.
     pub(super) fn build_command(&self, args: &[OsString]) -> Command {
         if self.shell {
             let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
@@ -42,12 +42,14 @@ impl ShellFlags {
     }
 }
 
-/// A program that runs for a command: whatever ends the command ends the program, and what the program started.
+/// A child process that is terminated, along with its descendants, when the CLI command exits for
+/// any reason.
 pub(super) struct ChildProcess {
     child: Child,
-    /// With what it started.
+    /// The child and all its descendants.
     tree: ProcessTree,
-    /// Ends them where we are killed; dropped without a word, as where we return early, it does so too.
+    /// Terminates the process tree if this process is killed, or if the guard is dropped without
+    /// `dismiss`, as on an early return.
     guard: Option<ProcessGuard>,
 }
 
@@ -61,18 +63,20 @@ impl ChildProcess {
         Ok(Self { child, tree, guard })
     }
 
-    /// Its process id, until it has ended.
+    /// Returns the process ID, or `None` once the child has exited.
     pub(super) fn id(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// Where it reads from, if that is us.
+    /// Takes the child's stdin, if it is piped.
     pub(super) fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.child.stdin.take()
     }
 
-    /// Waits until it has ended. What it left running goes on, unless a signal ended the program: then nobody is left
-    /// who knows about it.
+    /// Waits for the child to exit.
+    ///
+    /// Its descendants keep running, unless a signal killed the child: then they are terminated,
+    /// because no process tracks them any more.
     pub(super) async fn wait(&mut self) -> Result<ExitStatus, CliError> {
         let status = self.child.wait().await.map_err(wait_error)?;
         if status.signal().is_some() {
@@ -84,24 +88,26 @@ impl ChildProcess {
         Ok(status)
     }
 
-    /// Passes a signal on. SIGTSTP stops us too, until SIGCONT comes for both.
+    /// Forwards a signal to the child. SIGTSTP stops both the process tree and this process, until
+    /// SIGCONT resumes them.
     pub(super) fn forward_signal(&self, signal: Signal) {
         if signal == Signal::SIGTSTP {
             self.tree.send_signal(Signal::SIGSTOP);
             let _ = raise(Signal::SIGSTOP);
             self.tree.send_signal(Signal::SIGCONT);
         } else if let Some(pid) = self.child.id().and_then(|pid| i32::try_from(pid).ok()) {
-            // One that has ended needs none.
+            // Ignore the error: the child may already have exited.
             let _ = kill(Pid::from_raw(pid), signal);
         }
     }
 
-    /// Tells it and what it started to end, by force where that takes too long.
+    /// Sends SIGTERM to the child and its descendants, and kills them after the grace period.
     pub(super) async fn terminate(&mut self) -> Result<ExitStatus, CliError> {
         let signaled = self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         self.forward_signal(Signal::SIGTERM);
         let Self { child, tree, .. } = self;
-        // By its number, since a program may hide its environment, and with it the mark.
+        // Kill the child by PID, because it may have hidden the environment variable that marks the
+        // process tree.
         let exited = async {
             if let Ok(status) = tokio::time::timeout(process_tree::GRACE_PERIOD, child.wait()).await
             {
@@ -118,7 +124,7 @@ impl ChildProcess {
     }
 }
 
-/// How it ended, in the words of Consul's commands; nothing where it did its work.
+/// Describes an exit status in the wording of Consul's CLI. Returns `None` on success.
 pub(super) fn describe_failure(status: ExitStatus) -> Option<String> {
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
@@ -132,7 +138,6 @@ pub(super) fn describe_failure(status: ExitStatus) -> Option<String> {
     }
 }
 
-/// The system does not say how it ended.
 fn wait_error(source: std::io::Error) -> CliError {
     CliError::System { context: "wait for the program", source }
 }

@@ -1,4 +1,4 @@
-//! Name, conditions and payload → a user event, fired through an agent.
+//! Implements `lictor event`, which fires a user event through an agent.
 
 use clap::Args;
 
@@ -7,12 +7,12 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor event`
+/// Flags of `lictor event`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// What the event carries
+    /// Payload of the event
     payload: Vec<String>,
-    /// What the event is called
+    /// Name of the event
     #[arg(long)]
     name: Option<String>,
     /// Only for nodes whose name matches this regular expression
@@ -21,10 +21,10 @@ pub(super) struct Flags {
     /// Only for agents with a service whose name matches this regular expression
     #[arg(long, value_name = "REGEX")]
     service: Option<String>,
-    /// Only for those with a tag that matches this regular expression; needs `-service`
+    /// Only for services with a tag that matches this regular expression; requires `-service`
     #[arg(long, value_name = "REGEX")]
     tag: Option<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }

@@ -1,4 +1,4 @@
-//! A file, or stdin for `-` → its bytes, or its text.
+//! Reads a file, or stdin for `-`, as bytes or as text.
 
 use std::ffi::OsStr;
 use std::io::Read;
@@ -8,7 +8,6 @@ use lictor_base::model::text;
 
 use crate::cli::error::CliError;
 
-/// Its bytes, as they are.
 pub(in crate::cli) fn read_bytes(file: &OsStr) -> Result<Vec<u8>, CliError> {
     let source: Box<dyn Read> = match file.to_str() {
         Some("-") => Box::new(std::io::stdin()),

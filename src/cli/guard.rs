@@ -1,7 +1,7 @@
-//! A command that started a program is killed → the program ends all the same.
+//! Terminates a child program if the CLI command that started it is killed.
 //!
-//! Nobody can catch SIGKILL. So each command that runs a program starts this process beside it, and holds the other end
-//! of its stdin: when that closes without a word, the command is gone.
+//! SIGKILL cannot be caught, so each command that runs a program also starts a guard process and
+//! keeps a pipe to its stdin. If the pipe closes before a byte is written, the command has died.
 
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
@@ -12,14 +12,15 @@ use clap::Args;
 use crate::cli::error::CliError;
 use crate::cli::process_tree::{self, ProcessTree};
 
-/// `lictor guard-program`, which no person needs
+/// Flags of the internal command `lictor guard-program`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// The mark of the program's processes
+    /// Marker that identifies the program's processes
     mark: String,
 }
 
-/// Waits until the command says that its program is done, or is gone.
+/// Waits until the parent command dismisses the guard. If the parent dies first, terminates the
+/// program.
 pub(super) fn run(flags: Flags) -> Result<(), CliError> {
     let mut byte = [0];
     if matches!(std::io::stdin().read(&mut byte), Ok(1)) {
@@ -32,28 +33,31 @@ pub(super) fn run(flags: Flags) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The guard of one program, as the command that runs it sees it.
+/// The parent command's handle to a guard process.
 pub(super) struct ProcessGuard(Child);
 
 impl ProcessGuard {
-    /// Starts it; `None` where the system does not let us, which is no reason to run nothing.
+    /// Starts the guard process. Returns `None` on failure, in which case the program runs
+    /// unguarded.
     pub(super) fn spawn(tree: &ProcessTree) -> Option<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.args([GUARD_COMMAND, &tree.marker]);
-        // Where the command itself runs under a lock, its guard outlives it.
+        // If this command itself runs under `lictor lock`, the guard must not be terminated along
+        // with it.
         command.env_remove(process_tree::MARKER_ENV_VAR);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Outside of our group, so that who kills the whole group does not kill the guard.
+        // Use a separate process group, so that killing the command's group does not kill the
+        // guard.
         command.process_group(0).spawn().ok().map(Self)
     }
 
-    /// Says that the program is done.
+    /// Notifies the guard that the program has finished, so that it exits without killing anything.
     pub(super) fn dismiss(mut self) {
         if let Some(mut stdin) = self.0.stdin.take() {
-            // One that is gone needs no word.
+            // Ignore the error: the guard may already have exited.
             let _ = stdin.write_all(b".");
         }
-        // It ends at once, and nobody else collects it.
+        // The guard exits immediately; reap it.
         let _ = self.0.wait();
     }
 }

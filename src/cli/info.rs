@@ -1,4 +1,5 @@
-//! `Stats` of `/v1/agent/self` → sections of `key = value`.
+//! Implements `lictor info`, which prints the `Stats` of `/v1/agent/self` as sections of
+//! `key = value` lines.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,10 +12,10 @@ use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
-/// `lictor info`
+/// Flags of `lictor info`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }

@@ -1,4 +1,4 @@
-//! Addresses of members → the agent joins their cluster.
+//! Implements `lictor join`, which makes the agent join the cluster of the given members.
 
 use clap::Args;
 
@@ -6,16 +6,16 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::{self, CliError};
 use crate::cli::output::Output;
 
-/// `lictor join`
+/// Flags of `lictor join`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Members to ask; one that answers is enough
+    /// Addresses of members; one reachable member is enough
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// Joins the servers of other datacenters
     #[arg(long)]
     wan: bool,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -36,7 +36,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         }
         match client.fetch(&request) {
             Ok(_) => joined += 1,
-            // The others may answer; the exit code is that of all of them together.
+            // Try the remaining addresses; the command fails only if all of them do.
             Err(error) => {
                 error::print_error(&error, output);
             }

@@ -1,4 +1,4 @@
-//! Randomness → a key for `encrypt` and for the keyring.
+//! Implements `lictor keygen`, which generates a random key for `encrypt` and the keyring.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,10 +8,10 @@ use crate::cli::arguments::warn_ignored_args;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor keygen`
+/// Flags of `lictor keygen`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Nothing is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
 }
@@ -22,10 +22,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 }
 
 pub(super) fn generate_key() -> String {
-    // The thread's generator is a cryptographic one, seeded by the system.
+    // `rand`'s thread-local generator is cryptographically secure and seeded by the OS.
     let key: [u8; KEY_BYTES] = rand::random();
     STANDARD.encode(key)
 }
 
-/// AES-256's.
+/// Key length for AES-256.
 const KEY_BYTES: usize = 32;

@@ -1,4 +1,5 @@
-//! The keys of the gossip: listed and changed on all agents, in the words of Consul's command.
+//! Implements `lictor keyring`, which lists and changes the gossip keys on all agents. Its output
+//! is worded as in Consul.
 
 use std::fmt::Write as _;
 
@@ -12,33 +13,33 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor keyring`
+/// Flags of `lictor keyring`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Lists all keys, and how many agents have each
     #[arg(long)]
     list: bool,
-    /// Lists the keys that agents encrypt with
+    /// Lists the primary keys, which agents encrypt with
     #[arg(long)]
     list_primary: bool,
-    /// Has all agents understand a further key
+    /// Installs an additional key on all agents
     #[arg(long, value_name = "KEY")]
     install: Option<String>,
-    /// Has all agents encrypt with a key that is installed
+    /// Makes an installed key the primary key on all agents
     #[arg(long = "use", value_name = "KEY")]
     choose: Option<String>,
-    /// Has all agents forget a key
+    /// Removes a key from all agents
     #[arg(long, value_name = "KEY")]
     remove: Option<String>,
     /// Lists the keys of the agent's own datacenter only
     #[arg(long)]
     local_only: bool,
-    /// Taken, as Consul has it; agents are asked directly
+    /// Accepted for compatibility with Consul; agents are contacted directly
     #[arg(long, value_name = "NUMBER", hide = true, default_value_t = 0)]
     relay_factor: u8,
     #[command(flatten)]
     client: ClientFlags,
-    /// Nothing is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
 }

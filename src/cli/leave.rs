@@ -1,4 +1,4 @@
-//! The agent leaves the cluster, or says of another member that it has.
+//! Implements `lictor leave` and `lictor force-leave`.
 
 use clap::Args;
 
@@ -7,13 +7,13 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor leave` and `lictor operator start-over`
+/// Flags of `lictor leave` and `lictor operator start-over`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Nothing more is taken.
+    /// Positional arguments, which are rejected.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -26,16 +26,16 @@ impl Flags {
     }
 }
 
-/// `lictor force-leave`
+/// Flags of `lictor force-leave`.
 #[derive(Args)]
 pub(super) struct ForceLeaveFlags {
     /// The member's name
     #[arg(value_name = "NODE")]
     names: Vec<String>,
-    /// Also removes it from the list of members
+    /// Also removes the node from the member list
     #[arg(long)]
     prune: bool,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -49,7 +49,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     output.print_text("Graceful leave complete")
 }
 
-/// Does it for another.
+/// Marks another member as having left the cluster.
 pub(super) fn force_leave(flags: &ForceLeaveFlags, output: &mut Output) -> Result<(), CliError> {
     let [name] = flags.names.as_slice() else {
         let message = "A single node name must be specified to force leave.";

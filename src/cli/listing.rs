@@ -1,4 +1,4 @@
-//! What every command shares that shows what an agent says: whom to ask, and for whom to print it.
+//! Defines the connection and output flags shared by all commands that print data from an agent.
 
 use clap::Args;
 use serde::Serialize;
@@ -10,43 +10,43 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
 
-/// The flags of such a command, beside its own.
+/// Flags shared by all commands that print data from an agent.
 #[derive(Args)]
 pub(super) struct ListingFlags {
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored or rejected, depending on the command.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 impl ListingFlags {
-    /// Whom to ask.
+    /// Creates the client, and warns about any positional arguments.
     ///
     /// # Errors
-    /// Where the flags make no client.
+    /// Returns an error if the connection flags are invalid.
     pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
         warn_ignored_args(&self.operands, output);
         AgentClient::open(&self.client, output)
     }
 
-    /// The same for commands of which Consul refuses arguments.
+    /// Creates the client for a command whose Consul counterpart rejects positional arguments.
     ///
     /// # Errors
-    /// Where an argument is left over, too.
+    /// Returns an error if there is a positional argument, or the connection flags are invalid.
     pub(super) fn open_client_strict(&self, output: &mut Output) -> Result<AgentClient, CliError> {
         reject_extra_args(&self.operands)?;
         self.open_client(output)
     }
 
-    /// Prints what was found: as it is for programs, as `pretty` makes it for people.
+    /// Prints `result` as JSON or with `render`, depending on `-format`.
     ///
     /// # Errors
-    /// [`CliError::Output`].
+    /// Returns [`CliError::Output`] if writing fails.
     pub(super) fn print<T: Serialize + DeserializeOwned>(
         &self,
         result: &T,
@@ -59,10 +59,11 @@ impl ListingFlags {
         }
     }
 
-    /// The same of a list, with a note for people where it is empty.
+    /// Prints a list like `print`. If the list is empty, pretty output shows a note on stderr
+    /// instead.
     ///
     /// # Errors
-    /// [`CliError::Output`].
+    /// Returns [`CliError::Output`] if writing fails.
     pub(super) fn print_list<T: Serialize + DeserializeOwned>(
         &self,
         result: &ListResult<'_, T>,
@@ -80,11 +81,9 @@ impl ListingFlags {
     }
 }
 
-/// A list that was found.
 pub(super) struct ListResult<'a, T> {
-    /// What it lists: `nodes`.
+    /// Plural name of the items, such as `nodes`.
     pub(super) label: &'static str,
     pub(super) list: &'a T,
-    /// Whether nothing is in it.
     pub(super) is_empty: bool,
 }

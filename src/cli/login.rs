@@ -1,4 +1,5 @@
-//! `lictor login`, `lictor logout`: a token for who another system knows, and its end.
+//! Implements `lictor login`, which exchanges an external credential for an ACL token, and
+//! `lictor logout`.
 
 use std::ffi::OsStr;
 use std::io::{self, Write as _};
@@ -18,19 +19,19 @@ use crate::cli::output::Output;
 
 #[derive(Args)]
 pub(super) struct Flags {
-    /// The auth method to log in by
+    /// Auth method to log in with
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
-    /// The file with what the other system gave, such as a JWT
+    /// File that contains the bearer token, such as a JWT
     #[arg(long, value_name = "FILE")]
     bearer_token_file: Option<String>,
-    /// The file into which the token's secret is written
+    /// File to write the token's secret to
     #[arg(long, value_name = "FILE")]
     token_sink_file: Option<String>,
-    /// A remark that the token keeps; may be repeated
+    /// Metadata to store with the token; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_meta_pair)]
     meta: Vec<(String, String)>,
-    /// Taken for Consul's scripts: the auth method says what type it is
+    /// Accepted for compatibility with Consul; the auth method determines the type
     #[arg(long = "type", value_name = "TYPE", hide = true)]
     _kind: Option<String>,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     let sink = Path::new(require_flag(flags.token_sink_file.as_ref(), "token-sink-file")?);
     let source = require_flag(flags.bearer_token_file.as_ref(), "bearer-token-file")?;
     let bearer = file::read_text(OsStr::new(source))?;
-    // As programs that print JSON leave it.
+    // Strip the quotes that JSON tools print around a string.
     let bearer = bearer.trim().trim_matches('"');
     if bearer.is_empty() {
         return Err(CliError::Message(format!("No bearer token found in {source}")));
@@ -61,11 +62,11 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     let meta: Map<String, Value> =
         flags.meta.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
     let body = json!({ "AuthMethod": method, "BearerToken": bearer, "Meta": meta });
-    // Before there is a token that nobody could use.
+    // Create the directory first, so that a failure does not leave behind an unusable token.
     if let Some(dir) = sink.parent() {
         fs::create_dir_all(dir).map_err(CliError::File)?;
     }
-    // Who logs in shows no other token: its file may be the one that is about to be written.
+    // Send no existing token: the token file may be the sink that is about to be written.
     let connection = ClientFlags { token: Some(String::new()), ..flags.client.clone() };
     let client = AgentClient::open(&connection, output)?;
     let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
@@ -76,8 +77,10 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     write_token_sink(sink, secret).map_err(CliError::File)
 }
 
-/// Writes a secret for its owner alone, so that nobody finds half of it, and logins at one time do not meet. What is no
-/// file, such as a pipe, is written to as it is.
+/// Writes the secret atomically to a file that only its owner can read, so that concurrent logins
+/// do not interfere.
+///
+/// A sink that is not a regular file, such as a pipe, is written directly.
 fn write_token_sink(sink: &Path, secret: &str) -> io::Result<()> {
     let sink = fs::canonicalize(sink).unwrap_or_else(|_| sink.to_owned());
     if fs::metadata(&sink).is_ok_and(|metadata| !metadata.is_file()) {
@@ -90,7 +93,8 @@ fn write_token_sink(sink: &Path, secret: &str) -> io::Result<()> {
     written.inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
-/// Says what a refusal means here: another token, as elsewhere, would not help.
+/// Replaces the hint of a 403 error, because the usual advice to use another token does not apply
+/// here.
 fn add_forbidden_hint(error: CliError, hint: &str) -> CliError {
     match error {
         CliError::HttpStatus { code: 403, .. } => {

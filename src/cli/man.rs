@@ -1,4 +1,4 @@
-//! The definitions of commands → man pages.
+//! Implements `lictor man`, which generates man pages from the command definitions.
 
 use std::path::{Path, PathBuf};
 
@@ -8,13 +8,13 @@ use crate::cli::error::CliError;
 use crate::cli::help;
 use crate::cli::output::Output;
 
-/// `lictor man`
+/// Flags of `lictor man`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Writes the pages of all commands into this folder, each as `lictor-COMMAND.1`
+    /// Writes the pages of all commands to this directory, each as `lictor-COMMAND.1`
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The command, as in `kv get`; `lictor` itself without one
+    /// The command, such as `kv get`; `lictor` itself by default
     #[arg(value_name = "COMMAND")]
     words: Vec<String>,
 }
@@ -31,7 +31,7 @@ pub(super) fn run(
     }
 }
 
-/// Writes the page of a command, and those of all below it.
+/// Writes the man pages of a command and of all its visible subcommands.
 fn write_pages(command: &clap::Command, dir: &Path) -> Result<(), CliError> {
     let file = dir.join(format!("{}.1", page_name(command)));
     fs_err::write(file, render_page(command)?).map_err(CliError::File)?;
@@ -47,7 +47,7 @@ fn render_page(command: &clap::Command) -> Result<String, CliError> {
     Ok(String::from_utf8_lossy(&page).into_owned())
 }
 
-/// `lictor-kv-get`
+/// Returns the name of a command's man page, such as `lictor-kv-get`.
 fn page_name(command: &clap::Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).to_owned()
 }

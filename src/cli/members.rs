@@ -1,4 +1,4 @@
-//! `/v1/agent/members` → a table of who is in the cluster.
+//! Implements `lictor members`, which prints the cluster's members as a table.
 
 use clap::Args;
 use regex::Regex;
@@ -10,7 +10,7 @@ use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 use crate::cli::table::{render_with_header, row};
 
-/// `lictor members`
+/// Flags of `lictor members`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Shows every tag of a member
@@ -22,15 +22,15 @@ pub(super) struct Flags {
     /// Only members of this network segment
     #[arg(long, hide = true)]
     segment: Option<String>,
-    /// The servers of all datacenters
+    /// Lists the servers of all datacenters
     #[arg(long)]
     wan: bool,
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// Does it. Consul's scripts know exit code 2 as "nobody matched".
+/// Prints the members. Exits with 2 if none matches, as scripts written for Consul expect.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let status = Regex::new(&flags.status)
         .map_err(|error| CliError::Message(format!("Failed to compile status regexp: {error}")))?;
@@ -56,7 +56,8 @@ fn render_standard(members: &[AgentMember]) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
-        // Scripts for Consul read its version from `Build`. lictor's follows the colon.
+        // Scripts read Consul's version from the `Build` column. In the tag, lictor's own version
+        // follows the colon.
         let (build, revision) =
             member.tag("build").split_once(':').unwrap_or((member.tag("build"), ""));
         let version = revision.strip_prefix("lictor-").unwrap_or_default();

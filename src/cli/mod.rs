@@ -1,9 +1,14 @@
-//! The human's side: arguments → a command → lines on stdout, an exit code, errors with a hint.
+//! Implements the command-line interface: parses the arguments, runs a command, and prints its
+//! result or error.
 //!
-//! Invariants: stdout carries data only, through one [`output::Output`]; every error is printed in one
-//! place ([`error::print_error`]); exit codes are Consul's: 0 done, 1 refused or broken, 2 no member matched, a
-//! program failed or two clusters differ, 127 no such command.
-//! Deliberately absent: knowledge of the catalog. Commands speak HTTP and DNS to an agent as anybody could.
+//! Invariants:
+//! - stdout carries only data, and is written through one [`output::Output`].
+//! - Every error is printed by [`error::print_error`].
+//! - Exit codes are Consul's: 0 for success; 1 for an error; 2 if no member matched, a child
+//!   program failed or two clusters differ; 127 for an unknown command.
+//!
+//! Commands deliberately have no direct access to the catalog. They use an agent's HTTP and DNS
+//! interfaces like any other client.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -113,7 +118,7 @@ mod debug;
 
 mod resolver;
 
-/// Runs the command line; the only caller is main.
+/// Runs a command line and returns its exit code. Called only by `main`.
 #[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     server::install_panic_hook();
@@ -128,15 +133,15 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
 #[derive(Parser)]
 #[command(name = "lictor", disable_help_subcommand = true)]
 struct Cli {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     command: TopCommand,
 }
 
-/// The first word of a command.
+/// The top-level commands.
 #[derive(Subcommand)]
 enum TopCommand {
-    /// Decides who may do what: tokens, policies, roles
+    /// Manages access control: tokens, policies, roles
     #[command(subcommand)]
     Acl(acl::AclCommand),
     /// Runs an agent
@@ -147,18 +152,18 @@ enum TopCommand {
     /// Lists datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::CatalogCommand),
-    /// Asks an old cluster and this one the same questions, and shows where they differ
+    /// Sends the same queries to an old cluster and this one, and shows the differences
     #[command(
         after_help = "lictor compare -old 10.0.0.5:8500\nlictor compare -old 10.0.0.5:8500 -service web -all"
     )]
     Compare(migration::compare::Flags),
-    /// Says what may come next in a command line
+    /// Prints completion candidates for a command line
     #[command(hide = true)]
     Complete(completion::Flags),
-    /// Prints the script that completes command lines in a shell
+    /// Prints the completion script for a shell
     #[command(after_help = "eval \"$(lictor completion bash)\"\nlictor completion fish | source")]
     Completion(completion::CompletionScriptFlags),
-    /// Writes a bundle for a ticket: configuration, log, metrics and tasks of the agent
+    /// Writes a support bundle with the agent's configuration, log, metrics and tasks
     #[command(
         after_help = "lictor debug -duration 30s\nlictor debug -capture logs -output /tmp/ticket"
     )]
@@ -168,7 +173,7 @@ enum TopCommand {
         after_help = "lictor dev -servers 5 -dir ./cluster\nlictor dev -detach -- -config-dir zones/example"
     )]
     Dev(dev::Flags),
-    /// Asks the agent's DNS and prints the whole message
+    /// Queries the agent's DNS and prints the full response
     #[command(
         after_help = "lictor dig web.service.consul SRV\nlictor dig -explain web.service.consul"
     )]
@@ -186,13 +191,13 @@ enum TopCommand {
     /// Marks a failed member as left
     #[command(after_help = "lictor force-leave n3\nlictor force-leave -prune n3")]
     ForceLeave(leave::ForceLeaveFlags),
-    /// Ends a program whose command was killed
+    /// Terminates a program whose parent command was killed
     #[command(name = guard::GUARD_COMMAND, hide = true)]
     Guard(guard::Flags),
     /// Explains a command or a topic
     #[command(after_help = "lictor help kv get\nlictor help connection")]
     Help(help::Flags),
-    /// Brings the data of a running Consul into this cluster
+    /// Imports the data of a running Consul cluster into this cluster
     #[command(
         after_help = "lictor import -from 10.0.0.5:8500\nlictor import -from 10.0.0.5:8500 -follow"
     )]
@@ -203,34 +208,35 @@ enum TopCommand {
     /// Joins the agent to a cluster
     #[command(after_help = "lictor join 10.0.0.5\nlictor join -wan 10.1.0.5")]
     Join(join::Flags),
-    /// Prints a new key that encrypts gossip
+    /// Prints a new gossip encryption key
     #[command(after_help = "lictor keygen\nlictor keygen > gossip.key")]
     Keygen(keygen::Flags),
-    /// Lists and changes the keys that encrypt gossip, on all agents
+    /// Lists and changes the gossip encryption keys on all agents
     #[command(after_help = "lictor keyring -list\nlictor keyring -install \"$(lictor keygen)\"")]
     Keyring(keyring::Flags),
     /// Reads and writes the key/value store
     #[command(subcommand)]
     Kv(kv::KvCommand),
-    /// Has the agent leave the cluster and stop
+    /// Makes the agent leave the cluster and shut down
     #[command(after_help = "lictor leave\nlictor leave -http-addr 10.0.0.6:8500")]
     Leave(leave::Flags),
-    /// Runs a program while it holds a lock
+    /// Runs a program while holding a lock
     #[command(
         after_help = "lictor lock jobs/backup /usr/local/bin/backup\nlictor lock -n 3 -timeout 30s jobs/workers ./work"
     )]
     Lock(lock::Flags),
-    /// Gets a token for what another system gave, such as a JWT
+    /// Exchanges an external credential, such as a JWT, for an ACL token
     #[command(
         after_help = "lictor login -method sso -bearer-token-file ./jwt -token-sink-file ./token\nlictor login -method kube -bearer-token-file /var/run/secrets/kubernetes.io/serviceaccount/token -token-sink-file /run/lictor-token"
     )]
     Login(login::Flags),
-    /// Deletes the token that a login gave
+    /// Deletes a token that was created by a login
     #[command(
         after_help = "lictor logout -token-file ./token\nlictor logout -token 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f"
     )]
     Logout(login::LogoutFlags),
-    /// Starts and ends maintenance, in which DNS and health queries leave out a node or a service
+    /// Enables or disables maintenance mode, which excludes a node or service from DNS and health
+    /// queries
     #[command(
         after_help = "lictor maint -enable -reason \"new disk\"\nlictor maint -disable -service web-1"
     )]
@@ -241,13 +247,13 @@ enum TopCommand {
     /// Lists the members of the cluster
     #[command(after_help = "lictor members\nlictor members -status failed")]
     Members(members::Flags),
-    /// Shows the agent's log as it grows
+    /// Streams the agent's log
     #[command(after_help = "lictor monitor\nlictor monitor -log-level debug")]
     Monitor(monitor::Flags),
     /// Shows and changes the Raft cluster
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
-    /// Has the agent reload its configuration
+    /// Reloads the agent's configuration
     #[command(after_help = "lictor reload\nlictor reload -dry-run")]
     Reload(reload::Flags),
     /// Sets up and checks this machine's resolver for the agent's domain
@@ -259,7 +265,7 @@ enum TopCommand {
     /// Registers and deregisters services with the agent
     #[command(subcommand)]
     Services(services::ServicesCommand),
-    /// Saves, restores and inspects the whole state
+    /// Saves, restores and inspects snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Shows what needs attention: leader, nodes, services
@@ -269,7 +275,7 @@ enum TopCommand {
     /// Creates and checks certificates for TLS
     #[command(subcommand)]
     Tls(tls::TlsCommand),
-    /// Checks configuration files and folders
+    /// Validates configuration files and directories
     #[command(
         alias = "configtest",
         after_help = "lictor validate /etc/lictor.d\nlictor validate -zones-dir /etc/lictor.zones"
@@ -285,7 +291,7 @@ enum TopCommand {
     Watch(watch::Flags),
 }
 
-/// Arguments → what was asked for → done.
+/// Parses the arguments and runs the requested command.
 fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, CliError> {
     let mut tree = command_tree();
     let rewritten = match arguments::rewrite_for_clap(arguments, &tree)? {
@@ -346,7 +352,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
     Ok(EXIT_SUCCESS)
 }
 
-/// Every command with its flags, built, so that usage lines carry the whole path.
+/// Returns the clap command tree, already built so that usage lines include the full command path.
 fn command_tree() -> clap::Command {
     let tree = apply_go_flag_rules(Cli::command());
     let mut tree = tree.after_help(manual::table_of_contents());
@@ -354,8 +360,10 @@ fn command_tree() -> clap::Command {
     tree
 }
 
-/// Go's flags, for a command and all below it: a repeated flag is no error, help is ours to find, and
-/// what stands after the flags is ours to count.
+/// Applies the rules of Go's `flag` package to a command and all its subcommands.
+///
+/// A repeated flag is not an error. The help flag and the number of positional arguments are
+/// handled by lictor instead of clap.
 fn apply_go_flag_rules(command: clap::Command) -> clap::Command {
     help::with_examples_and_notes(command)
         .args_override_self(true)
@@ -364,5 +372,4 @@ fn apply_go_flag_rules(command: clap::Command) -> clap::Command {
         .mut_subcommands(apply_go_flag_rules)
 }
 
-/// What a command that did its work ends with.
 const EXIT_SUCCESS: ExitCode = ExitCode::SUCCESS;

@@ -1,4 +1,4 @@
-//! `/v1/agent/monitor` → the agent's log, as it grows.
+//! Implements `lictor monitor`, which streams the agent's log from `/v1/agent/monitor`.
 
 use clap::Args;
 
@@ -7,7 +7,7 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor monitor`
+/// Flags of `lictor monitor`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Shows lines of this level and above: trace, debug, info, warn or err
@@ -16,15 +16,15 @@ pub(super) struct Flags {
     /// Shows each line as a JSON object
     #[arg(long)]
     log_json: bool,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Does it, until the agent ends or somebody interrupts.
+/// Streams the log until the agent stops or the user interrupts the command.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open_without_timeout(&flags.client, output)?;

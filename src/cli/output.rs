@@ -1,8 +1,9 @@
-//! Text and bytes → stdout; warnings and errors → stderr. The only writer of either.
+//! Writes data to stdout, and warnings and errors to stderr. No other CLI module writes to either.
 //!
-//! A terminal gets nothing that it would obey: control characters but for line ends and tabs are escaped. What users and
-//! servers wrote makes no lines of its own there either: it is printed by [`Output::print_lines`] or [`Output::print_pretty`], and
-//! [`Output::print_text`] is for what has line ends of ours alone. In a pipe everything stays what it is.
+//! On a terminal, all control characters except newlines and tabs are escaped. Untrusted text from
+//! users or servers must not add lines either, so print it with [`Output::print_lines`] or
+//! [`Output::print_pretty`]. [`Output::print_text`] is for text whose newlines all come from
+//! lictor. Output to a pipe is not modified.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
@@ -15,19 +16,16 @@ use serde_json::ser::PrettyFormatter;
 use crate::cli::error::CliError;
 use crate::cli::terminal::escape_json_strings;
 
-/// Where a command writes.
+/// The stdout and stderr of a command.
 pub(super) struct Output {
     stdout: OutputStream,
     stderr: OutputStream,
 }
 
-/// One of the two.
 struct OutputStream {
-    /// Where its bytes go.
     sink: Box<dyn Write>,
-    /// Whether a terminal reads them.
     is_terminal: bool,
-    /// The beginning of a character whose rest is still to come.
+    /// The start of an incomplete UTF-8 character, buffered until the next chunk.
     partial_char: Vec<u8>,
 }
 
@@ -41,7 +39,7 @@ impl Output {
         }
     }
 
-    /// Any other two; whether they are terminals.
+    /// Creates an `Output` from two arbitrary writers. `is_terminal` applies to both.
     #[cfg(test)]
     pub(super) fn from_writers(
         stdout: impl Write + 'static,
@@ -54,17 +52,17 @@ impl Output {
         }
     }
 
-    /// A line, or several, of data.
+    /// Prints trusted text, which may span several lines.
     pub(super) fn print_text(&mut self, text: &str) -> Result<(), CliError> {
         self.print_bytes(text.as_bytes())
     }
 
-    /// A line of data, whatever users wrote in it.
+    /// Prints one line of untrusted text.
     pub(super) fn print_line(&mut self, text: &str) -> Result<(), CliError> {
         self.print_lines(&[text])
     }
 
-    /// Lines of data, each of which is one line of a terminal, whatever users wrote in it.
+    /// Prints lines of untrusted text. On a terminal, newlines within a line are escaped.
     pub(super) fn print_lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
         let is_terminal = self.stdout.is_terminal;
         let sanitized = lines.iter().map(|line| match line.as_ref() {
@@ -74,8 +72,10 @@ impl Output {
         self.print_bytes(&sanitized.collect::<Vec<_>>().join(&b'\n'))
     }
 
-    /// Data as `layout` shows it to people. For a terminal, `layout` gets it with all texts and names of fields escaped,
-    /// so that none of them makes a line of its own.
+    /// Prints `data` as formatted by `render`.
+    ///
+    /// On a terminal, all strings and field names in `data` are escaped first, so that none of them
+    /// can add a line.
     pub(super) fn print_pretty<T: Serialize + DeserializeOwned>(
         &mut self,
         data: &T,
@@ -89,7 +89,7 @@ impl Output {
         self.print_text(&render(&sanitized.map_err(|error| CliError::Output(error.into()))?))
     }
 
-    /// Asks a question that only `y` or `yes` agrees to.
+    /// Prompts the user, and returns whether the answer is `y` or `yes`.
     pub(super) fn confirm(&mut self, question: &str) -> Result<bool, CliError> {
         self.print_line(question)?;
         let mut answer = String::new();
@@ -97,7 +97,7 @@ impl Output {
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Data as it is, and a line end after it.
+    /// Prints bytes, followed by a newline.
     pub(super) fn print_bytes(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let sanitized = self.stdout.escape_if_terminal(bytes);
         let written = self.stdout.sink.write_all(&sanitized);
@@ -105,7 +105,7 @@ impl Output {
         written.and_then(|()| self.stdout.sink.flush()).map_err(CliError::Output)
     }
 
-    /// Data as it comes, with nothing after it.
+    /// Prints one chunk of a stream, without appending a newline.
     pub(super) fn print_chunk(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let mut buffer = std::mem::take(&mut self.stdout.partial_char);
         buffer.extend_from_slice(bytes);
@@ -121,12 +121,12 @@ impl Output {
         written.and_then(|()| self.stdout.sink.flush()).map_err(CliError::Output)
     }
 
-    /// JSON for programs, indented for people.
+    /// Pretty-prints a JSON value.
     pub(super) fn print_json(&mut self, value: &serde_json::Value) -> Result<(), CliError> {
         self.print_text(&format!("{value:#}"))
     }
 
-    /// JSON with an indentation that others expect.
+    /// Pretty-prints JSON with a custom indentation, for formats that other tools expect.
     pub(super) fn print_json_indented(
         &mut self,
         value: &impl Serialize,
@@ -139,8 +139,10 @@ impl Output {
         self.print_bytes(&text)
     }
 
-    /// Something that the user should know; the command goes on. On a terminal, lines after the first are indented:
-    /// whatever an agent or a user wrote, none of them looks like a message of its own.
+    /// Prints a warning, note or error to stderr.
+    ///
+    /// On a terminal, continuation lines are indented, so that untrusted text cannot look like a
+    /// separate message.
     pub(super) fn print_diagnostic(&mut self, text: &str) {
         if self.stderr.is_terminal {
             return self.print_stderr(&text.replace('\n', "\n  "));
@@ -148,27 +150,26 @@ impl Output {
         self.print_stderr(text);
     }
 
-    /// Text of ours in the place of the last such text, and only for a terminal. An empty one clears the line.
+    /// Overwrites the progress line on stderr with trusted text, if stderr is a terminal. An empty
+    /// string clears the line.
     pub(super) fn show_progress(&mut self, text: &str) {
         if self.stderr.is_terminal {
             let _ = write!(self.stderr.sink, "\r{text:PROGRESS_WIDTH$}\r");
         }
     }
 
-    /// Whether a terminal shows the data.
     pub(super) fn is_stdout_terminal(&self) -> bool {
         self.stdout.is_terminal
     }
 
-    /// Whether a terminal shows what is noted.
     pub(super) fn is_stderr_terminal(&self) -> bool {
         self.stderr.is_terminal
     }
 
-    /// Text of ours that is no data: how to write a command.
+    /// Prints trusted text, such as a usage message, to stderr.
     pub(super) fn print_stderr(&mut self, text: &str) {
         let sanitized = self.stderr.escape_if_terminal(text.as_bytes()).into_owned();
-        // Nowhere is left to say that stderr is closed.
+        // Ignore the error: there is nowhere left to report that stderr is closed.
         let _ = self.stderr.sink.write_all(&[&*sanitized, b"\n"].concat());
     }
 }
@@ -186,5 +187,5 @@ impl OutputStream {
     }
 }
 
-/// More characters than any line of progress has.
+/// Progress lines are padded to this width, which exceeds the longest of them.
 const PROGRESS_WIDTH: usize = 60;

@@ -1,7 +1,7 @@
-//! A mark in the environment → the processes that carry it: a program with all that it started, wherever that went.
+//! Finds and signals a program and all its descendants by a marker in their environment.
 //!
-//! A process group would take the terminal away from programs that ask for a password, and a parent's death separates
-//! what it started from it. The environment is inherited by all of them.
+//! A process group would take the terminal away from programs that prompt for a password, and
+//! parent links break when a parent exits. The environment is inherited by all descendants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,56 +9,58 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The processes that carry one mark.
+/// The set of processes that have the same marker in their environment.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessTree {
-    /// The value of [`MARKER_ENV_VAR`], of which no other program has the same.
+    /// The value of [`MARKER_ENV_VAR`], unique to this tree.
     pub(super) marker: String,
 }
 
 impl ProcessTree {
-    /// One that nobody belongs to yet.
+    /// Creates an empty tree with a new random marker.
     pub(super) fn new() -> Self {
         Self { marker: uuid::Uuid::new_v4().to_string() }
     }
 
-    /// Sends a signal to each of them.
+    /// Sends a signal to every process in the tree.
     pub(super) fn send_signal(&self, signal: Signal) {
         for pid in self.pids() {
-            // One that has ended meanwhile needs none.
+            // Ignore the error: the process may already have exited.
             let _ = kill(pid, signal);
         }
     }
 
-    /// Tells all of them to end but one that was told already, and ends by force those that go on for too long.
+    /// Sends SIGTERM to every process except `signaled`, which has already received it, and SIGKILL
+    /// to those left after the grace period.
     pub(super) async fn terminate(&self, signaled: Option<Pid>) {
         if tokio::time::timeout(GRACE_PERIOD, self.terminate_gracefully(signaled)).await.is_err() {
             self.send_signal(Signal::SIGKILL);
         }
     }
 
-    /// Tells each of them once, those that appear meanwhile too, until none is left.
+    /// Sends SIGTERM once to each process, including any that start meanwhile, until none is left.
     async fn terminate_gracefully(&self, signaled: Option<Pid>) {
         let (mut signaled, mut empty_polls) = (BTreeSet::from_iter(signaled), 0);
-        // A process that begins another program has no environment for a moment.
+        // Require several empty polls, because a process briefly has no environment during `exec`.
         while empty_polls < EMPTY_POLLS_MIN {
             let pids = self.pids();
             empty_polls = if pids.is_empty() { empty_polls + 1 } else { 0 };
             for pid in pids.into_iter().filter(|pid| signaled.insert(*pid)) {
-                // One that has ended meanwhile needs no signal.
+                // Ignore the error: the process may already have exited.
                 let _ = kill(pid, Signal::SIGTERM);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Those that run. Without `/proc` nobody is found.
+    /// Returns the PIDs of the running processes in the tree. The list is empty if `/proc` is
+    /// unavailable.
     fn pids(&self) -> Vec<Pid> {
         let variable = format!("{MARKER_ENV_VAR}={}", self.marker);
         let processes = fs_err::read_dir("/proc").into_iter().flatten().flatten();
         let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let is_member = |number: &i32| {
-            // A process that has ended, or is another user's, shows no environment.
+            // The environment is unreadable if the process has exited or belongs to another user.
             let environment = fs_err::read(format!("/proc/{number}/environ")).unwrap_or_default();
             environment.split(|&byte| byte == 0).any(|one| one == variable.as_bytes())
         };
@@ -68,11 +70,11 @@ impl ProcessTree {
 
 pub(super) const MARKER_ENV_VAR: &str = "LICTOR_PROGRAM";
 
-/// How long they may take to end when they are told to.
+/// Time between SIGTERM and SIGKILL.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Between two looks at who is left.
+/// Interval between scans for remaining processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// So many looks in a row find nobody before all have ended.
+/// Number of consecutive empty scans after which all processes count as exited.
 const EMPTY_POLLS_MIN: u32 = 10;

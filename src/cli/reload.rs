@@ -1,4 +1,5 @@
-//! Has the agent reload its configuration, as SIGHUP does, or shows what that would change.
+//! Implements `lictor reload`, which makes the agent reload its configuration as on SIGHUP, or
+//! shows what that would change.
 
 use clap::Args;
 use lictor_config::ConfigOutline;
@@ -8,16 +9,16 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor reload`
+/// Flags of `lictor reload`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Shows what would change, and what needs a restart; changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -33,7 +34,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     output.print_text("Configuration reload triggered")
 }
 
-/// Asks for the outline of what an agent runs with.
+/// Builds the request for the outline of the agent's running configuration.
 pub(super) fn outline_request() -> ApiRequest<'static> {
     ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }

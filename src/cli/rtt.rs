@@ -1,4 +1,5 @@
-//! Two nodes' coordinates → the estimated round trip between them.
+//! Implements `lictor rtt`, which estimates the round-trip time between two nodes from their
+//! network coordinates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,20 +13,20 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor rtt`
+/// Flags of `lictor rtt`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// One node, whose other end is the agent's, or two; with `-wan` as `NODE.DATACENTER`
+    /// One or two nodes; the second defaults to the agent's node; with `-wan`, as `NODE.DATACENTER`
     nodes: Vec<String>,
-    /// Between servers of datacenters, by what they measured over the WAN
+    /// Uses the WAN coordinates of servers, to measure between datacenters
     #[arg(long)]
     wan: bool,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Coordinates by network segment.
+/// A node's coordinates, keyed by network segment.
 type SegmentCoordinates = BTreeMap<String, Coordinate>;
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
@@ -65,7 +66,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     ))
 }
 
-/// What the agent is called.
+/// Fetches the agent's node name, as `NODE.DATACENTER` if `is_wan` is set.
 fn fetch_agent_name(client: &AgentClient, is_wan: bool) -> Result<String, CliError> {
     let context = "Unable to look up agent info";
     let agent: AgentSelf = client.fetch_json(&ApiRequest::get(context, "/v1/agent/self"))?;
@@ -77,7 +78,7 @@ fn fetch_agent_name(client: &AgentClient, is_wan: bool) -> Result<String, CliErr
     Ok(if is_wan { format!("{node_name}.{datacenter}") } else { node_name })
 }
 
-/// The nodes of the datacenter, by name.
+/// Fetches the coordinates of the datacenter's nodes, keyed by lowercase name.
 fn fetch_lan_coordinates(
     client: &AgentClient,
 ) -> Result<BTreeMap<String, SegmentCoordinates>, CliError> {
@@ -86,7 +87,7 @@ fn fetch_lan_coordinates(
     group_by_node(nodes.into_iter().map(|node| (node.node.to_lowercase(), node)))
 }
 
-/// The servers of all datacenters, by `NODE.DATACENTER`.
+/// Fetches the coordinates of the servers of all datacenters, keyed by lowercase `NODE.DATACENTER`.
 fn fetch_wan_coordinates(
     client: &AgentClient,
 ) -> Result<BTreeMap<String, SegmentCoordinates>, CliError> {
@@ -116,7 +117,7 @@ fn group_by_node(
     Ok(coordinates)
 }
 
-/// The round trip in the first segment that both are in.
+/// Estimates the round-trip time in the first network segment that both nodes share.
 fn estimate_rtt(source: &SegmentCoordinates, target: &SegmentCoordinates) -> Option<Duration> {
     source.iter().find_map(|(segment, at)| Some(at.estimate_rtt(target.get(segment)?)))
 }

@@ -1,4 +1,4 @@
-//! The session that holds the keys of a command: created, renewed, destroyed.
+//! Creates, renews and destroys the session that holds a CLI command's keys.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use crate::cli::api::IdResponse;
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
 
-/// A session that is ours.
+/// A session owned by this command.
 pub(super) struct CliSession<'a> {
     client: &'a AgentClient,
     pub(super) id: String,
 }
 
 impl<'a> CliSession<'a> {
-    /// Creates it. An error begins with `doing`.
+    /// Creates a session. `context` is the prefix of error messages.
     pub(super) async fn create(
         client: &'a AgentClient,
         context: &str,
@@ -31,7 +31,8 @@ impl<'a> CliSession<'a> {
         Ok(Self { client, id: created.id })
     }
 
-    /// Renews it, and returns when it is gone, or may be since nobody answers.
+    /// Renews the session periodically. Returns when it no longer exists, or may have expired
+    /// because a renewal timed out.
     pub(super) async fn renew_until_expired(&self) {
         loop {
             tokio::time::sleep(TTL / 2).await;
@@ -41,7 +42,7 @@ impl<'a> CliSession<'a> {
         }
     }
 
-    /// Asks until there is an answer.
+    /// Renews the session, retrying until the agent responds with 200 or 404.
     async fn renew(&self) -> RenewOutcome {
         let path = format!("/v1/session/renew/{}", self.id);
         let request = ApiRequest::put("", path, vec![]);
@@ -54,23 +55,21 @@ impl<'a> CliSession<'a> {
         }
     }
 
-    /// Destroys it. Where that fails it expires.
+    /// Destroys the session. Errors are ignored, because the session then expires by itself.
     pub(super) async fn destroy(&self) {
         let path = format!("/v1/session/destroy/{}", self.id);
         let _ = self.client.send(&ApiRequest::put("", path, vec![])).await;
     }
 }
 
-/// What came of a renewal.
 #[derive(PartialEq, Eq)]
 enum RenewOutcome {
     Renewed,
-    /// There is no such session.
     NotFound,
 }
 
-/// How long it lives without being renewed.
+/// Time after which the session expires unless it is renewed.
 const TTL: Duration = Duration::from_secs(15);
 
-/// Between two tries.
+/// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The signals that a command passes on to the program that it runs.
+//! Listens for the signals that a command handles or forwards to its child program.
 
 use std::pin::Pin;
 use std::task::Poll;
@@ -8,12 +8,12 @@ use tokio::signal::unix::{self, SignalKind};
 
 use crate::cli::error::CliError;
 
-/// Every signal that says something to a program. Those about errors of a process are its own, and nobody can catch
-/// SIGKILL and SIGSTOP.
+/// Receives the signals that can be forwarded to a child program. Fault signals are excluded, and
+/// SIGKILL and SIGSTOP cannot be caught.
 pub(super) struct SignalListener(Vec<(Signal, unix::Signal)>);
 
 impl SignalListener {
-    /// Catches them from now on; within a runtime.
+    /// Installs the signal handlers. Must be called inside a Tokio runtime.
     pub(super) fn install() -> Result<Self, CliError> {
         let to_error = |source| CliError::System { context: "catch signals", source };
         let wanted = SIGNALS.iter().filter(|signal| !is_ignored_by_nohup(**signal));
@@ -24,7 +24,7 @@ impl SignalListener {
         caught.collect::<Result<_, CliError>>().map(Self)
     }
 
-    /// Waits for the next.
+    /// Waits for the next signal.
     pub(super) async fn recv(&mut self) -> Signal {
         std::future::poll_fn(|context| {
             let ready = self.0.iter_mut().find_map(|(signal, stream)| {
@@ -35,7 +35,7 @@ impl SignalListener {
         .await
     }
 
-    /// Waits for the next of those that end who does not catch them.
+    /// Waits for the next signal whose default action terminates the process.
     pub(super) async fn recv_terminating(&mut self) -> Signal {
         loop {
             let signal = self.recv().await;
@@ -46,7 +46,8 @@ impl SignalListener {
     }
 }
 
-/// `nohup` has SIGHUP ignored, for us and for what we start. Catching it would undo that for both.
+/// Returns whether `signal` is SIGHUP and is ignored, as under `nohup`. A handler would undo that
+/// for this process and its children.
 fn is_ignored_by_nohup(signal: Signal) -> bool {
     if signal != Signal::SIGHUP {
         return false;
@@ -54,11 +55,11 @@ fn is_ignored_by_nohup(signal: Signal) -> bool {
     let status = fs_err::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
-    // The lowest bit is signal 1's.
+    // Bit 0 of the mask corresponds to signal 1.
     (mask >> (signal as i32 - 1)) & 1 == 1
 }
 
-/// Those that end a program first.
+/// The signals to catch, with the terminating ones first.
 const SIGNALS: &[Signal] = &[
     Signal::SIGINT,
     Signal::SIGTERM,

@@ -1,9 +1,10 @@
-//! What is known of the terminal, and documents for it.
+//! Detects the terminal width, and escapes JSON values for display on a terminal.
 
 use lictor_base::model::terminal::escape_for_terminal;
 use serde_json::Value;
 
-/// Columns of the terminal that stdout is, or that COLUMNS says; `None` where lines may be of any length.
+/// Returns the width from `COLUMNS`, or else of the terminal on stdout. `None` means that line
+/// length is unlimited.
 pub(super) fn width() -> Option<usize> {
     let from_env = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok());
     from_env.filter(|columns| 0 < *columns).or_else(|| {
@@ -11,7 +12,7 @@ pub(super) fn width() -> Option<usize> {
     })
 }
 
-/// A document for a terminal: every text and every name of a field in it is escaped.
+/// Escapes every string and object key in a JSON value for display on a terminal.
 pub(super) fn escape_json_strings(value: Value) -> Value {
     let escape_string = |text: String| escape_for_terminal(text.as_bytes(), &[]);
     match value {

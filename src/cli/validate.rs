@@ -1,4 +1,5 @@
-//! Configuration and zone files → `Configuration is valid!`, or every fault with its place.
+//! Implements `lictor validate`, which checks configuration and zone files and prints every error
+//! with its location.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,31 +15,31 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::{reload, tls};
 
-/// `lictor validate`
+/// Flags of `lictor validate`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Prints nothing if all files are valid
     #[arg(long)]
     quiet: bool,
-    /// Also shows what would change if the running agent had these files in the place of its own
+    /// Also shows what would change if the running agent used these files instead of its own
     #[arg(long)]
     diff: bool,
-    /// `json` or `hcl`, for files whose name does not say
+    /// `json` or `hcl`, for files without such an extension
     #[arg(long, value_name = "FORMAT")]
     config_format: Option<String>,
-    /// A file, as `agent` takes it
+    /// A configuration file, as for `agent`
     #[arg(long, value_name = "FILE")]
     config_file: Vec<PathBuf>,
-    /// A folder, as `agent` takes it
+    /// A configuration directory, as for `agent`
     #[arg(long, value_name = "DIR")]
     config_dir: Vec<PathBuf>,
-    /// A folder of zone files, as `agent` takes it
+    /// A directory of zone files, as for `agent`
     #[arg(long, value_name = "DIR")]
     zones_dir: Option<PathBuf>,
-    /// Files and folders
+    /// Configuration files and directories
     #[arg(value_name = "FILE_OR_DIR")]
     paths: Vec<PathBuf>,
-    /// Whom `-diff` asks.
+    /// Connection flags for `-diff`.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -65,7 +66,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                         .iter()
                         .map(|text| format!("note: these files alone start no agent: {text}")),
                 );
-                // A flag of the agent may allow them.
+                // Disabled checks are only a warning, because an agent flag may enable them.
                 diagnostics
                     .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
                 let certificates =
@@ -108,7 +109,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
 }
 
-/// Explains what happens to each zone file whose zone `dns_zones` also names.
+/// Returns a note or warning for each zone file whose zone is also listed in `dns_zones`.
 fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> Vec<String> {
     let files = loaded.zones.iter().filter_map(|(path, zone)| {
         let (path, apex) = (path.display(), dynamic_zones.get(&zone.folded_apex())?);
@@ -126,7 +127,7 @@ fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> V
     files.collect()
 }
 
-/// The word of `-config-format`.
+/// Parses the value of `-config-format`.
 pub(super) fn parse_config_format(name: &str) -> Result<ConfigFormat, CliError> {
     match name {
         "json" => Ok(ConfigFormat::Json),

@@ -1,4 +1,4 @@
-//! Prints what this program is and what it speaks.
+//! Implements `lictor version`, which prints the program and protocol versions.
 
 use clap::Args;
 use serde_json::json;
@@ -7,30 +7,30 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
 
-/// `lictor version`
+/// Flags of `lictor version`.
 #[derive(Args, Default)]
 pub(super) struct Flags {
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored.
     #[arg(hide = true)]
     operands: Vec<String>,
 }
 
-/// Does it; other arguments are ignored, as scripts written for Consul expect.
+/// Prints the version. Positional arguments are ignored, as scripts written for Consul expect.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     print_version(flags, output)
 }
 
-/// The words of `version` and of `--version`.
+/// Prints the output of `lictor version` and `--version`.
 pub(super) fn print_version(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let version = env!("CARGO_PKG_VERSION");
     match flags.format {
         OutputFormat::Pretty => output.print_text(&format!(
             "Lictor v{version}\nProtocol {PROTOCOL} spoken by default, understands {PROTOCOL} to {PROTOCOL_MAX}"
         )),
-        // Consul's keys, which its tools read.
+        // Use Consul's JSON keys, which its tools read.
         OutputFormat::Json => output.print_json(&json!({
             "Version": version,
             "Revision": "",
@@ -40,8 +40,8 @@ pub(super) fn print_version(flags: &Flags, output: &mut Output) -> Result<(), Cl
     }
 }
 
-/// The protocol that Consul's members speak by default.
+/// The protocol version that Consul agents use by default.
 const PROTOCOL: u8 = 2;
 
-/// The newest one that they understand.
+/// The newest protocol version that Consul agents support.
 const PROTOCOL_MAX: u8 = 3;

@@ -1,4 +1,5 @@
-//! A kind of data → its JSON: once, or on a program's stdin at every change.
+//! Implements `lictor watch`, which prints data as JSON once, or passes it to a program's stdin on
+//! every change.
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -19,7 +20,7 @@ use crate::cli::kv::key_url_path;
 use crate::cli::output::Output;
 use crate::cli::signals::SignalListener;
 
-/// `lictor watch`
+/// Flags of `lictor watch`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// What to watch: key, keyprefix, services, nodes, service, checks or event
@@ -28,13 +29,13 @@ pub(super) struct Flags {
     /// The key, for `key`
     #[arg(long)]
     key: Option<String>,
-    /// What the keys begin with, for `keyprefix`
+    /// The key prefix, for `keyprefix`
     #[arg(long)]
     prefix: Option<String>,
     /// The service, for `service` and `checks`
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Only instances with this tag, or with all of several, for `service`
+    /// Only instances with this tag, for `service`; if repeated, all tags must match
     #[arg(long)]
     tag: Vec<String>,
     /// Only instances whose checks all pass, for `service`
@@ -43,16 +44,16 @@ pub(super) struct Flags {
     /// Only checks in this state, for `checks`
     #[arg(long)]
     state: Option<String>,
-    /// Only events of this name, for `event`
+    /// Only events with this name, for `event`
     #[arg(long)]
     name: Option<String>,
-    /// How the program is started.
+    /// Selects whether the program runs through a shell.
     #[command(flatten)]
     start: ShellFlags,
-    /// A program that is run at every change; without one, the data is printed once
+    /// A program to run on every change; without one, the data is printed once
     #[arg(value_name = "PROGRAM")]
     child: Vec<OsString>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -63,7 +64,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     client.block_on(watch_loop(&client, &query, flags, output))
 }
 
-/// Asks again and again, until a signal comes or a program fails.
+/// Repeats the blocking query until a signal arrives or the handler program fails.
 async fn watch_loop(
     client: &AgentClient,
     query: &WatchQuery,
@@ -83,7 +84,7 @@ async fn watch_loop(
             request = request.with_param("index", Some(progress.index.to_string()));
         }
         let answer = tokio::select! {
-            // Who wants us to end need not wait for an answer.
+            // A signal takes priority over the pending query.
             biased;
             _ = signals.recv_terminating() => return Ok(()),
             answer = fetch_once(client, &request) => answer,
@@ -100,7 +101,7 @@ async fn watch_loop(
                 output
                     .print_diagnostic(&format!("{text}; the next try is in {} s", wait.as_secs()));
                 tokio::select! {
-                    // As above.
+                    // A signal takes priority over the retry delay.
                     biased;
                     _ = signals.recv_terminating() => return Ok(()),
                     () = tokio::time::sleep(wait) => continue,
@@ -121,7 +122,7 @@ async fn watch_loop(
     }
 }
 
-/// One answer: its index, and what it says.
+/// Sends one query, and returns the index and the JSON body of the response.
 async fn fetch_once(
     client: &AgentClient,
     request: &ApiRequest<'_>,
@@ -135,7 +136,8 @@ async fn fetch_once(
     Ok((index.max(1), value))
 }
 
-/// Runs the program with the data on its stdin; nothing where we and so the program were told to end.
+/// Runs the handler program with the data on its stdin. Returns `None` if SIGINT or SIGTERM
+/// terminated it.
 async fn run_handler(
     value: &Value,
     index: u64,
@@ -148,14 +150,14 @@ async fn run_handler(
     let stdin = running.take_stdin();
     let mut feed = pin!(async {
         if let Some(mut stdin) = stdin {
-            // It need not read all of it, or any.
+            // Ignore write errors: the handler does not have to read its input.
             let _ = stdin.write_all(format!("{value}\n").as_bytes()).await;
         }
         std::future::pending::<()>().await;
     });
     loop {
         tokio::select! {
-            // The program gets its signals first, whatever it is doing.
+            // Handle signals first, whatever the handler program is doing.
             biased;
             signal = signals.recv() => match signal {
                 Signal::SIGINT | Signal::SIGTERM => return running.terminate().await.map(|_| None),
@@ -167,7 +169,6 @@ async fn run_handler(
     }
 }
 
-/// Flags → a question.
 fn query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
     if flags.kind.is_empty() {
         return Err(missing_type_error());
@@ -196,23 +197,22 @@ fn missing_type_error() -> CliError {
     CliError::WithHint { message: "Watch type must be specified".to_owned(), hint: hint.to_owned() }
 }
 
-/// Whether only healthy instances are wanted.
 fn parse_passing_only(text: &str) -> Result<bool, CliError> {
     let message =
         || format!("Failed to parse passingonly flag: {text:?} is neither true nor false");
     parse_go_bool(text).ok_or_else(|| CliError::Message(message()))
 }
 
-/// How long to wait after so many failures in a row: longer each time, to a limit.
+/// Returns the delay after `failures` consecutive errors. It grows quadratically, up to
+/// `RETRY_DELAY_MAX`.
 fn retry_delay(failures: u32) -> Duration {
     (RETRY_DELAY_MIN * failures.saturating_mul(failures)).min(RETRY_DELAY_MAX)
 }
 
-/// What begins an error.
+/// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Error querying Consul agent";
 
-/// After the first failure.
+/// Retry delay after the first failure.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 
-/// After many.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(180);

@@ -1,4 +1,4 @@
-//! `lictor acl auth-method`
+//! Implements `lictor acl auth-method`.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ pub(in crate::cli) enum AuthMethodCommand {
         after_help = "lictor acl auth-method create -name sso -type jwt -config @sso.json\nlictor acl auth-method create -name kube -type kubernetes -kubernetes-host https://10.0.0.1:6443 -kubernetes-ca-cert @ca.crt -kubernetes-service-account-jwt @token"
     )]
     Create(AuthMethodFlags),
-    /// Deletes an auth method, with its rules and the tokens of who logged in by it
+    /// Deletes an auth method, with its binding rules and its tokens
     #[command(
         after_help = "lictor acl auth-method delete -name sso\nlictor acl auth-method delete -name kube -http-addr 10.0.0.5:8500"
     )]
@@ -30,7 +30,7 @@ pub(in crate::cli) enum AuthMethodCommand {
         after_help = "lictor acl auth-method read -name sso\nlictor acl auth-method read -name sso -meta"
     )]
     Read(AuthMethodNameFlags),
-    /// Changes an auth method; what is not named stays
+    /// Updates an auth method; omitted fields are unchanged
     #[command(
         after_help = "lictor acl auth-method update -name sso -max-token-ttl 8h\nlictor acl auth-method update -name sso -config @sso.json"
     )]
@@ -39,7 +39,7 @@ pub(in crate::cli) enum AuthMethodCommand {
 
 #[derive(Args)]
 pub(in crate::cli) struct AuthMethodNameFlags {
-    /// Its name
+    /// Name of the auth method
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
@@ -48,37 +48,37 @@ pub(in crate::cli) struct AuthMethodNameFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct AuthMethodFlags {
-    /// Its name
+    /// Name of the auth method
     #[arg(long)]
     name: Option<String>,
-    /// `jwt` or `kubernetes`
+    /// Type of the auth method: `jwt` or `kubernetes`
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<String>,
-    /// The name for people
+    /// Human-readable name
     #[arg(long, value_name = "NAME")]
     display_name: Option<String>,
-    /// For people
+    /// Description of the auth method
     #[arg(long)]
     description: Option<String>,
-    /// How long its tokens live, if not for ever: `8h`
+    /// Lifetime of its tokens, such as `8h`; unlimited by default
     #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     max_token_ttl: Option<String>,
-    /// `local` or `global`
+    /// Scope of its tokens: `local` or `global`
     #[arg(long, value_name = "WHERE")]
     token_locality: Option<String>,
-    /// Its settings as JSON, `@CLUSTER_ID_FILE`, or `-` for standard input
+    /// Configuration as JSON, `@FILE`, or `-` for standard input
     #[arg(long, value_name = "JSON")]
     config: Option<String>,
-    /// Where the API of Kubernetes is
+    /// URL of the Kubernetes API server
     #[arg(long, value_name = "URL")]
     kubernetes_host: Option<String>,
-    /// The authority of its certificate, or `@CLUSTER_ID_FILE`
+    /// CA certificate of the Kubernetes API server, or `@FILE`
     #[arg(long, value_name = "PEM")]
     kubernetes_ca_cert: Option<String>,
-    /// The token that proves to it who asks, or `@CLUSTER_ID_FILE`
+    /// Service account token for the Kubernetes API, or `@FILE`
     #[arg(long, value_name = "JWT")]
     kubernetes_service_account_jwt: Option<String>,
-    /// Replaces the whole auth method
+    /// Replaces the auth method instead of merging the changes
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
@@ -127,7 +127,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
 }
 
 impl AuthMethodFlags {
-    /// Stores an auth method with what the flags name.
+    /// Applies the flags to `method`, stores it, and prints the result.
     fn apply_and_put(
         &self,
         client: &AgentClient,
@@ -177,7 +177,7 @@ fn require_name(name: Option<&String>) -> Result<&String, CliError> {
     name.ok_or_else(|| CliError::Message("Must specify the -name parameter".to_owned()))
 }
 
-/// A flag without which nothing can be created.
+/// Returns the value of a required flag, or an error if it is missing or empty.
 pub(in crate::cli) fn require_flag<'a>(
     value: Option<&'a String>,
     flag: &str,

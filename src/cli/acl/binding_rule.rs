@@ -1,4 +1,4 @@
-//! `lictor acl binding-rule`
+//! Implements `lictor acl binding-rule`.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
@@ -33,7 +33,7 @@ pub(in crate::cli) enum BindingRuleCommand {
         after_help = "lictor acl binding-rule read -id 43cb72df\nlictor acl binding-rule read -id 43cb72df -meta"
     )]
     Read(AclIdFlags),
-    /// Changes a binding rule; what is not named stays
+    /// Updates a binding rule; omitted fields are unchanged
     #[command(
         after_help = "lictor acl binding-rule update -id 43cb72df -bind-name web\nlictor acl binding-rule update -id 43cb72df -selector 'admins in list.groups'"
     )]
@@ -42,7 +42,7 @@ pub(in crate::cli) enum BindingRuleCommand {
 
 #[derive(Args)]
 pub(in crate::cli) struct BindingRuleListFlags {
-    /// Only those of this auth method
+    /// Lists only the rules of this auth method
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
     #[command(flatten)]
@@ -51,25 +51,25 @@ pub(in crate::cli) struct BindingRuleListFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct BindingRuleFlags {
-    /// The id of the one that is changed, or how that begins
+    /// ID of the rule to update, or a unique prefix
     #[arg(long)]
     id: Option<String>,
-    /// The auth method that it is for
+    /// Auth method that the rule belongs to
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
-    /// What it gives: `service`, `node` or `role`; a new one `service`, if nothing is stated
+    /// What to bind: `service`, `node` or `role`; a new rule defaults to `service`
     #[arg(long, value_name = "TYPE")]
     bind_type: Option<String>,
-    /// The name of that, in which `${…}` stands for something of who logs in
+    /// Name to bind; `${…}` inserts an attribute of the login identity
     #[arg(long, value_name = "NAME")]
     bind_name: Option<String>,
-    /// Who gets it: a filter; everybody, if there is none
+    /// Filter that selects the matching logins; all logins by default
     #[arg(long, value_name = "FILTER")]
     selector: Option<String>,
-    /// For people
+    /// Description of the rule
     #[arg(long)]
     description: Option<String>,
-    /// Replaces the whole rule
+    /// Replaces the rule instead of merging the changes
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
@@ -122,7 +122,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
 }
 
 impl BindingRuleFlags {
-    /// Stores a binding rule with what the flags name.
+    /// Applies the flags to `rule`, stores it, and prints the result.
     fn apply_and_put(
         &self,
         client: &AgentClient,

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles as the API has them → lines for people, in Consul's layout.
+//! Formats ACL objects from the HTTP API as text, in the layout of Consul's CLI.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ pub(super) fn format_token(token: &Value) -> String {
     format_token_entry(token, false)
 }
 
-/// A list shows no secrets.
+/// Formats a token. In a listing (`is_listed`), the secret is omitted.
 fn format_token_entry(token: &Value, is_listed: bool) -> String {
     let mut text = String::new();
     write_field(&mut text, "AccessorID", token, "AccessorID");
@@ -106,12 +106,12 @@ pub(super) fn format_tokens(tokens: &Value) -> String {
     tokens.map(|token| format_token_entry(token, true)).collect::<Vec<_>>().join("\n\n")
 }
 
-/// A text of an object; empty where it has none.
+/// Returns a string field of an object, or `""` if it is missing.
 pub(super) fn string_field<'a>(object: &'a Value, key: &str) -> &'a str {
     object.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// An auth method as it is shown alone: with its settings, if it has any.
+/// Formats a single auth method, including its configuration.
 pub(super) fn format_auth_method(method: &Value) -> String {
     let mut text = String::new();
     for (name, key) in [
@@ -167,7 +167,7 @@ fn write_binding_fields(text: &mut String, rule: &Value, indent: &str) {
     write_meta(text, rule, indent, 14);
 }
 
-/// What programs look at, if it is there: the hash in hexadecimal digits, as Consul's command line has it.
+/// Writes the hash and the indexes, if present. The hash is in hexadecimal, as in Consul's CLI.
 fn write_meta(text: &mut String, object: &Value, indent: &str, width: usize) {
     let hash = BASE64_STANDARD.decode(string_field(object, "Hash")).unwrap_or_default();
     if !hash.is_empty() {
@@ -181,7 +181,7 @@ fn write_meta(text: &mut String, object: &Value, indent: &str, width: usize) {
     }
 }
 
-/// What only programs look at.
+/// Fields that pretty output shows only with `-meta`.
 pub(super) const META_KEYS: [&str; 3] = ["Hash", "CreateIndex", "ModifyIndex"];
 
 fn format_list(list: &Value, format_item: impl Fn(&Value) -> String) -> String {
@@ -193,7 +193,7 @@ fn write_field(text: &mut String, name: &str, object: &Value, key: &str) {
     let _ = writeln!(text, "{:<18}{}", format!("{name}:"), string_field(object, key));
 }
 
-/// A moment as Go prints it.
+/// Converts an RFC 3339 UTC timestamp to Go's default time format.
 fn format_go_time(timestamp: &str) -> String {
     timestamp.replacen('T', " ", 1).trim_end_matches('Z').to_owned() + " +0000 UTC"
 }

@@ -1,4 +1,7 @@
-//! `lictor acl missing`: whom a default of `deny` would refuse, as rules that a policy takes as they are.
+//! Implements `lictor acl missing`, which lists the permissions that a default policy of `deny`
+//! would refuse.
+//!
+//! The output is valid policy syntax.
 
 use clap::Args;
 
@@ -11,7 +14,7 @@ use crate::cli::output::Output;
 
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Only the token whose accessor id begins so, or `anonymous`
+    /// Shows only the token with this accessor ID prefix, or `anonymous`
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]
@@ -57,7 +60,8 @@ fn format_missing_rules(
 ) -> String {
     let mut lines = vec![format!("# Token {accessor} {description:?}")];
     lines.extend(rules.iter().map(|CountedRule { rule, count }| {
-        // Agents without a token register as anonymous. With these rules, anybody could point names elsewhere.
+        // Agents without a token register as anonymous. Comment these rules out, because granting
+        // them would let any client redirect DNS names.
         let registers = (rule.starts_with("node") || rule.starts_with("service"))
             && rule.ends_with("\"write\" }");
         if registers && accessor == ANONYMOUS_ACCESSOR {

@@ -1,4 +1,4 @@
-//! Who may do what: `/v1/acl/*` as commands.
+//! Implements the `lictor acl` commands on top of the `/v1/acl/*` endpoints.
 
 mod auth_method;
 
@@ -30,44 +30,44 @@ use crate::cli::file;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
-/// What to do.
+/// Subcommands of `lictor acl`.
 #[derive(Subcommand)]
 pub(super) enum AclCommand {
-    /// Creates, shows, changes and deletes auth methods, by which others log in
+    /// Manages auth methods, which let applications log in
     #[command(subcommand)]
     AuthMethod(auth_method::AuthMethodCommand),
-    /// Creates, shows, changes and deletes rules that say what who logs in gets
+    /// Manages binding rules, which assign permissions at login
     #[command(subcommand)]
     BindingRule(binding_rule::BindingRuleCommand),
-    /// Creates the first token that may do everything
+    /// Creates the initial management token
     #[command(after_help = "lictor acl bootstrap\nlictor acl bootstrap -explain")]
     Bootstrap(BootstrapFlags),
-    /// Lists the rules that tokens need before the default can be `deny`
+    /// Lists the rules that tokens need before the default policy can be `deny`
     #[command(after_help = "lictor acl missing\nlictor acl missing -id anonymous > anonymous.hcl")]
     Missing(missing::Flags),
-    /// Creates, shows, changes and deletes policies
+    /// Manages policies
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Creates, shows, changes and deletes roles
+    /// Manages roles
     #[command(subcommand)]
     Role(role::RoleCommand),
-    /// Has the agent use another token
+    /// Sets one of the agent's tokens
     #[command(
         after_help = "lictor acl set-agent-token agent 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f\nlictor acl set-agent-token dns 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f"
     )]
     SetAgentToken(AgentTokenFlags),
-    /// Creates, shows, changes and deletes tokens
+    /// Manages tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Translates rules of before Consul 1.4
+    /// Translates rules from the syntax used before Consul 1.4
     #[command(
         after_help = "lictor acl translate-rules @rules.hcl\nlictor acl translate-rules - < rules.hcl"
     )]
     TranslateRules(TranslateFlags),
-    /// Shows the token that is in use
+    /// Shows the current token
     #[command(after_help = "lictor acl whoami\nlictor acl whoami -token-file ./token")]
     Whoami(AclOutputFlags),
-    /// Says which rule lets a token do something, or not
+    /// Shows which rule allows or denies an operation for a token
     #[command(
         after_help = "lictor acl why service:write web\nlictor acl why -token-file ./token key:read app/config"
     )]
@@ -76,7 +76,7 @@ pub(super) enum AclCommand {
 
 #[derive(Args)]
 pub(super) struct BootstrapFlags {
-    /// Also prints what to do next
+    /// Also prints the next steps
     #[arg(long)]
     explain: bool,
     #[command(flatten)]
@@ -85,7 +85,7 @@ pub(super) struct BootstrapFlags {
 
 #[derive(Args)]
 pub(super) struct AgentTokenFlags {
-    /// `default`, `agent`, `recovery`, `dns` or `replication`, and the token
+    /// Token kind (`default`, `agent`, `recovery`, `dns` or `replication`), then the token
     #[arg(value_name = "KIND TOKEN")]
     words: Vec<String>,
     #[command(flatten)]
@@ -94,26 +94,28 @@ pub(super) struct AgentTokenFlags {
 
 #[derive(Args)]
 pub(super) struct TranslateFlags {
-    /// The rules, `@CLUSTER_ID_FILE`, or `-` for standard input
+    /// The rules, `@FILE`, or `-` for standard input
     #[arg(value_name = "RULES")]
     rules: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// The id or name of a policy or role.
+/// Flags that select a policy or role by ID or by name.
 #[derive(Args)]
 struct IdOrNameFlags {
-    /// Its id
+    /// ID of the policy or role, or a unique prefix
     #[arg(long)]
     id: Option<String>,
-    /// Its name
+    /// Name of the policy or role
     #[arg(long)]
     name: Option<String>,
 }
 
 impl IdOrNameFlags {
-    /// Where it is, and how it was named. `kind` is `policy` or `role`, `list` where all are.
+    /// Returns the object's API path and the ID or name that the user gave.
+    ///
+    /// `kind` is `policy` or `role`. `list` is the request that lists all objects of that kind.
     fn resolve_path(
         &self,
         client: &AgentClient,
@@ -136,7 +138,7 @@ impl IdOrNameFlags {
     }
 }
 
-/// A policy or role to show or delete.
+/// Flags of the commands that show or delete a policy or role.
 #[derive(Args)]
 pub(in crate::cli) struct AclSelectFlags {
     #[command(flatten)]
@@ -145,10 +147,10 @@ pub(in crate::cli) struct AclSelectFlags {
     listing: AclOutputFlags,
 }
 
-/// The flags of a command that shows tokens, policies, roles and the like.
+/// Output flags of the commands that print ACL objects.
 #[derive(Args)]
 pub(in crate::cli) struct AclOutputFlags {
-    /// Also shows hashes and revisions
+    /// Also shows hashes and Raft indexes
     #[arg(long)]
     meta: bool,
     #[command(flatten)]
@@ -160,7 +162,8 @@ impl AclOutputFlags {
         self.listing.open_client(output)
     }
 
-    /// Prints what was found; for people, without hashes and revisions that they did not ask for.
+    /// Prints an ACL object or a list. Pretty output omits hashes and indexes unless `-meta` is
+    /// set.
     fn print(
         &self,
         object: &Value,
@@ -172,7 +175,7 @@ impl AclOutputFlags {
     }
 }
 
-/// An object, or each of a list, without what only programs look at.
+/// Removes the hash and index fields from an object, or from each object of a list.
 fn without_meta(object: &Value) -> Value {
     match object {
         Value::Array(list) => list.iter().map(without_meta).collect(),
@@ -250,7 +253,7 @@ fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), Cl
     output.print_bytes(&client.fetch(&request)?)
 }
 
-/// Stores a policy, role or token, and returns it as it was stored.
+/// Writes an ACL object and returns the version that the server stored.
 fn put_object(
     client: &AgentClient,
     context: &str,
@@ -264,7 +267,8 @@ fn put_object(
     ))
 }
 
-/// What an update starts from: all that is there, unless the whole of it is replaced.
+/// Returns the fields that an update starts from: the existing ones, or none if the object is being
+/// replaced.
 fn base_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
     match existing {
         Value::Object(fields) if !is_replaced => fields,
@@ -272,15 +276,18 @@ fn base_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
     }
 }
 
-/// The whole id of something that a flag names by its id or how that begins. `kind` is `token` or the like, `list` where
-/// all are.
+/// Expands an ID prefix to the full ID.
+///
+/// `kind` is the object type, such as `token`. `list` is the request that lists all objects of that
+/// kind.
 fn resolve_id_prefix(
     client: &AgentClient,
     kind: &str,
     list: &ApiRequest<'_>,
     id: Option<&String>,
 ) -> Result<String, CliError> {
-    // Everything begins with an empty text, as a variable that was never set leaves it.
+    // Reject an empty ID, such as an unset shell variable produces: as a prefix it would match
+    // every object.
     let id = id.filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| CliError::Message("Must specify the -id parameter".to_owned()))?;
     if id.len() == UUID_CHARS {
@@ -296,7 +303,7 @@ fn resolve_id_prefix(
     }
 }
 
-/// Deletes a `Policy`, `Role` or `Token`.
+/// Deletes an ACL object. `kind` is `Policy`, `Role` or `Token`.
 fn delete_object(
     client: &AgentClient,
     kind: &str,
@@ -309,7 +316,8 @@ fn delete_object(
     output.print_line(&format!("{kind} {id:?} deleted successfully"))
 }
 
-/// A text as it is, or that of `@CLUSTER_ID_FILE` or standard input.
+/// Returns the contents of the file for `@FILE`, standard input for `-`, and otherwise the argument
+/// itself.
 fn read_argument(text: &str) -> Result<String, CliError> {
     match text.strip_prefix('@') {
         Some(path) => file::read_text(OsStr::new(path)),
@@ -318,13 +326,14 @@ fn read_argument(text: &str) -> Result<String, CliError> {
     }
 }
 
-/// Policies or roles by id and by name, as the API wants them.
+/// Builds the JSON references to policies or roles from their IDs and names.
 fn build_links(ids: &[String], names: &[String]) -> Vec<Value> {
     let ids = ids.iter().map(|id| json!({ "ID": id }));
     ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
 }
 
-/// `web:dc1,dc2` → a service and the datacenters where it is one; everywhere, if there are none.
+/// Parses a service identity such as `web:dc1,dc2`. Without a datacenter list it applies in all
+/// datacenters.
 fn parse_service_identity(text: &str) -> Value {
     match text.split_once(':') {
         None => json!({ "ServiceName": text }),
@@ -335,28 +344,28 @@ fn parse_service_identity(text: &str) -> Value {
     }
 }
 
-/// `n1:dc1` → a node and its datacenter.
+/// Parses a node identity of the form `NODE:DATACENTER`.
 fn parse_node_identity(text: &str) -> Value {
     let (name, datacenter) = text.split_once(':').unwrap_or((text, ""));
     json!({ "NodeName": name, "Datacenter": datacenter })
 }
 
-/// Changes a field, if something is stated.
+/// Sets a field, unless `new_value` is `None`.
 fn set_field(object: &mut Map<String, Value>, key: &str, new_value: Option<impl Into<Value>>) {
     if let Some(value) = new_value {
         object.insert(key.to_owned(), value.into());
     }
 }
 
-/// The same of a list; an empty one states nothing.
+/// Sets a list field, unless `new_value` is empty.
 fn set_list_field(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
     set_field(object, key, (!new_value.is_empty()).then_some(new_value));
 }
 
-/// Characters of a UUID with its hyphens.
+/// Length of a UUID, including hyphens.
 const UUID_CHARS: usize = 36;
 
-/// What an operator does after the first token.
+/// Instructions that `lictor acl bootstrap -explain` prints.
 const NEXT_STEPS: &str = "
 Keep the SecretID: nobody can show it again without it. Then
 

@@ -1,4 +1,4 @@
-//! `lictor acl policy`
+//! Implements `lictor acl policy`.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
@@ -32,7 +32,7 @@ pub(in crate::cli) enum PolicyCommand {
         after_help = "lictor acl policy read -name web\nlictor acl policy read -id 85cab7c7-348a-1a9f-535a-67f73964cab5"
     )]
     Read(AclSelectFlags),
-    /// Changes a policy; what is not named stays
+    /// Updates a policy; omitted fields are unchanged
     #[command(
         after_help = "lictor acl policy update -name web -rules @web.hcl\nlictor acl policy update -id 85cab7c7-348a-1a9f-535a-67f73964cab5 -name web2"
     )]
@@ -43,16 +43,16 @@ pub(in crate::cli) enum PolicyCommand {
 pub(in crate::cli) struct PolicyFlags {
     #[command(flatten)]
     policy: IdOrNameFlags,
-    /// For people
+    /// Description of the policy
     #[arg(long)]
     description: Option<String>,
-    /// The rules, `@CLUSTER_ID_FILE`, or `-` for standard input
+    /// The rules, `@FILE`, or `-` for standard input
     #[arg(long)]
     rules: Option<String>,
-    /// Where it applies, if not everywhere; may be repeated
+    /// Restricts the policy to this datacenter; may be repeated
     #[arg(long, value_name = "DATACENTER")]
     valid_datacenter: Vec<String>,
-    /// Replaces the whole policy
+    /// Replaces the policy instead of merging the changes
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
@@ -101,7 +101,7 @@ fn update(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
 }
 
 impl PolicyFlags {
-    /// Changes what the flags name.
+    /// Sets the fields of `policy` for which a flag was given.
     fn apply_to(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
         set_field(policy, "Name", self.policy.name.clone());
         set_field(policy, "Description", self.description.clone());

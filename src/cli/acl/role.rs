@@ -1,4 +1,4 @@
-//! `lictor acl role`
+//! Implements `lictor acl role`.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -32,7 +32,7 @@ pub(in crate::cli) enum RoleCommand {
         after_help = "lictor acl role read -name web\nlictor acl role read -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9"
     )]
     Read(AclSelectFlags),
-    /// Changes a role: what is named is added, and what is not stays
+    /// Updates a role; adds the given policies and identities to the existing ones
     #[command(
         after_help = "lictor acl role update -name web -policy-name writer\nlictor acl role update -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9 -description \"the web servers\""
     )]
@@ -43,43 +43,43 @@ pub(in crate::cli) enum RoleCommand {
 pub(in crate::cli) struct RoleFlags {
     #[command(flatten)]
     role: IdOrNameFlags,
-    /// For people
+    /// Description of the role
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
     grants: GrantFlags,
-    /// Replaces the whole role
+    /// Replaces the role instead of merging the changes
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
     listing: AclOutputFlags,
 }
 
-/// What a role or token has.
+/// Flags that attach policies and identities to a role or token.
 #[derive(Args)]
 pub(super) struct GrantFlags {
-    /// A policy by its id; may be repeated
+    /// ID of a policy to attach; may be repeated
     #[arg(long, value_name = "ID")]
     policy_id: Vec<String>,
-    /// A policy by its name; may be repeated
+    /// Name of a policy to attach; may be repeated
     #[arg(long, value_name = "NAME")]
     policy_name: Vec<String>,
-    /// A service that registers itself; may be repeated
+    /// Service identity, which lets a service register itself; may be repeated
     #[arg(long, value_name = "NAME:DATACENTER,…")]
     service_identity: Vec<String>,
-    /// An agent that registers its node; may be repeated
+    /// Node identity, which lets an agent register its node; may be repeated
     #[arg(long, value_name = "NAME:DATACENTER")]
     node_identity: Vec<String>,
-    /// A template that a policy is made from, as in `builtin/service`
+    /// Policy template to attach, such as `builtin/service`
     #[arg(long, value_name = "TEMPLATE")]
     templated_policy: Option<String>,
-    /// What the template needs, as in `name:web`
+    /// Variable for the policy template, such as `name:web`
     #[arg(long, value_name = "VARIABLE:VALUE", requires = "templated_policy", value_parser = parse_template_variable)]
     var: Vec<(String, String)>,
 }
 
 impl GrantFlags {
-    /// Changes what the flags name.
+    /// Sets the fields of `object` for which a flag was given.
     pub(super) fn apply_to(&self, object: &mut Map<String, Value>) {
         set_list_field(object, "Policies", build_links(&self.policy_id, &self.policy_name));
         let services =
@@ -155,7 +155,9 @@ fn put_role(
     flags.listing.print(&put_object(client, context, path, role)?, output, format_role)
 }
 
-/// Puts back into a list what an object had there before; a service that is named again is as it is named now.
+/// Prepends the entries of the list `existing[key]` to `object[key]`, skipping duplicates.
+///
+/// A new service identity replaces an existing one for the same service.
 pub(super) fn merge_list_field(
     existing: &Map<String, Value>,
     object: &mut Map<String, Value>,

@@ -1,4 +1,4 @@
-//! `lictor acl token`
+//! Implements `lictor acl token`.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
@@ -15,7 +15,7 @@ use crate::cli::output::Output;
 
 #[derive(Subcommand)]
 pub(in crate::cli) enum TokenCommand {
-    /// Makes another token that may do the same
+    /// Creates a token with the same permissions as an existing one
     #[command(
         after_help = "lictor acl token clone -id 52335370\nlictor acl token clone -id 52335370 -description \"for the new host\""
     )]
@@ -36,7 +36,7 @@ pub(in crate::cli) enum TokenCommand {
     /// Shows a token
     #[command(after_help = "lictor acl token read -id 52335370\nlictor acl token read -self")]
     Read(TokenReadFlags),
-    /// Changes a token; what is not named stays
+    /// Updates a token; omitted fields are unchanged
     #[command(
         after_help = "lictor acl token update -id 52335370 -policy-name web\nlictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns"
     )]
@@ -45,13 +45,13 @@ pub(in crate::cli) enum TokenCommand {
 
 #[derive(Args)]
 struct TokenFlags {
-    /// For people
+    /// Description of the token
     #[arg(long)]
     description: Option<String>,
-    /// A role by its id; may be repeated
+    /// ID of a role to attach; may be repeated
     #[arg(long, value_name = "ID")]
     role_id: Vec<String>,
-    /// A role by its name; may be repeated
+    /// Name of a role to attach; may be repeated
     #[arg(long, value_name = "NAME")]
     role_name: Vec<String>,
     #[command(flatten)]
@@ -59,7 +59,7 @@ struct TokenFlags {
 }
 
 impl TokenFlags {
-    /// Changes what the flags name.
+    /// Sets the fields of `token` for which a flag was given.
     fn apply_to(&self, token: &mut Map<String, Value>) {
         set_field(token, "Description", self.description.clone());
         set_list_field(token, "Roles", build_links(&self.role_id, &self.role_name));
@@ -69,16 +69,16 @@ impl TokenFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenCreateFlags {
-    /// Its accessor, if not a random one
+    /// Accessor ID; random by default
     #[arg(long, value_name = "UUID")]
     accessor: Option<String>,
-    /// Its secret, if not a random one
+    /// Secret ID; random by default
     #[arg(long, value_name = "UUID")]
     secret: Option<String>,
-    /// Keeps it in its datacenter
+    /// Makes the token local to its datacenter
     #[arg(long)]
     local: bool,
-    /// How long it lives, if not for ever: `1h`
+    /// Lifetime of the token, such as `1h`; unlimited by default
     #[arg(long, value_name = "DURATION")]
     expires_ttl: Option<String>,
     #[command(flatten)]
@@ -89,19 +89,19 @@ pub(in crate::cli) struct TokenCreateFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenUpdateFlags {
-    /// Its accessor, or how that begins
+    /// Accessor ID of the token, or a unique prefix
     #[arg(long)]
     id: Option<String>,
-    /// Adds to its policies, rather than that these take their place
+    /// Adds to the token's policies instead of replacing them
     #[arg(long)]
     merge_policies: bool,
-    /// The same of its roles
+    /// Adds to the token's roles instead of replacing them
     #[arg(long)]
     merge_roles: bool,
-    /// The same of its service identities
+    /// Adds to the token's service identities instead of replacing them
     #[arg(long)]
     merge_service_identities: bool,
-    /// The same of its node identities
+    /// Adds to the token's node identities instead of replacing them
     #[arg(long)]
     merge_node_identities: bool,
     #[command(flatten)]
@@ -112,20 +112,20 @@ pub(in crate::cli) struct TokenUpdateFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenCloneFlags {
-    /// Its accessor, or how that begins
+    /// Accessor ID of the token to clone, or a unique prefix
     #[arg(long)]
     id: Option<String>,
-    /// For people
+    /// Description of the new token
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
     listing: AclOutputFlags,
 }
 
-/// A token or binding rule to show or delete.
+/// Flags of the commands that show or delete a token or binding rule.
 #[derive(Args)]
 pub(in crate::cli) struct AclIdFlags {
-    /// Its id, or how that begins
+    /// ID of the token or binding rule, or a unique prefix
     #[arg(long)]
     pub(super) id: Option<String>,
     #[command(flatten)]
@@ -134,10 +134,10 @@ pub(in crate::cli) struct AclIdFlags {
 
 #[derive(Args)]
 pub(in crate::cli) struct TokenReadFlags {
-    /// Its accessor, or how that begins
+    /// Accessor ID of the token, or a unique prefix
     #[arg(long)]
     id: Option<String>,
-    /// The one that is in use
+    /// Shows the current token
     #[arg(long = "self")]
     own: bool,
     #[command(flatten)]
@@ -225,7 +225,7 @@ fn list_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the token list", "/v1/acl/tokens")
 }
 
-/// The accessor that a flag names, whole or by its beginning.
+/// Expands an accessor ID prefix, or the name `anonymous`, to the full accessor ID.
 fn resolve_accessor_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {
     if id.is_some_and(|id| id == "anonymous") {
         return Ok(ANONYMOUS_ACCESSOR.to_owned());
@@ -233,5 +233,6 @@ fn resolve_accessor_id(client: &AgentClient, id: Option<&String>) -> Result<Stri
     resolve_id_prefix(client, "token", &list_request(), id)
 }
 
-/// The token of clients that show none. Consul's guides call it `anonymous`.
+/// Accessor ID of the anonymous token, which applies to requests without a token. Consul's guides
+/// call it `anonymous`.
 pub(super) const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";

@@ -1,4 +1,4 @@
-//! `lictor acl why`: the rule that decides whether a token may do something.
+//! Implements `lictor acl why`, which shows the rule that allows or denies an operation.
 
 use clap::Args;
 
@@ -11,10 +11,10 @@ use crate::cli::table::OutputFormat;
 
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// What is to be done, and to what: `service:write web`, `operator:read`
+    /// Permission and resource name, such as `service:write web` or `operator:read`
     #[arg(value_name = "KIND:ACCESS NAME")]
     words: Vec<String>,
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
     #[command(flatten)]

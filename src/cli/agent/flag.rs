@@ -1,43 +1,42 @@
-//! Every flag of `lictor agent` and the configuration key that it sets.
+//! Lists the flags of `lictor agent` and the configuration keys that they set.
 
 #[derive(Debug)]
 pub(super) struct AgentFlag {
-    /// Without dashes.
+    /// The flag's name, without leading dashes.
     pub(super) name: &'static str,
     pub(super) value: FlagValueKind,
     pub(super) effect: FlagEffect,
-    /// For `-help`.
     pub(super) help: &'static str,
 }
 
-/// What a flag takes.
+/// The kind of value that a flag takes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FlagValueKind {
-    /// A text, called so in the help.
+    /// A string. The field is the placeholder shown in the help.
     Text(&'static str),
-    /// A file or folder.
+    /// The path of a file or directory. The field is the placeholder shown in the help.
     Path(&'static str),
-    /// Nothing, or `=true` or `=false`.
+    /// A switch, optionally followed by `=true` or `=false`.
     Bool,
 }
 
-/// What a flag does.
+/// How a flag changes the configuration.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FlagEffect {
-    /// Starts a throw-away agent.
+    /// Enables development mode.
     Dev,
-    /// Names files to read.
+    /// Adds a configuration file or directory.
     ConfigPath,
-    /// Says what language files are in.
+    /// Sets the format of the configuration files.
     ConfigFormat,
     Fragment,
-    /// Sets this key; adds to it if it is a list.
+    /// Sets this configuration key, or appends to it if it is a list.
     Key(&'static str),
-    /// `KEY:VALUE`, sets an entry of this map.
+    /// Sets one entry of this map from a `KEY:VALUE` argument.
     MapEntry(&'static str),
 }
 
-/// In the order of the help.
+/// All flags, in the order in which the help lists them.
 pub(super) const FLAGS: &[AgentFlag] = &[
     flag(
         "dev",
@@ -302,7 +301,7 @@ const fn flag(
     AgentFlag { name, value, effect, help }
 }
 
-/// A flag of Consul's that does nothing here.
+/// Defines a Consul flag that lictor accepts but ignores.
 const fn ignored_flag(name: &'static str, value: FlagValueKind, key: &'static str) -> AgentFlag {
     config_flag(name, value, key, "Ignored; accepted so that Consul's scripts keep working")
 }

@@ -1,4 +1,4 @@
-//! The flags of `lictor agent` → [`ConfigSources`] → a running agent.
+//! Implements `lictor agent`: converts its flags to [`ConfigSources`] and runs the agent.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,18 +16,18 @@ mod flag;
 
 use crate::cli::agent::flag::{FLAGS, FlagEffect, FlagValueKind};
 
-/// `lictor agent`
+/// Flags of `lictor agent`.
 #[derive(Debug, Default)]
 pub(super) struct Flags {
-    /// What the flags say, the settings in the order of the command line.
+    /// The configuration given by the flags. Settings are in command-line order.
     sources: ConfigSources,
-    /// The word of `-config-format`.
+    /// The value of `-config-format`.
     format: Option<String>,
-    /// What follows the flags: nothing may.
+    /// Positional arguments, which `run` rejects.
     extra_args: Vec<String>,
 }
 
-/// Runs it until it is told to stop.
+/// Runs the agent until it shuts down.
 pub(super) fn run(flags: Flags) -> Result<ExitCode, CliError> {
     if !flags.extra_args.is_empty() {
         return Err(too_many_args_error("0", flags.extra_args.len()));
@@ -42,7 +42,8 @@ impl clap::Args for Flags {
         let command = FLAGS.iter().fold(command, |command, flag| {
             let argument = Arg::new(flag.name).long(flag.name).help(flag.help);
             command.arg(match flag.value {
-                // Repeated ones are told in order; the loader lets the last one win.
+                // Pass on every occurrence of a repeated flag in order; the configuration loader
+                // uses the last one.
                 FlagValueKind::Text(name) => argument.value_name(name).action(ArgAction::Append),
                 FlagValueKind::Path(name) => argument
                     .value_name(name)
@@ -102,11 +103,11 @@ impl clap::FromArgMatches for Flags {
     }
 }
 
-/// A flag as it was found.
+/// One occurrence of a flag on the command line.
 enum ParsedFlag {
-    /// A file or folder.
+    /// The path of a configuration file or directory.
     Path(PathBuf),
-    /// Any other with its text.
+    /// A flag that is not a path, and its value.
     Text(&'static flag::AgentFlag, String),
 }
 
@@ -138,7 +139,7 @@ impl Flags {
     }
 }
 
-/// The id of what follows the flags.
+/// The clap ID of the positional arguments.
 const EXTRA_ARGS_ID: &str = "operands";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Flags of the agent → what the configuration is made from.
+//! Tests the conversion of `lictor agent` flags to configuration sources.
 
 use std::ffi::OsString;
 
@@ -25,7 +25,7 @@ fn flag_sets_its_config_key() {
     );
 }
 
-/// Otherwise the help promises something.
+/// The help must not describe an effect for a flag that has none.
 #[test]
 fn ignored_flags_are_documented_as_ignored() {
     for flag in FLAGS {
@@ -92,7 +92,7 @@ fn flag_names_are_unique() {
     Cli::command().debug_assert();
 }
 
-/// Reads flags and shows what they say.
+/// Parses the flags and compares the resulting configuration sources with `expected`.
 fn check(command_line: &str, expected: &Expect) {
     let arguments = ["lictor", "agent"].into_iter().chain(command_line.split_whitespace());
     let mut tree = command_tree();

@@ -68,7 +68,7 @@ impl AgentMember {
         }
     }
 
-    /// The gossip address and port; an IPv6 address is in brackets.
+    /// Returns the gossip address and port, with an IPv6 address in brackets.
     pub(in crate::cli) fn address(&self) -> String {
         if self.addr.contains(':') {
             return format!("[{}]:{}", self.addr, self.port);
@@ -76,7 +76,7 @@ impl AgentMember {
         format!("{}:{}", self.addr, self.port)
     }
 
-    /// The value of a tag; empty if the tag is missing.
+    /// Returns the value of a tag, or `""` if the tag is missing.
     pub(in crate::cli) fn tag(&self, name: &str) -> &str {
         self.tags.get(name).map(String::as_str).unwrap_or_default()
     }

@@ -74,7 +74,8 @@ pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
 }
 
 impl HealthCheck {
-    /// The first line of the maintenance reason or of the output; the check's name if that is empty.
+    /// Returns the first line of the maintenance reason or of the output, or the check's name if
+    /// that is empty.
     pub(in crate::cli) fn summary(&self) -> &str {
         let text =
             if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };

@@ -21,7 +21,7 @@ pub(in crate::cli) struct KvPair {
 }
 
 impl KvPair {
-    /// Decodes the value. An error message begins with `doing`.
+    /// Decodes the value from Base64. `context` is the prefix of the error message.
     pub(in crate::cli) fn value(&self, context: &str) -> Result<Vec<u8>, CliError> {
         let text = self.value.as_deref().unwrap_or_default();
         STANDARD.decode(text).map_err(|error| CliError::InvalidResponse {

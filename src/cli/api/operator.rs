@@ -1,4 +1,5 @@
-//! Defines the responses of `/v1/operator/*`. A field named `rest` preserves unknown fields for `-format json`.
+//! Defines the responses of `/v1/operator/*`. A field named `rest` preserves unknown fields for
+//! `-format json`.
 
 use std::collections::BTreeMap;
 

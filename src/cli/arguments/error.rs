@@ -1,56 +1,46 @@
-//! Why arguments make no command, in Consul's words, with an exit code and what to do.
+//! Defines the errors of an invalid command line, worded as in Consul, with their exit codes and
+//! hints.
 
-/// Why arguments make no command.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::cli) enum ArgumentError {
-    /// There is no first word, or none that we know.
+    /// The top-level command is missing or unknown.
     #[error("{}", unknown_command_message(word.as_deref()))]
     UnknownCommand {
-        /// The word, if there was one.
+        /// The unknown command, or `None` if it is missing.
         word: Option<String>,
-        /// The known command that looks most like it.
+        /// The most similar valid command.
         nearest: Option<String>,
-        /// How to write it.
         usage: String,
     },
-    /// The second word is missing or unknown.
+    /// A subcommand is missing or unknown.
     #[error("{}", unknown_command_message(word.as_deref()))]
     UnknownSubcommand {
-        /// The word, if there was one.
+        /// The unknown subcommand, or `None` if it is missing.
         word: Option<String>,
-        /// The known command that looks most like it.
+        /// The most similar valid subcommand.
         nearest: Option<String>,
-        /// How to write it.
         usage: String,
     },
-    /// A flag stands before the command.
+    /// A flag precedes the command name.
     #[error(
         "Invalid flags before the subcommand: {flag}\nIf these flags are for the subcommand, please put them after the subcommand."
     )]
     FlagBeforeCommand { flag: String },
-    /// There is no such flag.
     #[error("flag provided but not defined: -{flag}")]
     UnknownFlag {
         flag: String,
-        /// The known flag that looks most like it.
+        /// The most similar valid flag.
         nearest: Option<String>,
-        /// How to write the command.
         usage: String,
     },
-    /// A flag's value is missing.
     #[error("flag needs an argument: -{flag}")]
-    MissingValue {
-        flag: String,
-        /// How to write the command.
-        usage: String,
-    },
-    /// A switch is neither on nor off.
+    MissingValue { flag: String, usage: String },
     #[error("invalid boolean value \"{value}\" for -{flag}: expected true or false")]
     InvalidBool { flag: String, value: String },
 }
 
 impl ArgumentError {
-    /// The exit code: Consul's scripts know 127 as "no such command".
+    /// Returns the exit code. Scripts written for Consul expect 127 for an unknown command.
     pub(in crate::cli) fn exit_code(&self) -> u8 {
         match self {
             Self::UnknownCommand { .. } => 127,
@@ -62,7 +52,7 @@ impl ArgumentError {
         }
     }
 
-    /// What was probably meant.
+    /// Returns a "did you mean" suggestion, if there is one.
     pub(in crate::cli) fn hint(&self) -> Option<String> {
         match self {
             Self::UnknownCommand { nearest, .. } | Self::UnknownSubcommand { nearest, .. } => {
@@ -77,7 +67,7 @@ impl ArgumentError {
         }
     }
 
-    /// How to write it.
+    /// Returns the usage text to print after the error, if any.
     pub(in crate::cli) fn usage(&self) -> Option<&str> {
         match self {
             Self::UnknownCommand { usage, .. }

@@ -1,8 +1,10 @@
-//! Arguments as Go's `flag` package reads them → arguments that clap reads: a pure rewriting.
+//! Rewrites arguments from the syntax of Go's `flag` package to the syntax that clap parses,
+//! without I/O.
 //!
-//! Consul's flags have one dash or two, their value follows after `=` or as the next argument, whatever it
-//! begins with, a switch may be `-x=false`, and the first argument that is no flag ends the flags. So
-//! `kv put key -1` writes `-1`, and `kv get x -stale` has two arguments.
+//! Consul's flags have one or two dashes. A value follows after `=` or as the next argument, even
+//! if it starts with a dash. A switch can be disabled with `-x=false`. The first positional
+//! argument ends the flags, so `kv put key -1` writes `-1`, and `kv get x -stale` has two
+//! positional arguments.
 
 use std::ffi::{OsStr, OsString};
 
@@ -14,20 +16,21 @@ mod error;
 
 pub(super) use crate::cli::arguments::error::ArgumentError;
 
-/// What a command line asks for.
+/// The action that a command line requests.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CommandLine {
-    /// A command: the arguments in clap's form.
+    /// Run a command with these arguments, in clap's syntax.
     Run(Vec<OsString>),
-    /// The help of the command with this path.
+    /// Print the help of the command with this path.
     Help(Vec<String>),
     Version,
 }
 
-/// Rewrites a command line, its program name first, for the commands of `tree` (which is built).
+/// Rewrites a command line, which starts with the program name, into clap's syntax. `tree` must
+/// already be built.
 ///
 /// # Errors
-/// [`ArgumentError`], in Consul's words.
+/// Returns an [`ArgumentError`], worded as in Consul, if a command or flag is invalid.
 pub(super) fn rewrite_for_clap(
     arguments: Vec<OsString>,
     tree: &clap::Command,
@@ -63,7 +66,7 @@ pub(super) fn rewrite_for_clap(
         rewritten.push(word);
         command = found;
     }
-    // Commands that Consul does not have need no habits of its users.
+    // Commands that Consul does not have need not follow its flags-first rule.
     let is_lictor_only =
         path == ["dig"] || (path.len() == 2 && path.first().is_some_and(|p| p == "dev"));
     let order = if is_lictor_only { FlagOrder::Anywhere } else { FlagOrder::FlagsFirst };
@@ -74,12 +77,13 @@ pub(super) fn rewrite_for_clap(
     Ok(CommandLine::Run(rewritten))
 }
 
-/// Whether a command with others below it is also one itself, as `dev` is.
+/// Returns whether a command that has subcommands can also run without one, like `lictor dev`.
 pub(super) fn runs_without_subcommand(command: &clap::Command) -> bool {
     !command.is_subcommand_required_set()
 }
 
-/// `operator raft -list-peers`, as it was written before Consul 0.8: the flag is the command.
+/// Converts the syntax used before Consul 0.8, such as `operator raft -list-peers`, to a subcommand
+/// name.
 fn rewrite_legacy_subcommand(path: &[String], word: OsString) -> OsString {
     match split_flag(&word) {
         Some((flag, None))
@@ -91,7 +95,7 @@ fn rewrite_legacy_subcommand(path: &[String], word: OsString) -> OsString {
     }
 }
 
-/// The command at the end of a path of its names.
+/// Looks up a nested subcommand by its path of names.
 pub(super) fn find_command<'a>(
     tree: &'a clap::Command,
     path: &[String],
@@ -99,7 +103,7 @@ pub(super) fn find_command<'a>(
     path.iter().try_fold(tree, |command, name| command.find_subcommand(name))
 }
 
-/// For commands that take nothing but flags.
+/// Returns an error if a command that takes only flags was given positional arguments.
 pub(super) fn reject_extra_args<T>(positionals: &[T]) -> Result<(), CliError> {
     match positionals.len() {
         0 => Ok(()),
@@ -107,7 +111,8 @@ pub(super) fn reject_extra_args<T>(positionals: &[T]) -> Result<(), CliError> {
     }
 }
 
-/// Says that arguments are ignored, as Consul does without a word, by commands that take nothing but flags.
+/// Warns that positional arguments are ignored by a command that takes only flags. Consul ignores
+/// them silently.
 pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
     if !positionals.is_empty() {
         output.print_diagnostic(&format!(
@@ -117,7 +122,8 @@ pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
     }
 }
 
-/// Consul's words for arguments too many, which are often flags that came too late.
+/// Builds Consul's "Too many arguments" error, with a hint because the cause is often a flag after
+/// a positional argument.
 pub(super) fn too_many_args_error(expected: &str, count: usize) -> CliError {
     CliError::WithHint {
         message: format!("Too many arguments (expected {expected}, got {count})"),
@@ -125,26 +131,26 @@ pub(super) fn too_many_args_error(expected: &str, count: usize) -> CliError {
     }
 }
 
-/// Where flags may stand.
+/// Where flags are allowed relative to positional arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FlagOrder {
-    /// Consul's way: the first other argument ends them.
+    /// The first positional argument ends the flags, as in Consul.
     FlagsFirst,
-    /// The way of `dig`, which also knows `+flag` and `@server`.
+    /// Flags are allowed anywhere, as in `dig`. `+flag` and `@server` are also accepted.
     Anywhere,
 }
 
-/// What a flag takes.
+/// The kind of value that a flag takes.
 enum FlagKind {
-    /// Nothing; clap is only told when it is on.
+    /// A boolean flag that is passed to clap only if it is true.
     Switch,
-    /// Nothing or, after `=`, true or false, which clap is told.
+    /// A boolean flag that is always passed to clap, as `=true` or `=false`.
     OptionalBool,
-    /// A value, here or in the next argument.
+    /// A flag with a value, after `=` or in the next argument.
     Value,
 }
 
-/// The arguments of one command; `None` where its help is asked for.
+/// Rewrites the arguments of one command. Returns `None` if they request its help.
 fn rewrite_flags(
     mut arguments: impl Iterator<Item = OsString>,
     command: &clap::Command,
@@ -184,7 +190,7 @@ fn rewrite_flags(
             (FlagKind::Switch, value) => {
                 let on = parse_switch_value(&name, value.as_deref())?;
                 let flag = OsString::from(format!("--{name}"));
-                // The last one counts: `-stale -stale=false` is off.
+                // The last occurrence wins: `-stale -stale=false` is false.
                 flags.retain(|earlier| *earlier != flag);
                 flags.extend(on.then_some(flag));
             }
@@ -201,12 +207,13 @@ fn rewrite_flags(
     Ok(Some(flags))
 }
 
-/// Whether a flag takes the next argument for its value.
+/// Returns whether a flag consumes the next argument as its value.
 pub(super) fn takes_value(name: &str, command: &clap::Command) -> bool {
     matches!(flag_kind(name, command), Ok(FlagKind::Value))
 }
 
-/// Splits `-name=value` and `--name=value`. A lone `-` is stdin, `--` ends the flags: neither is one.
+/// Splits `-name=value` or `--name=value` into name and value. Returns `None` for anything but a
+/// flag, including `-` (stdin) and `--` (end of flags).
 pub(super) fn split_flag(argument: &OsStr) -> Option<(OsString, Option<OsString>)> {
     let bytes = argument.as_encoded_bytes();
     let name = bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-"))?;
@@ -220,7 +227,7 @@ pub(super) fn split_flag(argument: &OsStr) -> Option<(OsString, Option<OsString>
     Some((os_string(name), Some(os_string(value.get(1..).unwrap_or_default()))))
 }
 
-/// `@server` and `+flag`, which fingers know from `dig`.
+/// Converts `dig`'s `@server` and `+flag` syntax to regular flags.
 fn rewrite_dig_syntax(argument: OsString) -> OsString {
     let bytes = argument.as_encoded_bytes();
     if let Some(server) = bytes.strip_prefix(b"@") {
@@ -259,7 +266,7 @@ fn flag_kind(name: &str, command: &clap::Command) -> Result<FlagKind, ArgumentEr
     Ok(if optional { FlagKind::OptionalBool } else { FlagKind::Value })
 }
 
-/// The words that Go's `strconv.ParseBool` takes.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(super) fn parse_go_bool(word: &str) -> Option<bool> {
     match word {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -277,7 +284,8 @@ fn parse_switch_value(name: &str, value: Option<&OsStr>) -> Result<bool, Argumen
     })
 }
 
-/// A word that is no command, or none where one is expected, so many words below `lictor`.
+/// Builds the error for an unknown or missing command. `depth` is the number of command names that
+/// precede it.
 pub(super) fn unknown_command_error(
     command: &clap::Command,
     depth: usize,
@@ -302,7 +310,8 @@ pub(super) fn unknown_command_error(
     }
 }
 
-/// Where a word of another level belongs: `catalog nodes` for `nodes`.
+/// Searches the nested subcommands for `word` and returns its full path, such as `catalog nodes`
+/// for `nodes`.
 fn find_nested_command(command: &clap::Command, word: &str) -> Option<String> {
     command.get_subcommands().find_map(|group| {
         let found = group.find_subcommand(word).map(|_| word.to_owned());
@@ -319,7 +328,7 @@ fn render_usage(command: &clap::Command) -> String {
     format!("{usage}\nAll flags: add -help")
 }
 
-/// The known word that looks most like `word`, if one does: one slip of the finger away, or alike for the most part.
+/// Returns the candidate closest to `word`, if it is within one edit or otherwise similar enough.
 fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
     candidates
         .map(|candidate| {
@@ -329,7 +338,8 @@ fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> O
                 candidate,
             )
         })
-        // Any two letters are one slip apart.
+        // Any two single letters are one edit apart, so the edit distance only counts for longer
+        // words.
         .filter(|(distance, similarity, _)| {
             (*distance <= 1 && 1 < word.len()) || SIMILARITY_MIN < *similarity
         })
@@ -343,16 +353,16 @@ fn join_flag_value(name: &str, value: &OsStr) -> OsString {
     text
 }
 
-/// Part of an argument, which need not be UTF-8.
+/// Converts part of an argument, which need not be UTF-8, to an `OsString`.
 fn os_string(bytes: &[u8]) -> OsString {
     use std::os::unix::ffi::OsStrExt;
     OsStr::from_bytes(bytes).to_owned()
 }
 
-/// What is often wrong where there are too many arguments.
+/// Hint for the most common cause of "Too many arguments".
 pub(super) const FLAGS_FIRST_HINT: &str = "flags come before other arguments";
 
-/// Below this a word is another word rather than a slip of the finger (1 is equal).
+/// Jaro-Winkler similarity above which a word is treated as a typo of another (1 means equal).
 const SIMILARITY_MIN: f64 = 0.75;
 
 #[cfg(test)]

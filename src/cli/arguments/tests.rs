@@ -1,4 +1,4 @@
-//! Command lines as people write them → what clap reads, or why not.
+//! Tests the rewriting of command lines for clap, and its errors.
 
 use std::ffi::OsString;
 
@@ -154,7 +154,8 @@ fn non_utf8_arguments_pass_through() {
     assert_eq!(rewritten.get(3..), Some(rest.as_slice()));
 }
 
-/// Rewrites words; empty arguments cannot be written so, and are not needed.
+/// Rewrites a command line and compares the result. It is split at whitespace, so it cannot contain
+/// empty arguments.
 fn check(command_line: &str, rewritten: &Expect) {
     let arguments = ["lictor"].into_iter().chain(command_line.split_whitespace());
     let line = match rewrite_for_clap(arguments.map(OsString::from).collect(), &command_tree()) {

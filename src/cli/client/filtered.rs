@@ -17,13 +17,14 @@ impl AgentClient {
         }
     }
 
-    /// Asks for the caller's rights, because responses to callers without a token do not report filtering.
+    /// Returns whether the caller lacks read access to nodes or services. This needs its own
+    /// request, because responses to callers without a token do not report filtering.
     fn is_catalog_restricted(&self) -> bool {
         let permissions =
             ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
         let body = json!(permissions).to_string().into_bytes();
         let request = ApiRequest::put("Error checking rights", "/v1/internal/acl/authorize", body);
-        // The request fails if ACLs are off.
+        // The request fails if ACLs are disabled.
         let decisions: Result<Vec<Value>, _> =
             self.fetch_json(&ApiRequest { method: Method::POST, ..request });
         decisions.is_ok_and(|all| all.iter().any(|it| it.get("Allow") == Some(&Value::Bool(false))))

@@ -1,4 +1,4 @@
-//! Flags and environment → a connection to an agent → its answers, or faults in Consul's words.
+//! Implements the CLI's HTTP client for the agent API. Its errors are worded as in Consul.
 
 use std::cell::Cell;
 use std::io::{Seek as _, Write as _};
@@ -18,11 +18,11 @@ mod tls;
 
 mod filtered;
 
-/// The flags of every command that asks an agent.
+/// Flags of every command that connects to an agent.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = CONNECTION_HEADING)]
 pub(super) struct ClientFlags {
-    /// Agent to ask: `host:port`, `http(s)://…` or `unix:///path` [env: CONSUL_HTTP_ADDR]
+    /// Agent address: `host:port`, `http(s)://…` or `unix:///path` [env: CONSUL_HTTP_ADDR]
     #[arg(long, value_name = "ADDRESS")]
     pub(super) http_addr: Option<String>,
     /// ACL token [env: CONSUL_HTTP_TOKEN]
@@ -31,79 +31,75 @@ pub(super) struct ClientFlags {
     /// File with the ACL token [env: CONSUL_HTTP_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<String>,
-    /// Datacenter to ask about; the agent's own by default
+    /// Datacenter to query; the agent's own by default
     #[arg(long)]
     pub(super) datacenter: Option<String>,
-    /// Lets any server answer, leader or not
+    /// Lets any server answer, not only the leader
     #[arg(long)]
     pub(super) stale: bool,
-    /// Certificate of the authority that the agent's is checked with [env: CONSUL_CACERT]
+    /// CA certificate that verifies the agent's certificate [env: CONSUL_CACERT]
     #[arg(long, value_name = "FILE")]
     pub(super) ca_file: Option<String>,
-    /// Folder of such certificates [env: CONSUL_CAPATH]
+    /// Directory of CA certificates [env: CONSUL_CAPATH]
     #[arg(long, value_name = "DIR")]
     pub(super) ca_path: Option<String>,
-    /// Our certificate, where the agent wants one [env: CONSUL_CLIENT_CERT]
+    /// Client certificate, if the agent requires one [env: CONSUL_CLIENT_CERT]
     #[arg(long, value_name = "FILE")]
     pub(super) client_cert: Option<String>,
-    /// Its key [env: CONSUL_CLIENT_KEY]
+    /// Private key of the client certificate [env: CONSUL_CLIENT_KEY]
     #[arg(long, value_name = "FILE")]
     pub(super) client_key: Option<String>,
     /// Name to expect in the agent's certificate [env: CONSUL_TLS_SERVER_NAME]
     #[arg(long, value_name = "NAME")]
     pub(super) tls_server_name: Option<String>,
-    /// Ignored: there is no RPC port since Consul 0.8
+    /// Ignored: the RPC port was removed in Consul 0.8
     #[arg(long, hide = true)]
     pub(super) rpc_addr: Option<String>,
 }
 
-/// What is asked of an agent.
+/// A request to the agent's HTTP API.
 pub(super) struct ApiRequest<'a> {
-    /// Consul's words for it, with which an error begins: `Error retrieving members`.
+    /// Prefix of error messages, worded as in Consul, such as `Error retrieving members`.
     pub(super) context: &'a str,
     pub(super) method: Method,
-    /// The path, percent-encoded.
+    /// The URL path, already percent-encoded.
     pub(super) path: String,
-    /// Parameters, not encoded; a flag has no value.
+    /// Query parameters, not yet percent-encoded. `None` is a parameter without a value.
     pub(super) query: Vec<(&'a str, Option<String>)>,
     pub(super) body: Vec<u8>,
 }
 
 impl<'a> ApiRequest<'a> {
-    /// A question without parameters.
     pub(super) fn get(context: &'a str, path: impl Into<String>) -> Self {
         Self { context, method: Method::GET, path: path.into(), query: vec![], body: vec![] }
     }
 
-    /// An order without parameters.
     pub(super) fn put(context: &'a str, path: impl Into<String>, body: Vec<u8>) -> Self {
         Self { context, method: Method::PUT, path: path.into(), query: vec![], body }
     }
 
-    /// An order to delete something.
     pub(super) fn delete(context: &'a str, path: impl Into<String>) -> Self {
         Self { method: Method::DELETE, ..Self::get(context, path) }
     }
 
-    /// The same with another parameter.
+    /// Adds a query parameter.
     pub(super) fn with_param(mut self, name: &'a str, value: Option<String>) -> Self {
         self.query.push((name, value));
         self
     }
 }
 
-/// What an agent said.
 pub(super) struct HttpResponse {
     pub(super) status: u16,
-    /// `X-Consul-Index`; 0 where there is none.
+    /// The `X-Consul-Index` header, or 0 if it is missing.
     pub(super) index: u64,
-    /// Whether `X-Consul-KnownLeader` says so.
+    /// Whether the `X-Consul-KnownLeader` header is `true`.
     pub(super) has_leader: bool,
     pub(super) body: Vec<u8>,
 }
 
 impl HttpResponse {
-    /// The body; anything but 200 is a fault.
+    /// Returns the body, or an error if the status is not 200.
     pub(super) fn into_body(self, context: &str) -> Result<Vec<u8>, CliError> {
         if self.status == 200 {
             Ok(self.body)
@@ -112,7 +108,8 @@ impl HttpResponse {
         }
     }
 
-    /// The body of something that may not be there: `None` for 404.
+    /// Returns the body, or `None` for a 404 with an empty body. Any other status except 200 is an
+    /// error.
     pub(super) fn into_optional_body(self, context: &str) -> Result<Option<Vec<u8>>, CliError> {
         if self.status == 404 && self.body.is_empty() {
             return Ok(None);
@@ -121,27 +118,27 @@ impl HttpResponse {
     }
 }
 
-/// An agent that can be asked.
+/// A client for one agent's HTTP API.
 pub(super) struct AgentClient {
-    /// One thread is enough for one question at a time.
+    /// A single-threaded runtime, which is enough for one request at a time.
     runtime: tokio::runtime::Runtime,
     http: reqwest::Client,
-    /// Where and as whom.
+    /// The agent's address and the credentials to send.
     endpoint: endpoint::AgentEndpoint,
-    /// Asked of every request that reads.
+    /// Whether to add `?stale` to every GET request.
     stale: bool,
     datacenter: Option<String>,
-    /// Whether an answer lacked what the token may not see.
+    /// Whether any response reported that ACLs filtered its results.
     is_filtered: Cell<bool>,
 }
 
 impl AgentClient {
-    /// Prepares to ask; nothing is sent yet.
+    /// Creates a client with the default read timeout. It does not connect yet.
     pub(super) fn open(flags: &ClientFlags, output: &mut Output) -> Result<Self, CliError> {
         Self::open_with(flags, output, |builder| builder.read_timeout(READ_TIMEOUT))
     }
 
-    /// Prepares to ask for something that may say nothing for as long as it likes.
+    /// Creates a client without a read timeout, for streams that can be idle indefinitely.
     pub(super) fn open_without_timeout(
         flags: &ClientFlags,
         output: &mut Output,
@@ -149,7 +146,7 @@ impl AgentClient {
         Self::open_with(flags, output, |builder| builder)
     }
 
-    /// Prepares to ask blocking queries.
+    /// Creates a client whose read timeout is long enough for blocking queries.
     pub(super) fn open_for_blocking_queries(
         flags: &ClientFlags,
         output: &mut Output,
@@ -167,7 +164,7 @@ impl AgentClient {
                 "warning: -rpc-addr is ignored: agents are asked over HTTP (-http-addr)",
             );
         }
-        // A file of settings with the line ends of Windows leaves a `\r` behind each.
+        // An environment file with Windows line endings leaves a `\r` after each value.
         let env = |name: &str| Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned());
         let endpoint = endpoint::resolve_endpoint(flags, &env)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -184,12 +181,13 @@ impl AgentClient {
         Ok(Self { runtime, http, endpoint, stale, datacenter, is_filtered })
     }
 
-    /// Asks; anything but 200 is a fault.
+    /// Sends a request and returns the response body. Any status other than 200 is an error.
     pub(super) fn fetch(&self, request: &ApiRequest<'_>) -> Result<Vec<u8>, CliError> {
         self.block_on(self.send(request))?.into_body(request.context)
     }
 
-    /// Asks for something that may not be there: `None` for 404.
+    /// Sends a request and returns the response body, or `None` if the resource does not exist
+    /// (404).
     pub(super) fn fetch_optional(
         &self,
         request: &ApiRequest<'_>,
@@ -204,7 +202,8 @@ impl AgentClient {
         decode_json(request.context, &self.fetch(request)?)
     }
 
-    /// Hands on what an agent says, piece by piece as it comes, until it ends.
+    /// Sends a request and passes each chunk of the response to `on_chunk` as it arrives. Blocks
+    /// until the response ends.
     pub(super) fn stream_blocking(
         &self,
         request: &ApiRequest<'_>,
@@ -213,7 +212,7 @@ impl AgentClient {
         self.block_on(self.stream(request, on_chunk))
     }
 
-    /// The same from within [`AgentClient::block_on`].
+    /// Streams a response like `stream_blocking`, for use inside [`AgentClient::block_on`].
     pub(super) async fn stream(
         &self,
         request: &ApiRequest<'_>,
@@ -233,7 +232,9 @@ impl AgentClient {
         Ok(())
     }
 
-    /// Keeps an answer in a file without a name, which only this process can read. `progress` hears how many bytes came.
+    /// Downloads a response into an unnamed temporary file, which only this process can read.
+    ///
+    /// `progress` is called with the number of bytes received so far.
     pub(super) fn download(
         &self,
         request: &ApiRequest<'_>,
@@ -251,7 +252,7 @@ impl AgentClient {
         Ok(file)
     }
 
-    /// Asks with a file as the body, which is read while it is sent.
+    /// Sends a request whose body is streamed from `file`.
     pub(super) fn upload(
         &self,
         request: &ApiRequest<'_>,
@@ -283,17 +284,19 @@ impl AgentClient {
         http
     }
 
-    /// The host that is asked, without its port; `None` for a socket of this machine.
+    /// Returns the agent's host without the port, or `None` for a UNIX socket.
     pub(super) fn host(&self) -> Option<&str> {
         self.endpoint.host()
     }
 
-    /// Runs what asks several questions, or waits for something else meanwhile.
+    /// Runs a future on the client's runtime, for commands that send concurrent requests or also
+    /// wait for other events.
     pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }
 
-    /// Asks from within [`AgentClient::block_on`]; whatever the answer is.
+    /// Sends a request and returns the response, regardless of its status. For use inside
+    /// [`AgentClient::block_on`].
     pub(super) async fn send(&self, request: &ApiRequest<'_>) -> Result<HttpResponse, CliError> {
         self.send_and_collect(request, self.build_request(request)).await
     }
@@ -329,7 +332,7 @@ impl AgentClient {
         }
     }
 
-    /// Whether an answer has said that the token hid something.
+    /// Returns whether any response reported that ACLs filtered its results.
     pub(super) fn is_filtered(&self) -> bool {
         self.is_filtered.get()
     }
@@ -367,7 +370,7 @@ impl AgentClient {
     }
 }
 
-/// Reads JSON from an answer.
+/// Decodes a JSON response body.
 pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
     context: &str,
     body: &[u8],
@@ -383,7 +386,8 @@ fn status_error(context: &str, status: u16, body: &[u8]) -> CliError {
     CliError::HttpStatus { context: context.to_owned(), code: status, body }
 }
 
-/// The last cause: those before it only say that something could not be sent.
+/// Returns the innermost cause of an error. The outer ones only report that the request could not
+/// be sent.
 fn root_cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
@@ -392,17 +396,16 @@ fn root_cause(error: &reqwest::Error) -> String {
     cause.to_string()
 }
 
-/// Says whether ACLs took something out of an answer.
+/// Response header that reports whether ACLs filtered the results.
 const FILTERED_HEADER: &str = "X-Consul-Results-Filtered-By-ACLs";
 
-/// The heading of the flags in [`ClientFlags`], by which the help knows them.
+/// Help heading of [`ClientFlags`]. The `help` module uses it to recognize these flags.
 pub(super) const CONNECTION_HEADING: &str = "HTTP API Options";
 
-/// How long a connection may take to come about.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an agent may be silent: longer than any election and any timeout of its own.
+/// Read timeout for responses; longer than any leader election and any of the agent's own timeouts.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a blocking query waits by default, with what agents add to it so that not all come back at once.
+/// Default wait time of a blocking query, plus the maximum jitter that agents add to it.
 const WAIT_MAX: Duration = Duration::from_secs(320);

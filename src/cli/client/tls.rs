@@ -1,4 +1,4 @@
-//! Certificates and names → a connector that checks the agent's certificate.
+//! Configures TLS for the CLI's HTTP client.
 
 use std::net::ToSocketAddrs;
 use std::path::Path;
@@ -9,19 +9,20 @@ use reqwest::ClientBuilder;
 use crate::cli::client::endpoint::{AgentEndpoint, ClientTlsOptions};
 use crate::cli::error::{CliError, format_error_chain};
 
-/// Finishes a client for an endpoint.
+/// Builds the HTTP client, applying the endpoint's socket and TLS settings.
 pub(super) fn build_http_client(
     mut builder: ClientBuilder,
     endpoint: &AgentEndpoint,
 ) -> Result<reqwest::Client, CliError> {
-    // A second installation is refused, and the first one is the same.
+    // This fails only if the provider is already installed, which is harmless.
     let _ = rustls::crypto::ring::default_provider().install_default();
     if let Some(path) = &endpoint.socket {
         builder = builder.unix_socket(path.clone());
     }
     builder = match &endpoint.tls {
         Some(tls) => configure_tls(builder, tls)?,
-        // Without TLS no authority is needed, and loading the system's takes longer than the question.
+        // Plain HTTP needs no root certificates, and loading the system's takes longer than the
+        // request itself.
         None => builder.tls_certs_only([]),
     };
     builder.build().map_err(|error| {
@@ -55,7 +56,7 @@ fn configure_tls(
         }
     };
     builder = builder.tls_backend_preconfigured(client_config(trusted, identity).map_err(refused)?);
-    // The name goes into the URL, so the address that it stands for must be told.
+    // The URL contains the TLS server name, so resolve that name to the agent's real address.
     if let Some((name, address)) = &tls.server_name_override {
         let found = address.to_socket_addrs().map_err(|source| {
             CliError::Message(format!("cannot find the address of {address}: {source}"))
@@ -65,7 +66,7 @@ fn configure_tls(
     Ok(builder)
 }
 
-/// Parts of what TLS says → what to do. The first that fits counts.
+/// Pairs of a TLS error substring and the hint to print for it. The first match wins.
 pub(super) const TLS_HINTS: [(&str, &str); 7] = [
     (
         "CertificateRequired",

@@ -1,8 +1,9 @@
-//! The words of a command line that is being typed → what may come next.
+//! Implements shell completion.
 //!
-//! Each shell gets a few lines that ask the program itself. Thus what is offered is what
-//! [`arguments`](crate::cli::arguments) take: flags with one dash or two, and none after other arguments, which scripts
-//! made from clap's definitions alone would offer.
+//! Each shell's script is a few lines that call `lictor complete`. The candidates therefore match
+//! what [`arguments`](crate::cli::arguments) accepts: flags with one or two dashes, and no flags
+//! after a positional argument. Scripts generated from the clap definitions alone would get this
+//! wrong.
 
 use clap::Args;
 
@@ -11,22 +12,22 @@ use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
 
-/// `lictor completion`
+/// Flags of `lictor completion`.
 #[derive(Args)]
 pub(super) struct CompletionScriptFlags {
-    /// The shell that shall complete
+    /// Shell to print the completion script for
     #[arg(value_parser = ["bash", "zsh", "fish"])]
     shell: Vec<String>,
 }
 
-/// `lictor complete`, which the scripts call
+/// Flags of `lictor complete`, which the completion scripts call.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// The words after `lictor`, the last one as far as it is typed
+    /// The words after `lictor`; the last one may be incomplete
     words: Vec<String>,
 }
 
-/// Prints a shell's script.
+/// Prints the completion script for a shell.
 pub(super) fn print_script(
     flags: &CompletionScriptFlags,
     output: &mut Output,
@@ -46,7 +47,8 @@ pub(super) fn print_script(
     output.print_text(script.trim_end())
 }
 
-/// Prints what may come next, each with what it does behind a tab. Nothing stands for names of files.
+/// Prints one candidate per line, followed by a tab and its description. Empty output makes the
+/// shell complete file names.
 pub(super) fn run(
     flags: &Flags,
     tree: &clap::Command,
@@ -57,7 +59,7 @@ pub(super) fn run(
     if lines.is_empty() { Ok(()) } else { output.print_bytes(lines.join("\n").as_bytes()) }
 }
 
-/// Each offer with what it does.
+/// Returns the completion candidates as `[name, description]` pairs.
 fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
     let Some((prefix, before)) = words.split_last() else { return complete_subcommands(tree, "") };
     let (mut command, mut before) = (tree, before.iter());
@@ -101,7 +103,7 @@ fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
             &format!("{flag}="),
         );
     }
-    // `dig` alone takes flags anywhere.
+    // Only `dig` accepts flags after a positional argument.
     if prefix.starts_with('-') && (!has_arguments || command.get_name() == "dig") {
         return complete_flags(command, prefix);
     }
@@ -110,7 +112,8 @@ fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
     filter_by_prefix(prefix, names)
 }
 
-/// After `help`: commands at every level, and topics at the first.
+/// Completes the arguments of `lictor help`: commands at any depth, and manual topics in the first
+/// position.
 fn complete_help(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[String; 2]> {
     let mut candidates = find_command(tree, before)
         .map(|command| complete_subcommands(command, prefix))
@@ -129,7 +132,7 @@ fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2
     filter_by_prefix(prefix, names)
 }
 
-/// With as many dashes as were typed.
+/// Completes flag names, with as many dashes as the user typed.
 fn complete_flags(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
     let dashes = if prefix.starts_with("--") { "--" } else { "-" };
     let visible = command.get_arguments().filter(|flag| !flag.is_hide_set());

@@ -1,4 +1,4 @@
-//! What is offered, and that it is taken.
+//! Tests the completion candidates, and that the parser accepts them.
 
 use expect_test::{Expect, expect};
 

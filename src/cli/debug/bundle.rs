@@ -1,4 +1,4 @@
-//! Files → an archive or a folder that appears whole or not at all, and that only its owner may read.
+//! Writes a debug bundle atomically, as an archive or a directory that only its owner can read.
 
 use std::fs::Permissions;
 use std::io::{self, Write as _};
@@ -13,16 +13,16 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::cli::error::CliError;
 
 pub(super) struct DebugBundle {
-    /// Beside the target, so that a disk without room shows at the beginning.
+    /// Temporary directory next to the target, so that a full disk is detected at the start.
     staging: TempDir,
-    /// The folder that is written, or that the archive holds.
+    /// The target directory, or the name of the top-level directory in the archive.
     dir: PathBuf,
     archive: Option<PathBuf>,
 }
 
 impl DebugBundle {
     pub(super) fn create(path: &Path, is_archive: bool) -> Result<Self, CliError> {
-        // Without a slash at its end.
+        // Strip any trailing slash.
         let path = path.components().as_path();
         let dir = path.to_str().and_then(|it| it.strip_suffix(".tar.gz")).map_or(path, Path::new);
         let archive = is_archive.then(|| PathBuf::from(format!("{}.tar.gz", dir.display())));
@@ -42,11 +42,11 @@ impl DebugBundle {
             .append(true)
             .mode(0o600)
             .open(self.staging.path().join(name));
-        // The path of the draft would mean nothing in an error.
+        // Write through the inner file, so that errors do not mention the temporary path.
         file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(write_error)
     }
 
-    /// Returns what was written.
+    /// Moves or archives the files to the target, and returns its path.
     pub(super) fn finish(self) -> Result<PathBuf, CliError> {
         match &self.archive {
             Some(archive) => self.write_archive(archive),

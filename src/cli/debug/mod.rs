@@ -1,4 +1,5 @@
-//! A running agent → a bundle for a ticket: its configuration, members, history, log, metrics and tasks.
+//! Implements `lictor debug`, which records an agent's configuration, members, history, log,
+//! metrics and tasks in a support bundle.
 
 mod bundle;
 
@@ -20,25 +21,25 @@ use crate::cli::output::Output;
 use crate::cli::signals::SignalListener;
 use crate::cli::tls::unix_time;
 
-/// `lictor debug`
+/// Flags of `lictor debug`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// How long to record; Ctrl-C ends it sooner
+    /// How long to record; Ctrl-C stops early
     #[arg(long, default_value = "2m", value_parser = parse_duration)]
     duration: Duration,
-    /// Time between two looks at metrics and tasks
+    /// Time between samples of metrics and tasks
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     interval: Duration,
-    /// Where to write, without `.tar.gz`; `lictor-debug-TIME` by default
+    /// Output path, without `.tar.gz`; `lictor-debug-TIME` by default
     #[arg(long, value_name = "PATH")]
     output: Option<PathBuf>,
-    /// `-archive=false` writes a folder
+    /// `-archive=false` writes a directory
     #[arg(long, value_name = "true|false", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
     archive: bool,
-    /// Only this part; may be repeated
+    /// Captures only this part; may be repeated
     #[arg(long, value_name = "PART", value_parser = ["agent", "host", "cluster", "members", "history", "logs", "metrics", "tasks", "pprof"])]
     capture: Vec<String>,
-    /// Nothing more is taken.
+    /// Positional arguments, which are rejected.
     #[arg(hide = true)]
     operands: Vec<String>,
     #[command(flatten)]
@@ -68,18 +69,19 @@ struct DebugCapture<'a> {
     client: &'a AgentClient,
     flags: &'a Flags,
     bundle: &'a DebugBundle,
-    /// What the agent did not give. The rest is needed most when the agent is not well.
+    /// Errors for the parts that could not be captured. Recording continues, because a bundle is
+    /// needed most when the agent is unhealthy.
     missing: RefCell<Vec<String>>,
 }
 
 impl DebugCapture<'_> {
     async fn record(&self, output: &mut Output) -> Result<(), CliError> {
         let mut signals = SignalListener::install()?;
-        // Without an agent or the right to read it, nothing is worth the wait.
+        // Fail early if the agent is unreachable or the token cannot read it.
         self.fetch_agent_json("self").await?;
         output.print_line(&format!("Recording for {}", GoDuration(self.flags.duration)))?;
         tokio::select! {
-            // Whoever signals gets what there is so far.
+            // On a signal, stop and save what was recorded so far.
             biased;
             _ = signals.recv_terminating() => Ok(()),
             Err(error) = self.record_log() => Err(error),
@@ -120,7 +122,7 @@ impl DebugCapture<'_> {
             .with_param("loglevel", Some("debug".to_owned()));
         let mut rest = Vec::new();
         let streaming = self.client.stream(&request, |chunk| {
-            // A secret is found only in a whole line.
+            // Redact only complete lines, because a secret may be split across chunks.
             rest.extend_from_slice(chunk);
             let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             self.bundle.append(
@@ -155,7 +157,8 @@ impl DebugCapture<'_> {
         decode_json(ERROR_CONTEXT, &response?.into_body(ERROR_CONTEXT)?)
     }
 
-    /// Notes a fault of the agent. One of the disk ends the recording.
+    /// Records an error from the agent as a missing part. A local I/O error is returned and stops
+    /// the recording.
     fn tolerate_agent_error(
         &self,
         file: &str,

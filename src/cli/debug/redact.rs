@@ -1,7 +1,7 @@
-//! Redacts the files of a bundle, and escapes their control characters.
+//! Redacts the files of a debug bundle, and escapes their control characters.
 //!
-//! A bundle leaves the organization, so its patterns are wider than those of the log. It applies those too, since the
-//! agent may be an older version.
+//! A bundle leaves the organization, so these patterns are broader than the log's. The log's
+//! patterns are applied too, since the agent may be an older version.
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use lictor_base::model::terminal::escape_for_terminal;
 use regex::Regex;
 use serde_json::Value;
 
-/// Redacts each line by itself, so that an unterminated quote does not hide the lines after it.
+/// Redacts each line separately, so that an unterminated quote does not hide the lines after it.
 pub(super) fn redact_lines(lines: &str) -> String {
     lines
         .lines()
@@ -19,7 +19,7 @@ pub(super) fn redact_lines(lines: &str) -> String {
         .collect()
 }
 
-/// Returns the content of a JSON file.
+/// Redacts a JSON value and serializes it for a bundle file.
 pub(super) fn redact_json(mut value: Value) -> String {
     redact_value(&mut value, false);
     escape_for_terminal(format!("{value:#}\n").as_bytes(), &['\n'])
@@ -53,14 +53,15 @@ fn compile_pattern(pattern: &str) -> Regex {
     Regex::new(&format!("(?i){pattern}")).expect("a valid pattern")
 }
 
-/// Each has a group for the text before the secret, and may have one for the text after it.
+/// Patterns that match secrets. Group 1 captures the text before the secret, and the optional group
+/// 2 the text after it.
 static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
     [
         // `user:password@host` without a scheme.
         r"(\w:)[^/\s]+(@)",
         r#"((?:bearer|basic) )[^\s"\\]+"#,
         r#"((?:NAME)\\?"? ?: ?\\?"?(?:token |bearer |basic )?)[^\s&"\\]+"#,
-        // A handler may have printed the value that it got.
+        // The error output of a watch handler may contain the watched value.
         r"(Failed to run watch handler.* error=).*",
     ]
     .map(compile_pattern)

@@ -1,4 +1,4 @@
-//! A number of servers → an address with free ports for each.
+//! Allocates a loopback address and free ports for each agent of a dev cluster.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,40 +6,38 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use serde::{Deserialize, Serialize};
 
-/// Where an agent listens.
+/// The name, address and ports of one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ListenAddresses {
-    /// Its name: `s1` for a server, `c1` for a client agent.
+    /// The node name, such as `s1` for a server or `c1` for a client agent.
     pub(super) name: String,
     #[serde(default)]
     pub(super) is_client: bool,
     #[serde(default = "first_datacenter")]
     pub(super) datacenter: String,
-    /// Its own address, or one that it shares with others.
+    /// A loopback address, which may be shared with other agents.
     pub(super) address: Ipv4Addr,
     /// Port of the HTTP API.
     pub(super) http: u16,
     pub(super) dns: u16,
     pub(super) rpc: u16,
-    /// Port of the gossip.
+    /// LAN gossip port.
     pub(super) gossip: u16,
-    /// Port for servers of other datacenters, where there are some.
+    /// WAN gossip port; set only for servers, and only if there are several datacenters.
     #[serde(default)]
     pub(super) wan: Option<u16>,
 }
 
-/// How many agents there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ClusterSize {
     pub(super) datacenters: usize,
-    /// In each of them.
+    /// Servers per datacenter.
     pub(super) servers: usize,
-    /// In each of them.
+    /// Client agents per datacenter.
     pub(super) clients: usize,
 }
 
 impl ClusterSize {
-    /// How many these are.
     pub(super) fn from_agents(allocated: &[ListenAddresses]) -> Self {
         let count =
             |is_client| allocated.iter().filter(|agent| agent.is_client == is_client).count();
@@ -58,7 +56,6 @@ fn first_datacenter() -> String {
 }
 
 impl ListenAddresses {
-    /// Where the HTTP API is.
     pub(super) fn http(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.http))
     }
@@ -67,20 +64,21 @@ impl ListenAddresses {
         SocketAddr::from((self.address, self.dns))
     }
 
-    /// Where the servers reach it, if it is one.
+    /// Returns the RPC address, which only servers listen on.
     pub(super) fn rpc(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.rpc))
     }
 
-    /// Where other members join it.
     pub(super) fn gossip(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.gossip))
     }
 }
 
-/// Places for so many agents: 127.0.0.1, 127.0.0.2, … with an agent's usual ports, where those are
-/// free. Where too few such addresses are, as on systems that have only the first one, servers share 127.0.0.1 and get
-/// ports of their own.
+/// Allocates addresses for all agents of a cluster.
+///
+/// Each agent gets its own address (127.0.0.1, 127.0.0.2, …) on which the default ports are free.
+/// If there are too few such addresses, as on systems with only 127.0.0.1, the remaining agents
+/// share 127.0.0.1 and use ephemeral ports.
 pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddresses>> {
     let ClusterSize { datacenters, servers, clients } = size;
     let count = datacenters * (servers + clients);
@@ -88,12 +86,12 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
     let on_default_ports = addresses
         .filter_map(|address| ReservedSockets::bind_default_ports(address).ok())
         .take(count);
-    // All stay bound until the last one is found, or two servers would get the same ports.
+    // Keep all sockets bound until the end, or two agents could get the same ports.
     let mut sockets: Vec<ReservedSockets> = on_default_ports.collect();
     while sockets.len() < count {
         sockets.push(ReservedSockets::bind(Ipv4Addr::LOCALHOST, [0; 5])?);
     }
-    // The names go on from one datacenter to the next, since each is a folder's too.
+    // Numbering continues across datacenters, because each name is also used for a data directory.
     let agents = (0..datacenters).flat_map(|before| {
         let datacenter = format!("dc{}", before + 1);
         let server = move |number| (format!("s{}", before * servers + number), false);
@@ -110,14 +108,14 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
     allocated.collect()
 }
 
-/// Keeps other clusters from the addresses of this one, also while some of its servers are stopped, until the returned
-/// sockets are closed.
+/// Reserves this cluster's addresses until the returned sockets are closed, so that other clusters
+/// do not take them while an agent is stopped.
 pub(super) fn reserve_addresses(allocated: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
     let dedicated = allocated.iter().filter(|agent| agent.http == DEFAULT_HTTP_PORT);
     dedicated.map(|agent| UdpSocket::bind((agent.address, RESERVATION_PORT))).collect()
 }
 
-/// The sockets that a server will want: each port with TCP, and those of DNS and of the gossip with UDP too.
+/// Sockets that occupy the ports of one agent: TCP for every port, and also UDP for DNS and gossip.
 struct ReservedSockets {
     address: Ipv4Addr,
     http: TcpListener,
@@ -128,13 +126,13 @@ struct ReservedSockets {
 }
 
 impl ReservedSockets {
-    /// Binds an agent's usual ports of an address that no other cluster has.
+    /// Binds the default ports on `address`. Fails if another cluster has reserved that address.
     fn bind_default_ports(address: Ipv4Addr) -> io::Result<Self> {
         UdpSocket::bind((address, RESERVATION_PORT))?;
         Self::bind(address, DEFAULT_PORTS)
     }
 
-    /// Binds them; port 0 is any free one.
+    /// Binds the given ports. Port 0 selects any free port.
     fn bind(address: Ipv4Addr, [http, dns, rpc, gossip, wan]: [u16; 5]) -> io::Result<Self> {
         let tcp = |port| TcpListener::bind((address, port));
         let both = |port| {
@@ -152,7 +150,7 @@ impl ReservedSockets {
         })
     }
 
-    /// Where they are, for an agent that has no name yet.
+    /// Returns the bound addresses. The caller fills in the name and the datacenter.
     fn listen_addresses(&self) -> io::Result<ListenAddresses> {
         let port = |tcp: &TcpListener| tcp.local_addr().map(|address| address.port());
         Ok(ListenAddresses {
@@ -169,16 +167,15 @@ impl ReservedSockets {
     }
 }
 
-/// An agent's usual port for HTTP.
 pub(super) const DEFAULT_HTTP_PORT: u16 = 8500;
 
-/// An agent's usual ports for HTTP, DNS, RPC and the two pools.
+/// Default ports for HTTP, DNS, RPC, LAN gossip and WAN gossip.
 const DEFAULT_PORTS: [u16; 5] = [DEFAULT_HTTP_PORT, 8600, 8300, 8301, 8302];
 
-/// The port by which a cluster holds an address: no agent listens there.
+/// A cluster reserves an address by binding this UDP port, which no agent uses.
 const RESERVATION_PORT: u16 = 8399;
 
-/// How many addresses are tried.
+/// Number of loopback addresses to try.
 const LOOPBACK_ADDRESSES_MAX: u8 = 250;
 
 #[cfg(test)]

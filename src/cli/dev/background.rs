@@ -1,4 +1,4 @@
-//! `lictor dev -detach` → the same command in a process of its own, left behind once the cluster is ready.
+//! Implements `lictor dev -detach`, which runs `lictor dev` in a background process.
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -12,7 +12,7 @@ use crate::cli::dev::{Flags, foreground, format, servers};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// Starts it, and returns when the cluster is ready.
+/// Starts the background process, and returns when the cluster is ready.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     foreground::validate_flags(flags)?;
     let cluster_dir = ClusterDir::new(flags.place.dir.as_deref());
@@ -40,7 +40,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             }
             return Err(CliError::Message(message.trim_end().to_owned()));
         }
-        // Until it listens, nobody answers.
+        // The request fails until the child listens on the control socket.
         if let Ok(report) = control::send_request(&cluster_dir, &ControlRequest::Status)
             && servers::is_cluster_ready(&report)
         {
@@ -52,5 +52,5 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
 }
 
-/// Between two looks at the cluster.
+/// Interval between readiness checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,4 +1,5 @@
-//! `-dir` or the default → a folder that only this user can read, with the places of its servers.
+//! Manages the directory of a dev cluster, which stores the agents' addresses, data and logs, and
+//! is private to the user.
 
 use std::fs::File;
 use std::io;
@@ -11,60 +12,57 @@ use nix::unistd::Uid;
 use crate::cli::dev::addresses::{self, ClusterSize, ListenAddresses};
 use crate::cli::error::CliError;
 
-/// The folder of a cluster.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterDir {
     pub(super) path: PathBuf,
-    /// Whether it is removed when the cluster ends.
+    /// Whether the directory is removed when the cluster stops.
     is_temporary: bool,
 }
 
 impl ClusterDir {
-    /// The folder that a user names, or the one of all clusters that have no name.
+    /// Uses the directory given with `-dir`, or else this user's default temporary directory.
     pub(super) fn new(named: Option<&Path>) -> Self {
         let default = || std::env::temp_dir().join(format!("lictor-dev-{}", Uid::current()));
         let path = named.map_or_else(default, Path::to_path_buf);
-        // Servers are started from here, and other terminals may stand elsewhere.
+        // Use an absolute path, because other terminals may have a different working directory.
         let path = std::path::absolute(&path).unwrap_or(path);
         Self { path, is_temporary: named.is_none() }
     }
 
-    /// Waits until no other cluster of this user looks for free ports, and keeps others from it as long as the file is
-    /// open.
+    /// Acquires the per-user lock that serializes port allocation between clusters. Blocks until it
+    /// is free; closing the file releases it.
     pub(super) fn lock_port_allocation() -> Result<File, CliError> {
         let path = std::env::temp_dir().join(format!("lictor-dev-{}.lock", Uid::current()));
         let mut options = fs_err::OpenOptions::new();
-        // Others may write to the folder for temporary files, too.
+        // Do not follow symlinks, because other users can write to the temporary directory.
         options.write(true).create(true).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
         let file = options.open(path).map_err(CliError::File)?.into_file();
         file.lock().map_err(CliError::File)?;
         Ok(file)
     }
 
-    /// The socket that takes orders.
     pub(super) fn control_socket_path(&self) -> PathBuf {
         self.path.join("control")
     }
 
-    /// The data dir of a server.
     pub(super) fn data_dir(&self, server: &str) -> PathBuf {
         self.path.join(server)
     }
 
-    /// The log of a server.
     pub(super) fn log_path(&self, server: &str) -> PathBuf {
         self.path.join(format!("{server}.log"))
     }
 
-    /// Prepares it for so many servers and client agents, and returns where they listen. Those that have data keep their
-    /// places, since the others know them by those.
+    /// Prepares the directory and returns the agents' addresses.
+    ///
+    /// An existing cluster keeps its stored addresses, because its agents know each other by them.
     pub(super) fn prepare(
         &self,
         requested: &RequestedSize,
     ) -> Result<Vec<ListenAddresses>, CliError> {
         self.create().map_err(CliError::File)?;
         if self.is_temporary {
-            // What a cluster left that was killed.
+            // Remove any files left behind by a cluster that was killed.
             self.clear().map_err(CliError::File)?;
         }
         let file = self.path.join("servers.json");
@@ -84,7 +82,7 @@ impl ClusterDir {
         Ok(agents)
     }
 
-    /// Refuses to start another number of agents than there is data of.
+    /// Returns an error if the requested number of agents differs from the stored cluster.
     fn check_size_matches(
         &self,
         requested: &RequestedSize,
@@ -112,7 +110,8 @@ impl ClusterDir {
         Err(CliError::WithHint { message: text, hint: hint.to_owned() })
     }
 
-    /// Removes it, unless the user named it.
+    /// Removes a temporary directory. In a directory given with `-dir`, removes only the control
+    /// socket.
     pub(super) fn clean_up(&self) -> Result<(), CliError> {
         let removed = if self.is_temporary {
             fs_err::remove_dir_all(&self.path)
@@ -127,7 +126,8 @@ impl ClusterDir {
         created.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot create {}: {error}", self.path.display()))
         })?;
-        // Others may write to the folder for temporary files: one of theirs would have them control our servers.
+        // Other users can write to the temporary directory. If one of them owned this path, that
+        // user could control the agents.
         let found = fs_err::symlink_metadata(&self.path)?;
         if self.is_temporary && (!found.is_dir() || found.uid() != Uid::current().as_raw()) {
             let text = format!("{} belongs to somebody else", self.path.display());
@@ -149,7 +149,7 @@ impl ClusterDir {
     }
 }
 
-/// How many agents a user asks for, as far as that was said.
+/// The cluster size given on the command line. `None` means that the flag was omitted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RequestedSize {
     pub(super) datacenters: Option<usize>,
@@ -174,14 +174,14 @@ impl RequestedSize {
     }
 }
 
-/// As many as can lose one.
+/// The smallest cluster that tolerates the failure of one server.
 const SERVERS_DEFAULT: usize = 3;
 
-/// More would only make each other slower.
+/// More servers would only slow each other down.
 const SERVERS_MAX: usize = 9;
 
-/// The most client agents: they share one machine.
+/// Limit for client agents, which all share one machine.
 const CLIENTS_MAX: usize = 50;
 
-/// The most datacenters: one to ask, and two to choose from.
+/// Three datacenters are enough to query one and have it choose between two others.
 const DATACENTERS_MAX: usize = 3;

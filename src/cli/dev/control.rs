@@ -1,4 +1,5 @@
-//! An order of another terminal → the report of the servers afterwards, over a UNIX socket: a line of JSON each way.
+//! Implements the control protocol of `lictor dev`: one JSON line each for the request and the
+//! response, over a UNIX socket.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -10,22 +11,23 @@ use crate::cli::dev::cluster_dir::ClusterDir;
 use crate::cli::dev::servers::ServerReport;
 use crate::cli::error::CliError;
 
-/// What a terminal asks for.
+/// A request to the process that owns the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ControlRequest {
-    /// Nothing but the report.
+    /// Report the agents' state without changing it.
     Status,
-    /// Start these servers, or all, where they do not run.
+    /// Start the named agents if they are stopped; an empty list means all agents.
     Start(Vec<String>),
-    /// Stop these servers, or end the cluster.
+    /// Stop the named agents; an empty list shuts down the cluster.
     Stop {
         servers: Vec<String>,
-        /// Whether to kill them.
+        /// Whether to use SIGKILL instead of a graceful stop.
         kill: bool,
     },
 }
 
-/// Sends an order to the cluster of a folder, and waits until it is done.
+/// Sends a request to the cluster in `cluster_dir`, and returns the agents' state once it has been
+/// executed.
 pub(super) fn send_request(
     cluster_dir: &ClusterDir,
     request: &ControlRequest,
@@ -52,7 +54,6 @@ fn exchange(
     Ok(serde_json::from_str(&line)?)
 }
 
-/// Reads the order of a connection.
 pub(super) async fn read_request(
     stream: &mut tokio::net::UnixStream,
 ) -> io::Result<ControlRequest> {
@@ -61,7 +62,7 @@ pub(super) async fn read_request(
     Ok(serde_json::from_str(&line)?)
 }
 
-/// Answers it with the report, or with why the order was not followed.
+/// Writes the response: the agents' state, or an error message.
 pub(super) async fn write_response(
     stream: &mut tokio::net::UnixStream,
     response: &Result<Vec<ServerReport>, String>,
@@ -69,5 +70,5 @@ pub(super) async fn write_response(
     stream.write_all(format!("{}\n", serde_json::json!(response)).as_bytes()).await
 }
 
-/// Longer than any order.
+/// Size limit for a request, far above any valid one.
 const REQUEST_BYTES_MAX: u64 = 16 * 1024;

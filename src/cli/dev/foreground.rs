@@ -1,5 +1,5 @@
-//! Flags → a cluster that lives as long as this process, says what happens to it, and follows the orders of other
-//! terminals.
+//! Runs a dev cluster for the lifetime of this process, prints its state changes, and serves
+//! control requests from other terminals.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -23,7 +23,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::signals::SignalListener;
 
-/// Runs the cluster until a signal or an order ends it.
+/// Runs the cluster until a signal or a stop request arrives.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     validate_flags(flags)?;
     let cluster_dir = ClusterDir::new(flags.place.dir.as_deref());
@@ -67,13 +67,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         servers.stop_clients().await;
         drop(servers);
         let mut done = Ok(());
-        // Nobody can give orders any more: each server is ended.
+        // Dropping the cluster closed the action channels, so each task now terminates its agent.
         while let Some(ended) = tasks.join_next().await {
             done = done.and(flatten_join_result(ended));
         }
         let done = done.and(cluster_dir.clean_up());
         if let Ok(Some(mut end)) = end {
-            // A terminal that went away needs no answer.
+            // Ignore the error: the client may have disconnected.
             let _ = control::write_response(&mut end.connection, &Ok(end.report)).await;
             return done;
         }
@@ -81,13 +81,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     })
 }
 
-/// The order to end the cluster, which is answered once nothing is left of that.
+/// A request to shut down the cluster. It is answered after the cleanup is complete.
 struct StopRequest {
     connection: tokio::net::UnixStream,
     report: Vec<ServerReport>,
 }
 
-/// Refuses to start where a cluster runs.
+/// Returns an error if a cluster is already running in the directory.
 pub(super) fn ensure_not_running(cluster_dir: &ClusterDir) -> Result<(), CliError> {
     if UnixStream::connect(cluster_dir.control_socket_path()).is_err() {
         return Ok(());
@@ -97,7 +97,7 @@ pub(super) fn ensure_not_running(cluster_dir: &ClusterDir) -> Result<(), CliErro
     Err(CliError::WithHint { message, hint })
 }
 
-/// Refuses a word that was meant for something else.
+/// Rejects a positional argument that is not an agent flag, such as a misplaced subcommand.
 pub(super) fn validate_flags(flags: &Flags) -> Result<(), CliError> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     match flags.for_agents.first().filter(|word| !is_flag(word)) {
@@ -118,7 +118,7 @@ fn bind_control_socket(cluster_dir: &ClusterDir) -> Result<UnixListener, CliErro
         .map_err(|source| CliError::System { context: "take orders", source })
 }
 
-/// Follows orders, and says what changes, until the end is asked for.
+/// Serves control requests and prints state changes, until a signal or a stop request arrives.
 async fn run_control_loop(
     servers: &Arc<DevCluster>,
     listener: UnixListener,
@@ -131,7 +131,7 @@ async fn run_control_loop(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // The end first: after it nothing else counts.
+            // Check for shutdown first, because it makes all other events irrelevant.
             biased;
             _ = signals.recv_terminating() => return Ok(None),
             end = ended.recv() => return Ok(end),
@@ -149,12 +149,13 @@ async fn run_control_loop(
     }
 }
 
-/// The result of a task, whose panic is a fault too.
+/// Returns the result of a task, converting a panic to an error.
 fn flatten_join_result(ended: Result<Result<(), CliError>, JoinError>) -> Result<(), CliError> {
     ended.unwrap_or_else(|error| Err(CliError::Message(error.to_string())))
 }
 
-/// Follows the order of one connection. A terminal that went away needs no answer.
+/// Executes the request of one control connection. I/O errors are ignored, because the client may
+/// have disconnected.
 async fn handle_control_connection(
     mut stream: tokio::net::UnixStream,
     servers: Arc<DevCluster>,
@@ -171,7 +172,7 @@ async fn handle_control_connection(
             let action = if *kill { ProcessAction::Kill } else { ProcessAction::Stop };
             if names.is_empty() {
                 let _ = servers.apply_action(&servers.names(), action).await;
-                // Where the end was asked for twice, the second terminal gets no answer.
+                // If shutdown was already requested, this second client gets no response.
                 let _ = end
                     .try_send(StopRequest { connection: stream, report: servers.report().await });
                 return Ok(());
@@ -187,24 +188,25 @@ async fn handle_control_connection(
     Ok(())
 }
 
-/// Says what happens to the cluster.
+/// Prints the state changes of the cluster.
 struct ClusterReporter<'a> {
     cluster_dir: &'a ClusterDir,
-    /// As the user wrote it.
+    /// The `-dir` argument as the user typed it.
     dir: Option<&'a Path>,
     output: &'a mut Output,
-    /// What each server did last that was settled, once the cluster was ready.
+    /// The last settled state of each agent. `None` until the cluster is first ready.
     last: Option<Vec<ServerReport>>,
-    /// When a leader was last seen, or the start.
+    /// When a leader was last seen; initially the start time.
     leader_seen_at: Instant,
-    /// Whether it was said that there is none.
+    /// Whether the current lack of a leader has already been printed.
     has_reported_no_leader: bool,
-    /// Keeps other clusters from looking for ports, until the servers have theirs.
+    /// Blocks port allocation by other clusters until the agents have bound their ports.
     port_lock: Option<File>,
 }
 
 impl ClusterReporter<'_> {
-    /// Looks at the servers. Those that somebody ended have not failed to start.
+    /// Prints what changed since the last report. If `was_controlled` is set, an exited agent is
+    /// not treated as a startup failure.
     fn print_changes(
         &mut self,
         report: Vec<ServerReport>,
@@ -251,8 +253,8 @@ impl ClusterReporter<'_> {
     }
 }
 
-/// Between two looks at the servers.
+/// Interval between polls of the agents' state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An election takes less.
+/// Upper bound for the duration of a normal leader election.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! Reports → a table, the lines to try, and what has changed.
+//! Formats the output of `lictor dev`: the status table, example commands and state changes.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::cli::dev::servers::{AgentRole, ServerReport};
 use crate::cli::error::CliError;
 use crate::cli::table::{render_with_header, row};
 
-/// The servers with their addresses.
+/// Formats a table of the agents with their state and addresses.
 pub(super) fn format_table(report: &[ServerReport]) -> String {
     let has_many_datacenters = report
         .windows(2)
@@ -26,7 +26,7 @@ pub(super) fn format_table(report: &[ServerReport]) -> String {
     render_with_header(&[columns, &["State", "HTTP", "DNS", "PID"]].concat(), rows)
 }
 
-/// What can be done with a cluster that has just become ready.
+/// Formats example commands to try on a cluster that has just become ready.
 pub(super) fn format_example_commands(
     report: &[ServerReport],
     cluster_dir: &ClusterDir,
@@ -34,7 +34,7 @@ pub(super) fn format_example_commands(
 ) -> String {
     let (Some(first), Some(last)) = (report.first(), report.last()) else { return String::new() };
     let at = |server: &ServerReport| match server.http.to_string().as_str() {
-        // Where every command looks by itself.
+        // This is the default address, so no flag is needed.
         "127.0.0.1:8500" => String::new(),
         address => format!("-http-addr={address} "),
     };
@@ -59,8 +59,10 @@ pub(super) fn format_example_commands(
     format!("Data and logs are in {dir_display}. Try, in another terminal:\n{exports}{lines}")
 }
 
-/// A line for each server that does something else than before. That one has no leader for a moment, or does not answer
-/// while it starts, is not worth a line. `without` is for how long nobody led.
+/// Returns a line for each agent whose role changed, omitting the transient states `Leaderless` and
+/// `Silent`.
+///
+/// `leaderless_for` is how long the cluster had no leader.
 pub(super) fn describe_changes(
     before: &[ServerReport],
     after: &[ServerReport],
@@ -80,7 +82,8 @@ pub(super) fn describe_changes(
     lines.collect()
 }
 
-/// Why nobody has led for a while.
+/// Returns the message for a cluster without a leader, including the quorum if too few servers are
+/// running.
 pub(super) fn describe_no_leader(report: &[ServerReport]) -> String {
     let servers = report.iter().filter(|agent| !agent.is_client);
     let running = servers.clone().filter(|server| server.pid.is_some()).count();
@@ -92,7 +95,7 @@ pub(super) fn describe_no_leader(report: &[ServerReport]) -> String {
     format!("there is no leader: {running} of {all} servers run, and {needed} are needed")
 }
 
-/// Why a cluster does not get ready: a server that has ended, with the last that it said.
+/// Builds the error for an agent that exited during startup, with the last lines of its log.
 pub(super) fn startup_error(server: &ServerReport) -> CliError {
     let log = fs_err::read(&server.log).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
@@ -117,7 +120,7 @@ fn format_role(role: &AgentRole) -> String {
     }
 }
 
-/// So many lines of a log explain a failure.
+/// Number of log lines to include in a startup error.
 const LOG_LINES: usize = 5;
 
 #[cfg(test)]

@@ -1,17 +1,18 @@
-//! Numbers → so many servers that form a cluster on this machine, and client agents, to develop with and to break.
+//! Implements `lictor dev`, which runs a local cluster of servers and client agents for development
+//! and failure testing.
 //!
-//! The process of `lictor dev` starts the servers, and whatever ends it ends them. Other terminals reach it through a UNIX
-//! socket in the cluster's folder.
+//! The `lictor dev` process starts the agents, and they stop when it exits for any reason. Other
+//! terminals control it through a UNIX socket in the cluster directory.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `place.rs` | finds addresses and ports |
-//! | `process.rs` | starts, stops and kills one server |
-//! | `servers.rs` | does the same for several by their names, and reports their state |
-//! | `control.rs` | carries orders and reports between terminals |
-//! | `foreground.rs` | is the process that owns the cluster |
-//! | `secure.rs` | gives a cluster tokens, TLS and encrypted gossip |
-//! | `folder.rs` | prepares and removes the cluster's folder |
+//! | `addresses.rs` | allocates addresses and ports |
+//! | `process.rs` | starts, stops and kills one agent |
+//! | `servers.rs` | controls agents by name, and reports their state |
+//! | `control.rs` | implements the protocol of the control socket |
+//! | `foreground.rs` | runs the process that owns the cluster |
+//! | `secure.rs` | sets up ACLs, TLS and gossip encryption |
+//! | `cluster_dir.rs` | prepares and removes the cluster directory |
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -42,51 +43,52 @@ mod secure;
 
 mod format;
 
-/// `lictor dev`
+/// Flags of `lictor dev`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Flags {
-    /// Servers to start; 3, or as many as the folder has
+    /// Servers to start; 3 by default, or as many as the directory has data for
     #[arg(long, value_name = "NUMBER")]
     servers: Option<usize>,
-    /// Agents to start that are no servers
+    /// Client agents to start
     #[arg(long, value_name = "NUMBER")]
     clients: Option<usize>,
-    /// Datacenters to start, each with so many servers and clients
+    /// Datacenters to start, each with that many servers and clients
     #[arg(long, value_name = "NUMBER")]
     datacenters: Option<usize>,
-    /// Has clients need a token, and encrypts all connections and gossip
+    /// Requires an ACL token, and encrypts all connections and gossip
     #[arg(long)]
     secure: bool,
     /// Returns once the cluster is ready, and leaves it running
     #[arg(long)]
     detach: bool,
-    /// Where the cluster is.
+    /// Selects the cluster directory.
     #[command(flatten)]
     place: DirFlag,
-    /// Flags that every server gets too, after `--`
+    /// Extra flags for every agent, after `--`
     #[arg(value_name = "AGENT_FLAG")]
     for_agents: Vec<OsString>,
-    /// What to do with a cluster that runs.
+    /// Subcommand that controls a running cluster.
     #[command(subcommand)]
     verb: Option<DevCommand>,
 }
 
-/// The flag by which clusters of one user are told apart.
+/// The `-dir` flag, which distinguishes the clusters of one user.
 #[derive(Args, Clone, Debug, Default)]
 struct DirFlag {
-    /// Folder of data and logs, which is kept; by default a temporary one that ends with the cluster
+    /// Directory for data and logs, which is kept; by default a temporary one that is removed on
+    /// exit
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
-/// What to do with a cluster that runs.
+/// Subcommands that control a running cluster.
 #[derive(Subcommand)]
 enum DevCommand {
-    /// Shows the servers, and which one leads
+    /// Shows the servers and which one is the leader
     #[command(after_help = "lictor dev status\nlictor dev status -format json")]
     Status(DevStatusFlags),
-    /// Starts servers again, all that are stopped by default
+    /// Restarts stopped servers, all of them by default
     #[command(after_help = "lictor dev start\nlictor dev start s2")]
     Start(DevStartFlags),
     /// Stops servers, or the whole cluster by default
@@ -94,41 +96,41 @@ enum DevCommand {
     Stop(DevStopFlags),
 }
 
-/// `lictor dev status`
+/// Flags of `lictor dev status`.
 #[derive(Args)]
 struct DevStatusFlags {
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Where the cluster is.
+    /// Selects the cluster directory.
     #[command(flatten)]
     place: DirFlag,
-    /// Nothing more is taken.
+    /// Positional arguments, which are rejected.
     #[arg(hide = true)]
     operands: Vec<String>,
 }
 
-/// `lictor dev start`
+/// Flags of `lictor dev start`.
 #[derive(Args)]
 struct DevStartFlags {
-    /// Where the cluster is.
+    /// Selects the cluster directory.
     #[command(flatten)]
     place: DirFlag,
-    /// Names, as in `s2`
+    /// Server names, such as `s2`
     #[arg(value_name = "SERVER")]
     servers: Vec<String>,
 }
 
-/// `lictor dev stop`
+/// Flags of `lictor dev stop`.
 #[derive(Args)]
 struct DevStopFlags {
-    /// Kills them, as a crash would
+    /// Kills the servers, to simulate a crash
     #[arg(long)]
     kill: bool,
-    /// Where the cluster is.
+    /// Selects the cluster directory.
     #[command(flatten)]
     place: DirFlag,
-    /// Names, as in `s2`, or `leader`
+    /// Server names, such as `s2`, or `leader`
     #[arg(value_name = "SERVER")]
     servers: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Orders → the process of one server: started, stopped, killed, and watched.
+//! Supervises the process of one agent in a dev cluster.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -11,36 +11,34 @@ use tokio::sync::{mpsc, watch};
 use crate::cli::child::{self, ChildProcess};
 use crate::cli::error::CliError;
 
-/// How to start a server.
 #[derive(Clone, Debug)]
 pub(super) struct LaunchSpec {
-    /// Its command line, without the program.
+    /// Command-line arguments, without the program name.
     pub(super) arguments: Vec<std::ffi::OsString>,
-    /// Where it writes its log.
+    /// File that receives the agent's stdout and stderr.
     pub(super) log: PathBuf,
 }
 
-/// What is to be done with the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProcessAction {
-    /// Start it, unless it runs.
+    /// Start the process, unless it is already running.
     Start,
     Stop,
     Kill,
 }
 
-/// What the process is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ProcessState {
-    /// It is about to start for the first time.
+    /// The process has not been started yet.
     Starting,
-    /// It runs, with this id.
+    /// The process is running with this PID.
     Running(u32),
-    /// It has ended, and how.
+    /// The process has exited, for this reason.
     Exited(String),
 }
 
-/// Starts a server, and then does what it is told, until nobody is left to tell it anything: then the server is ended.
+/// Starts an agent and executes `actions` on its process. Terminates the agent when the channel is
+/// closed.
 pub(super) async fn supervise(
     spec: LaunchSpec,
     mut actions: mpsc::Receiver<ProcessAction>,
@@ -51,14 +49,14 @@ pub(super) async fn supervise(
         state.send_replace(ProcessState::Running(program.id().unwrap_or_default()));
         let exit_reason = loop {
             tokio::select! {
-                // A process that has ended needs no order.
+                // Check for an exit first, so that no action is applied to a dead process.
                 biased;
                 status = program.wait() => {
                     break child::describe_failure(status?).unwrap_or_else(|| "exit status 0".to_owned());
                 }
                 action = actions.recv() => match action {
                     Some(ProcessAction::Start) => {}
-                    // Its end is noticed above.
+                    // The `program.wait()` branch detects the exit.
                     Some(ProcessAction::Kill) => program.forward_signal(Signal::SIGKILL),
                     Some(ProcessAction::Stop) => {
                         program.terminate().await?;
@@ -86,7 +84,8 @@ fn launch(spec: &LaunchSpec) -> Result<ChildProcess, CliError> {
     let log = log.into_parts().0;
     let copy = log.try_clone().map_err(CliError::File)?;
     let mut command = Command::new("/proc/self/exe");
-    // Ctrl-C is for us: we end the servers.
+    // Use a separate process group, so that Ctrl-C reaches only `lictor dev`, which then stops the
+    // agents.
     command.args(&spec.arguments).stdout(log).stderr(copy).process_group(0);
     ChildProcess::spawn(&mut command, Stdio::null())
 }

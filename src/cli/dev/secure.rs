@@ -1,6 +1,7 @@
-//! `-secure` → keys, certificates and a token in the cluster's folder, and for each agent a file that has it use them.
+//! Implements `lictor dev -secure`: creates keys, certificates, a token and a configuration file
+//! for each agent.
 //!
-//! A cluster that was started so stays so: its folder says it.
+//! The files stay in the cluster directory, so a secure cluster remains secure after a restart.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -16,22 +17,22 @@ use crate::cli::error::CliError;
 use crate::cli::keygen;
 use crate::cli::tls::{tls_to_cli_error, validity_from_now, write_pem_files};
 
-/// What protects a cluster.
+/// The credentials of a secure dev cluster.
 pub(super) struct ClusterSecurity {
     dir: PathBuf,
-    /// Its owner may do everything.
+    /// The secret of the initial management token.
     pub(super) token: String,
 }
 
 impl ClusterSecurity {
-    /// The one of a cluster that was started with it.
+    /// Loads the credentials, or returns `None` if the cluster was not created with `-secure`.
     pub(super) fn load(dir: &ClusterDir) -> Option<Self> {
         let dir = dir.data_dir("secure");
         let token = fs::read_to_string(dir.join("token")).ok()?;
         Some(Self { dir, token })
     }
 
-    /// Makes it for these agents, unless it is there.
+    /// Loads the credentials, or creates them for `agents` if they do not exist.
     pub(super) fn load_or_create(
         dir: &ClusterDir,
         agents: &[ListenAddresses],
@@ -41,10 +42,10 @@ impl ClusterSecurity {
         }
         let path = dir.data_dir("secure");
         if path.exists() {
-            // A start that was interrupted left it.
+            // Remove the incomplete files of an interrupted start.
             fs::remove_dir_all(&path).map_err(CliError::File)?;
         }
-        // Whatever the cluster's folder allows: nobody else may read what is in here.
+        // Only the owner may read the secrets, regardless of the cluster directory's permissions.
         std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(CliError::File)?;
         let path_to = |name: &str| path.join(name);
         let (ca, ca_key) = (path_to(CA_FILE), path_to("consul-agent-ca-key.pem"));
@@ -71,7 +72,7 @@ impl ClusterSecurity {
             let text = security.render_agent_config(agent, &key, [&ca, &certificate, &key_file]);
             fs::write(path_to(&format!("{name}.hcl")), text).map_err(CliError::File)?;
         }
-        // The last file: without it the next start begins anew.
+        // Write the token last: if it is missing, the next start recreates all files.
         fs::write(path_to("token"), &security.token).map_err(CliError::File)?;
         Ok(security)
     }
@@ -103,12 +104,12 @@ impl ClusterSecurity {
         )
     }
 
-    /// The file that an agent starts with.
     pub(super) fn agent_config_path(&self, agent: &str) -> PathBuf {
         self.dir.join(format!("{agent}.hcl"))
     }
 
-    /// What a terminal needs to use the cluster whose first agent answers at this port.
+    /// Formats the `export` lines that a shell needs to use the cluster, given the first agent's
+    /// HTTP address and port.
     pub(super) fn format_env_exports(&self, address: Ipv4Addr, http: u16) -> String {
         let ca = self.dir.join(CA_FILE);
         let mut lines = vec![
@@ -122,12 +123,12 @@ impl ClusterSecurity {
     }
 }
 
-/// An agent with the usual ports has an address of its own, where the usual port of HTTPS is free too.
+/// Returns the HTTPS port, if any. An agent on the default HTTP port has its own address, so the
+/// default HTTPS port is free too.
 fn https_port(http: u16) -> Option<u16> {
     (http == DEFAULT_HTTP_PORT).then_some(8501)
 }
 
 const CA_FILE: &str = "consul-agent-ca.pem";
 
-/// Days that the certificates are valid.
 const CERT_VALIDITY_DAYS: u32 = 365;

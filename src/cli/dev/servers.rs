@@ -1,4 +1,4 @@
-//! Orders by name → changes of processes; and what each server is doing, as it says itself.
+//! Starts and stops the agents of a dev cluster by name, and queries their state.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -19,31 +19,30 @@ use crate::cli::dev::process::{self, LaunchSpec, ProcessAction, ProcessState};
 use crate::cli::dev::secure::ClusterSecurity;
 use crate::cli::error::CliError;
 
-/// What a server is doing.
+/// The observed state of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum AgentRole {
     Leader,
-    /// It follows a leader.
     Follower,
-    /// It is no server, and reaches one.
+    /// A client agent that can reach a server.
     Client,
-    /// It runs, and knows no leader.
+    /// The agent is running but knows no leader.
     Leaderless,
-    /// It does not answer yet, or not any more.
+    /// The agent does not respond to HTTP requests.
     Silent,
-    /// Its process has ended, and how.
+    /// The process has exited, for this reason.
     Ended(String),
 }
 
 impl AgentRole {
-    /// Whether it lasts until something happens.
+    /// Returns whether the state is stable, as opposed to transient.
     pub(super) fn is_settled(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
     }
 }
 
-/// A server, for people and programs.
+/// The state of one agent, as `lictor dev status` prints it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ServerReport {
@@ -52,24 +51,21 @@ pub(super) struct ServerReport {
     pub(super) is_client: bool,
     #[serde(default)]
     pub(super) datacenter: String,
-    /// Where its HTTP API is.
     pub(super) http: SocketAddr,
-    /// Where its DNS is.
     pub(super) dns: SocketAddr,
-    /// Its process id, while it runs.
+    /// `None` if the process is not running.
     pub(super) pid: Option<u32>,
-    /// What it is doing.
     pub(super) role: AgentRole,
     pub(super) log: PathBuf,
 }
 
-/// The servers of a cluster, with their processes.
+/// The agents of a dev cluster and their processes.
 pub(super) struct DevCluster {
     agents: Vec<DevAgent>,
-    /// Whether somebody had one of them started or ended.
+    /// Whether a control request has started or stopped an agent.
     was_controlled: AtomicBool,
     http: reqwest::Client,
-    /// What opens them, where they ask for it.
+    /// The management token, if the cluster is secure.
     token: Option<String>,
 }
 
@@ -81,7 +77,8 @@ struct DevAgent {
 }
 
 impl DevCluster {
-    /// Starts them. The processes belong to `owner`, and end when the returned value is dropped.
+    /// Starts the agents. Their supervisors run in `tasks`, and terminate them when the returned
+    /// value is dropped.
     pub(super) fn start(
         all_addresses: &[ListenAddresses],
         cluster_dir: &ClusterDir,
@@ -89,7 +86,7 @@ impl DevCluster {
         flags: &[OsString],
         tasks: &mut JoinSet<Result<(), CliError>>,
     ) -> Result<Self, CliError> {
-        // A second installation is refused, and the first one is the same.
+        // This fails only if the provider is already installed, which is harmless.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let http =
             reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(RESPONSE_TIMEOUT);
@@ -115,7 +112,7 @@ impl DevCluster {
         Ok(Self { agents: all, was_controlled, http, token })
     }
 
-    /// What they are doing, in the order of their names.
+    /// Returns the state of every agent, in the order of their names.
     pub(super) async fn report(&self) -> Vec<ServerReport> {
         join_all(self.agents.iter().map(|server| async {
             let state = server.state.borrow().clone();
@@ -138,7 +135,10 @@ impl DevCluster {
         .await
     }
 
-    /// Changes those with these names, and waits until their processes have started or ended. `leader` is a name, too.
+    /// Applies an action to the named agents, and waits until their processes have started or
+    /// exited.
+    ///
+    /// The name `leader` selects the current leader.
     pub(super) async fn apply_action(
         &self,
         names: &[String],
@@ -165,23 +165,25 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Ends the agents that are no servers, which still find some to say goodbye to.
+    /// Stops the client agents, so that they can leave gracefully while the servers are still
+    /// running.
     pub(super) async fn stop_clients(&self) {
         let clients = self.agents.iter().filter(|agent| agent.addresses.is_client);
         join_all(clients.map(|client| apply_and_wait(client, ProcessAction::Stop))).await;
     }
 
-    /// Whether somebody had one of them started or ended: then it was seen that they run.
+    /// Returns whether a control request has started or stopped an agent, which shows that the
+    /// cluster was running.
     pub(super) fn was_controlled(&self) -> bool {
         self.was_controlled.load(Ordering::Relaxed)
     }
 
-    /// The names of all.
     pub(super) fn names(&self) -> Vec<String> {
         self.agents.iter().map(|server| server.addresses.name.clone()).collect()
     }
 
-    /// The report as soon as all that run answer, with a leader if they can have one; or some time later.
+    /// Waits until all running agents respond and, if there is a quorum, have a leader. Returns
+    /// their state then, or after `SETTLE_TIMEOUT`.
     pub(super) async fn wait_until_settled(&self) -> Vec<ServerReport> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
@@ -201,21 +203,22 @@ impl DevCluster {
         }
     }
 
-    /// Whether all that run answer what they can without a leader.
+    /// Returns whether all running agents respond to a request that needs no leader.
     async fn are_all_responding(&self, report: &[ServerReport]) -> bool {
         let running = report.iter().filter(|agent| agent.pid.is_some());
         let urls = running.map(|agent| format!("http://{}/v1/agent/self", agent.http));
         join_all(urls.map(|url| self.http.get(url).send())).await.iter().all(Result::is_ok)
     }
 
-    /// Asks a server who leads.
+    /// Determines an agent's role by querying it for the leader's address.
     async fn query_role(&self, server: &DevAgent) -> AgentRole {
         let url = format!("http://{}/v1/status/leader", server.addresses.http());
         let Ok(response) = self.http.get(url).send().await else { return AgentRole::Silent };
         let Ok(text) = response.text().await else { return AgentRole::Silent };
         let leader = text.trim().trim_matches('"').parse::<SocketAddr>();
         match leader {
-            // The first leader stores the token a moment after its election, and others hear of it later.
+            // The first leader stores the token shortly after its election, and the other agents
+            // learn it later still.
             Ok(_) if !self.accepts_token(server).await => AgentRole::Leaderless,
             Ok(_) if server.addresses.is_client => AgentRole::Client,
             Ok(leader) if leader == server.addresses.rpc() => AgentRole::Leader,
@@ -224,7 +227,8 @@ impl DevCluster {
         }
     }
 
-    /// Whether a server knows the token that opens the cluster, if there is one.
+    /// Returns whether an agent accepts the management token. Always true if the cluster is not
+    /// secure.
     async fn accepts_token(&self, server: &DevAgent) -> bool {
         let Some(token) = &self.token else { return true };
         let url = format!("http://{}/v1/acl/token/self", server.addresses.http());
@@ -233,29 +237,30 @@ impl DevCluster {
     }
 }
 
-/// Changes one, and waits until its process has started or ended.
+/// Applies an action to one agent, and waits until its process has started or exited.
 async fn apply_and_wait(server: &DevAgent, action: ProcessAction) {
-    // A process that cannot be started any more has no receiver; its fault ends the command.
+    // Sending fails if the supervisor could not start the process; the supervisor's error then ends
+    // the command.
     let _ = server.actions.send(action).await;
     let should_run = action == ProcessAction::Start;
     let mut state = server.state.clone();
     let _ = state.wait_for(|state| matches!(state, ProcessState::Running(_)) == should_run).await;
 }
 
-/// Whether all that run agree with a leader that runs.
+/// Returns whether every datacenter has a leader and all running agents are in a settled state.
 pub(super) fn is_cluster_ready(report: &[ServerReport]) -> bool {
     let mut running = report.iter().filter(|server| server.pid.is_some());
     has_leaders(report) && running.all(|agent| agent.role.is_settled())
 }
 
-/// Whether a server leads in each datacenter.
+/// Returns whether every datacenter has a leader.
 pub(super) fn has_leaders(report: &[ServerReport]) -> bool {
     let leaders = report.iter().filter(|server| server.role == AgentRole::Leader);
     let led: BTreeSet<&str> = leaders.map(|leader| leader.datacenter.as_str()).collect();
     report.iter().all(|server| led.contains(server.datacenter.as_str()))
 }
 
-/// The command line of an agent that finds the servers.
+/// Builds the command line of an agent, including the flags that join it to the servers.
 fn agent_arguments(
     addresses: &ListenAddresses,
     all: &[ListenAddresses],
@@ -292,11 +297,11 @@ fn agent_arguments(
     args.map(OsString::from).chain([data]).collect()
 }
 
-/// How long a server may take to say who leads.
+/// Timeout for a status request to an agent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an order waits for a leader.
+/// How long a control request waits for a leader.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Between two looks for one.
+/// Interval between polls while waiting for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,4 +1,5 @@
-//! A name → why the agent's DNS answers as it does, from its HTTP API.
+//! Implements `lictor dig -explain`, which fetches the explanation of a DNS answer from the agent's
+//! HTTP API.
 
 use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::transport::DnsTransport;
@@ -49,5 +50,5 @@ pub(super) fn run(
     output.print_pretty(&explanation, render)
 }
 
-/// What an error begins with.
+/// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Error explaining the answer";

@@ -1,4 +1,5 @@
-//! A name → a query to the agent's DNS → the whole answer as text, or why it is so.
+//! Implements `lictor dig`, which sends a DNS query to the agent and prints the response or an
+//! explanation of it.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
@@ -18,43 +19,44 @@ mod explain;
 
 pub(super) mod server;
 
-/// `lictor dig`
+/// Flags of `lictor dig`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// DNS server to ask: `host`, `host:port`, also written `@host`; the agent's by default [env: LICTOR_DNS_ADDR]
+    /// DNS server to query: `host` or `host:port`, also written `@host`; the agent's by default
+    /// [env: LICTOR_DNS_ADDR]
     #[arg(long, value_name = "ADDRESS")]
     dns_addr: Option<String>,
-    /// Its port
+    /// Port of the DNS server
     #[arg(long, value_name = "PORT")]
     p: Option<u16>,
-    /// Asks over TCP, also written `+tcp`
+    /// Queries over TCP, also written `+tcp`
     #[arg(long)]
     tcp: bool,
-    /// Asks without EDNS, also written `+noedns`
+    /// Queries without EDNS, also written `+noedns`
     #[arg(long)]
     noedns: bool,
-    /// UDP size to offer, also written `+bufsize=N`
+    /// UDP payload size to advertise, also written `+bufsize=N`
     #[arg(long, value_name = "BYTES", default_value_t = lictor_base::model::limits::EDNS_UDP_SIZE)]
     bufsize: u16,
-    /// Asks for signatures, also written `+dnssec`
+    /// Requests DNSSEC signatures, also written `+dnssec`
     #[arg(long)]
     dnssec: bool,
-    /// Takes a truncated answer as it is
+    /// Accepts a truncated answer instead of retrying over TCP
     #[arg(long)]
     ignore: bool,
     /// Explains the agent's answer step by step and instance by instance
     #[arg(long)]
     explain: bool,
-    /// With `-explain`: the address of the client that would ask, 127.0.0.1 unless stated
+    /// With `-explain`: the client address to assume; 127.0.0.1 by default
     #[arg(long, value_name = "ADDRESS")]
     client: Option<IpAddr>,
     /// With `-explain`: `pretty` or `json`
     #[arg(long, value_name = "FORMAT")]
     format: Option<OutputFormat>,
-    /// Whom `-explain` asks.
+    /// Connection flags for `-explain`.
     #[command(flatten)]
     http: ClientFlags,
-    /// NAME and TYPE, A unless stated
+    /// Name and record type to query; the type is A by default
     #[arg(value_name = "NAME [TYPE]")]
     question: Vec<String>,
 }
@@ -114,10 +116,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Asks over UDP, again when nothing comes. Answers to other questions are passed over.
+/// Sends a query over UDP, retrying on timeout. Ignores responses to other queries.
 pub(super) fn query_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(wildcard_bind_address(server))?;
-    // Connected, so that only this server's answers come in, and a closed port is heard of.
+    // A connected socket receives only this server's datagrams, and reports a closed port as an
+    // error.
     socket.connect(server)?;
     socket.set_read_timeout(Some(UDP_TIMEOUT))?;
     let mut buffer = vec![0; usize::from(u16::MAX)];
@@ -150,10 +153,12 @@ pub(super) fn connect_tcp(server: SocketAddr) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Asks over TCP: RFC 1035 §4.2.2, two bytes of length before the message.
+/// Sends a query over TCP and reads the response. Each message has a two-byte length prefix (RFC
+/// 1035 §4.2.2).
 pub(super) fn exchange_tcp(stream: &mut TcpStream, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let length = u16::try_from(query.len()).map_err(|_| ErrorKind::InvalidInput)?;
-    // In one write: some servers take the length only together with the message.
+    // Use a single write, because some servers require the length and the message to arrive
+    // together.
     stream.write_all(&[&length.to_be_bytes(), query].concat())?;
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
@@ -162,17 +167,17 @@ pub(super) fn exchange_tcp(stream: &mut TcpStream, query: &[u8]) -> std::io::Res
     if is_reply(&answer, query) { Ok(answer) } else { Err(ErrorKind::InvalidData.into()) }
 }
 
-/// RFC 1035 §4.1.1: the id is the query's, and QR is set.
+/// Returns whether `answer` has the query's ID and the QR bit set (RFC 1035 §4.1.1).
 fn is_reply(answer: &[u8], query: &[u8]) -> bool {
     answer.get(..2) == query.get(..2) && answer.get(2).is_some_and(|byte| byte & 0x80 != 0)
 }
 
-/// RFC 1035 §4.1.1: TC is the second lowest bit of the third byte.
+/// Returns whether the TC bit is set (RFC 1035 §4.1.1).
 pub(super) fn is_truncated(answer: &[u8]) -> bool {
     answer.get(2).is_some_and(|byte| byte & 0x02 != 0)
 }
 
-/// RFC 1035 §4.1.1: the code is in the lower half of the fourth byte, and 5 is REFUSED.
+/// Returns whether the RCODE is 5, REFUSED (RFC 1035 §4.1.1).
 fn is_refused(answer: &[u8]) -> bool {
     answer.get(3).is_some_and(|byte| byte & 0x0F == 5)
 }
@@ -196,16 +201,15 @@ fn unreachable_error(server: SocketAddr, transport: &str, error: &std::io::Error
     }
 }
 
-/// How long to wait for a datagram, each time.
+/// Timeout of each UDP attempt.
 const UDP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often to send one.
 const UDP_TRIES: u32 = 3;
 
-/// Datagrams with another id that are passed over before the query is sent again.
+/// Number of datagrams with the wrong ID to ignore before the query is resent.
 const STRAY_ANSWERS_MAX: u32 = 64;
 
-/// How long each step over TCP may take.
+/// Timeout for each TCP connect, read and write.
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Flags and environment → the DNS server to ask: one that is stated, or that of the agent.
+//! Selects the DNS server to query: the one set by flags or the environment, or else the agent's.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
@@ -16,13 +16,14 @@ pub(super) fn find_dns_server(flags: &Flags, output: &mut Output) -> Result<Sock
     }
 }
 
-/// The address in `-dns-addr`, or else in the environment.
+/// Returns the address from `-dns-addr`, or else from LICTOR_DNS_ADDR.
 pub(in crate::cli) fn configured_address(flag: Option<&str>) -> Option<String> {
     let text = flag.map(str::to_owned).or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
     text.filter(|text| !text.is_empty())
 }
 
-/// Where the agent's DNS is. One that does not say so, since it has no HTTP or wants a token, is asked at the usual port.
+/// Returns the agent's DNS address. Falls back to the default port if the agent's HTTP API is
+/// unavailable or requires a token.
 pub(in crate::cli) fn agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
@@ -37,14 +38,14 @@ pub(in crate::cli) fn agent_dns_address(client: &AgentClient) -> Result<SocketAd
     };
     if listen_address.ip().is_unspecified() || listen_address.ip().is_loopback() {
         let reached = resolve_address(host, listen_address.port())?;
-        // On this machine, DNS may have another loopback address than HTTP.
+        // A local agent may use different loopback addresses for DNS and HTTP.
         let is_local = reached.ip().is_loopback() && listen_address.ip().is_loopback();
         return Ok(if is_local { listen_address } else { reached });
     }
     Ok(listen_address)
 }
 
-/// An address with or without a port.
+/// Resolves `host` or `host:port` to a socket address. `port` is the default port.
 pub(in crate::cli) fn resolve_address(text: &str, port: u16) -> Result<SocketAddr, CliError> {
     let found = match text.parse::<IpAddr>() {
         Ok(ip) => Some(SocketAddr::new(ip, port)),
@@ -61,5 +62,5 @@ fn first_socket_addr(address: impl ToSocketAddrs) -> Option<SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
 
-/// Where an agent's DNS is, unless it says something else.
+/// The agent's default DNS port.
 pub(in crate::cli) const DNS_PORT: u16 = 8600;

@@ -1,4 +1,4 @@
-//! Against a server of our own: what is passed over, asked again and followed to TCP.
+//! Tests the UDP and TCP exchanges of `lictor dig` against a fake DNS server.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -59,10 +59,10 @@ fn partial_header_is_not_a_reply() {
     assert!(!is_reply(&QUERY[..2], QUERY));
 }
 
-/// A header and nothing behind it.
+/// A DNS query that consists of only a header.
 const QUERY: &[u8] = &[0x12, 0x34, 0x01, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// The query as a reply, with these flags.
+/// Returns a copy of the query with its first flags byte replaced by `flags`.
 fn reply(query: &[u8], flags: u8) -> Vec<u8> {
     [&query[..2], &[flags], &query[3..]].concat()
 }
@@ -72,7 +72,8 @@ fn framed(message: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), message].concat()
 }
 
-/// Takes one datagram and sends back what `answers` makes of it.
+/// Starts a server that receives one datagram and replies with the datagrams that `answers`
+/// returns.
 fn serve_udp(answers: fn(&[u8]) -> Vec<Vec<u8>>) -> (SocketAddr, JoinHandle<()>) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let address = socket.local_addr().expect("it is bound");
@@ -86,7 +87,7 @@ fn serve_udp(answers: fn(&[u8]) -> Vec<Vec<u8>>) -> (SocketAddr, JoinHandle<()>)
     (address, thread)
 }
 
-/// Takes one connection and one message and sends back what `answer` makes of it.
+/// Starts a server that reads one TCP message and replies with the bytes that `answer` returns.
 fn serve_tcp(answer: fn(&[u8]) -> Vec<u8>) -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it is bound");

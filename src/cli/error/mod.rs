@@ -1,4 +1,5 @@
-//! What went wrong → one text with its causes, a hint, and an exit code. The only printer of errors.
+//! Defines the CLI's error type, and prints an error with its causes and a hint. No other module
+//! prints errors.
 
 use std::error::Error;
 use std::io;
@@ -12,69 +13,68 @@ use crate::cli::arguments::ArgumentError;
 use crate::cli::output::Output;
 use crate::server::ServerError;
 
-/// Why a command did not do what was asked.
+/// The error of a CLI command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
-    /// The arguments make no command.
+    /// The command line is invalid.
     #[error(transparent)]
     Arguments(#[from] ArgumentError),
-    /// The arguments make a command that cannot be done, or the agent said no: the whole text.
+    /// An error with a complete message, such as an invalid argument or a refusal by the agent.
     #[error("{0}")]
     Message(String),
-    /// As [`CliError::Message`], and what to do about it.
+    /// Like [`CliError::Message`], with a hint on how to fix the problem.
     #[error("{message}")]
     WithHint { message: String, hint: String },
-    /// No answer came.
+    /// No response was received.
     #[error("{context}: cannot reach {address}: {reason}")]
     Unreachable {
-        /// Consul's words for what was being done.
+        /// The failed operation, worded as in Consul.
         context: String,
         address: String,
         reason: String,
         hint: &'static str,
     },
-    /// An answer came, and it is an error.
+    /// The agent responded with an error status.
     #[error("{context}: Unexpected response code: {code}{}", parenthesize(body))]
     HttpStatus {
-        /// Consul's words for what was being done.
+        /// The failed operation, worded as in Consul.
         context: String,
         code: u16,
-        /// What the agent said about it.
+        /// The response body, which contains the agent's error message.
         body: String,
     },
-    /// An answer came that is not what such an answer looks like.
+    /// The response could not be decoded.
     #[error("{context}: the answer cannot be understood: {reason}")]
     InvalidResponse {
-        /// Consul's words for what was being done.
+        /// The failed operation, worded as in Consul.
         context: String,
-        /// What is odd about it.
         reason: String,
     },
     /// A file could not be read.
     #[error("Error! {0}")]
     File(io::Error),
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigLoadError),
-    /// The agent could not start or broke.
+    /// The agent failed to start, or failed while running.
     #[error("==> {0}")]
     Agent(#[source] ServerError),
-    /// Nothing is to be said beyond the exit code.
+    /// Exit with this code without printing anything.
     #[error("")]
     Silent(u8),
-    /// stdout does not take what we write.
+    /// Writing to stdout failed.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
-    /// The system did not give what a command needs.
+    /// An operating system call failed.
     #[error("cannot {context}: {source}")]
     System {
-        /// What was being done.
+        /// The failed operation, as a verb phrase that follows "cannot".
         context: &'static str,
         source: io::Error,
     },
 }
 
-/// Prints a fault, once, and says what to exit with.
+/// Prints an error to stderr and returns the exit code.
 pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
     let code = ExitCode::from(error.exit_code());
     if error.is_quiet() {
@@ -92,7 +92,7 @@ pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
     {
         output.print_stderr(&format!("\n{}\n", usage.trim_end()));
     }
-    // Last, where a terminal shows it however long the rest is.
+    // Print the hint last, so that it stays visible after a long usage text.
     if let Some(hint) = error.hint() {
         output.print_diagnostic(&format!("hint: {hint}"));
     }
@@ -100,7 +100,8 @@ pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
 }
 
 impl CliError {
-    /// A value that clap did not take, in Consul's words. Everything else was found before clap.
+    /// Converts clap's error for an invalid value to Consul's wording. All other argument errors
+    /// are detected before clap runs.
     pub(super) fn from_clap(error: &clap::Error) -> Self {
         let context_string = |kind| match error.get(kind) {
             Some(ContextValue::String(text)) => Some(text.clone()),
@@ -131,7 +132,7 @@ impl CliError {
         match self {
             Self::Arguments(fault) => fault.exit_code(),
             Self::Silent(code) => *code,
-            // What a shell shows for a program that SIGPIPE ended.
+            // The exit code that a shell reports for a process killed by SIGPIPE.
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
             Self::Message(_)
             | Self::WithHint { .. }
@@ -146,7 +147,7 @@ impl CliError {
         }
     }
 
-    /// Whether nobody needs to be told.
+    /// Returns whether the command should exit without printing the error.
     fn is_quiet(&self) -> bool {
         match self {
             Self::Silent(_) => true,
@@ -155,7 +156,7 @@ impl CliError {
         }
     }
 
-    /// What the user can do about it.
+    /// Returns a suggestion for how the user can fix the error.
     fn hint(&self) -> Option<String> {
         match self {
             Self::Arguments(error) => error.hint(),
@@ -176,7 +177,8 @@ impl CliError {
     }
 }
 
-/// The faults of a configuration with names of files that make no lines of their own: each line is a fault.
+/// Escapes file names and indents multi-line messages, so that neither can look like a separate
+/// error on a terminal.
 fn escape_file_names(load: &ConfigLoadError) -> ConfigLoadError {
     let errors = load.errors.iter().map(|error| {
         let mut error = error.clone();
@@ -189,7 +191,7 @@ fn escape_file_names(load: &ConfigLoadError) -> ConfigLoadError {
     ConfigLoadError { errors: errors.collect() }
 }
 
-/// The text of an error and of its causes, each once: many errors repeat their source in their own text.
+/// Formats an error and its causes, skipping any cause that the message already contains.
 pub(super) fn format_error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,4 @@
-//! What is printed where, and the exit codes.
+//! Tests the error output and the exit codes.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -118,7 +118,7 @@ fn status_error(code: u16, body: &str) -> CliError {
     CliError::HttpStatus { context: "Error listing nodes".to_owned(), code, body: body.to_owned() }
 }
 
-/// Reports a fault and compares what stands on stderr.
+/// Prints an error, and checks the exit code and the output on stderr.
 fn check(error: &CliError, code: u8, stderr_text: &Expect) {
     let stderr = SharedBuffer::default();
     let mut output = Output::from_writers(ClosedPipe, stderr.clone(), false);
@@ -128,7 +128,7 @@ fn check(error: &CliError, code: u8, stderr_text: &Expect) {
     stderr_text.assert_eq(&String::from_utf8(bytes).expect("it is text"));
 }
 
-/// Keeps what is written.
+/// A writer that collects its output in memory.
 #[derive(Clone, Default)]
 struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
@@ -143,7 +143,7 @@ impl Write for SharedBuffer {
     }
 }
 
-/// A pipe whose reader went away.
+/// A writer that fails like a pipe whose reader has exited.
 struct ClosedPipe;
 
 impl Write for ClosedPipe {

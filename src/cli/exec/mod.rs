@@ -1,7 +1,8 @@
-//! A command line → programs on other machines, run by their agents, and what they print.
+//! Implements `lictor exec`, which has agents run a program on their nodes and prints its output.
 //!
-//! Events, keys and JSON are Consul's (`model/remote_job.rs`), so that this command drives its agents too. Whatever ends
-//! the command ends its session, and with that the programs.
+//! The events, keys and JSON are Consul's (see `model::remote_job`), so the command also works with
+//! Consul agents. When the command exits for any reason, its session ends, which terminates the
+//! programs.
 
 use std::io::Read as _;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::cli::signals::SignalListener;
 
 mod monitor;
 
-/// `lictor exec`
+/// Flags of `lictor exec`.
 #[derive(Args)]
 pub(super) struct Flags {
     /// Only on nodes whose name matches this regular expression
@@ -36,19 +37,19 @@ pub(super) struct Flags {
     /// Only on nodes with a service whose name matches this regular expression
     #[arg(long, value_name = "REGEX", default_value = "", hide_default_value = true)]
     service: String,
-    /// Only on those with a tag that matches this regular expression; needs `-service`
+    /// Only for services with a tag that matches this regular expression; requires `-service`
     #[arg(long, value_name = "REGEX", default_value = "", hide_default_value = true)]
     tag: String,
-    /// Prefix of the keys by which the command and the agents talk
+    /// KV prefix through which the command and the agents communicate
     #[arg(long, default_value = REMOTE_JOB_EVENT)]
     prefix: String,
-    /// How the agents start the program.
+    /// Selects whether the agents run the program through a shell.
     #[command(flatten)]
     start: ShellFlags,
-    /// How long to wait for news of any agent; twice as long while a program runs
+    /// How long to wait for an update from any agent; twice as long while a program runs
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_duration)]
     wait: Duration,
-    /// How long to wait before the agents are told, so that their servers know the job
+    /// Delay before notifying the agents, so that the job replicates to their servers
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = parse_duration)]
     wait_repl: Duration,
     /// Prints each step
@@ -57,28 +58,28 @@ pub(super) struct Flags {
     /// The program and its arguments; `-` runs the script on standard input
     #[arg(value_name = "PROGRAM")]
     words: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let job = build_job(flags)?;
-    // Nobody is to be told of a job that no agent could be found for.
+    // Validate the filters before the job is announced, since no agent could match an invalid one.
     EventFilter::new(&flags.node, &flags.service, &flags.tag)
         .map_err(|error| CliError::Message(error.to_string()))?;
-    // What another server knew a moment ago would miss news.
+    // Stale reads could miss updates from the agents.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
     let client = AgentClient::open_for_blocking_queries(&client, output)?;
     if let Some(datacenter) = &flags.client.datacenter {
         ensure_local_datacenter(datacenter, &client)?;
     }
     client.block_on(async {
-        // Caught before there is a session that would have to be ended.
+        // Install the signal handlers before creating the session, which needs cleanup.
         let mut signals = SignalListener::install()?;
         let context = "Failed to create session";
         let session = tokio::select! {
-            // A session that is being created meanwhile expires.
+            // If a signal interrupts the request, any session that it creates expires by itself.
             biased;
             _ = signals.recv_terminating() => return Err(CliError::Silent(1)),
             session = CliSession::create(&client, context, "Remote Exec", SessionBehavior::Delete) => session?,
@@ -90,7 +91,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let call = RemoteJobEvent { prefix: flags.prefix.clone(), session: id };
         let keys = RemoteJobKeys::new(&call);
         let result = tokio::select! {
-            // Nobody waits for the programs any more.
+            // A signal takes priority: stop waiting for the programs.
             biased;
             _ = signals.recv_terminating() => Err(CliError::Silent(1)),
             () = session.renew_until_expired() => {
@@ -98,9 +99,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             }
             result = run_job(&client, flags, &job, &call, output) => result,
         };
-        // The session first: without it, no agent can write a key after they were deleted.
+        // Destroy the session first, so that no agent can write a key after the keys are deleted.
         session.destroy().await;
-        // Nearly all of them went with it.
+        // Destroying the session deleted nearly all keys; delete the rest.
         if let Ok(path) = key_url_path(&keys.prefix()) {
             let _ = client.send(&ApiRequest::delete("", path).with_param("recurse", None)).await;
         }
@@ -108,7 +109,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     })
 }
 
-/// Refuses a datacenter whose agents the event would not reach.
+/// Rejects a remote datacenter, because the event would not reach its agents.
 fn ensure_local_datacenter(datacenter: &str, client: &AgentClient) -> Result<(), CliError> {
     let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/self");
     let local = client.fetch_json::<AgentSelf>(&request)?.config.datacenter;
@@ -120,7 +121,7 @@ fn ensure_local_datacenter(datacenter: &str, client: &AgentClient) -> Result<(),
     Err(CliError::WithHint { message, hint })
 }
 
-/// What the agents are to run.
+/// Builds the job for the agents from the arguments, or from a script on stdin.
 fn build_job(flags: &Flags) -> Result<RemoteJob, CliError> {
     let wait_ns = i64::try_from(flags.wait.as_nanos()).unwrap_or(i64::MAX);
     let job = RemoteJob { wait_ns, ..RemoteJob::default() };
@@ -155,7 +156,8 @@ fn missing_command_error() -> CliError {
     }
 }
 
-/// Writes the job, tells the agents of it, and shows what they say until they are done.
+/// Stores the job in the KV store, fires the event that announces it, and prints the agents' output
+/// until they finish.
 async fn run_job(
     client: &AgentClient,
     flags: &Flags,

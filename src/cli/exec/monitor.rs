@@ -1,4 +1,5 @@
-//! The keys of a job → lines on stdout as they come, and whether every program succeeded.
+//! Watches the KV keys of a `lictor exec` job, prints the output as it arrives, and reports whether
+//! every program succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,25 +13,25 @@ use crate::cli::error::CliError;
 use crate::cli::kv::key_url_path;
 use crate::cli::output::Output;
 
-/// Shows what becomes of a job.
+/// Prints the progress and output of a remote job.
 pub(super) struct JobMonitor<'a> {
     client: &'a AgentClient,
     keys: RemoteJobKeys,
-    /// How long to wait for news.
+    /// How long to wait for the next update.
     wait: Duration,
     is_verbose: bool,
-    /// Keys that were shown.
+    /// Keys that have already been processed.
     seen: BTreeSet<String>,
-    /// The index of the last answer.
+    /// Index of the last response, for the next blocking query.
     index: u64,
-    /// What each node printed after its last line end.
+    /// Each node's output after its last newline, not yet printed.
     partial_lines: BTreeMap<String, Vec<u8>>,
     acknowledged: usize,
     exited: usize,
     failed: usize,
 }
 
-/// What a key says that was not shown yet.
+/// A job update from one node, read from a new key.
 struct NodeUpdate {
     node: String,
     update: RemoteJobUpdate,
@@ -38,7 +39,6 @@ struct NodeUpdate {
 }
 
 impl<'a> JobMonitor<'a> {
-    /// Nothing was shown yet.
     pub(super) fn new(
         client: &'a AgentClient,
         keys: RemoteJobKeys,
@@ -59,12 +59,14 @@ impl<'a> JobMonitor<'a> {
         }
     }
 
-    /// Shows what agents write until they say nothing more. How many there are, nobody knows.
+    /// Prints the agents' updates until none arrives within the wait time. The number of
+    /// participating agents is unknown.
     pub(super) async fn run(mut self, output: &mut Output) -> Result<(), CliError> {
         let started = Instant::now();
         let mut last = started;
         loop {
-            // A program that runs has its agent write about as often as `wait`.
+            // While a program runs, its agent writes a key about once per `wait`, so allow twice
+            // that.
             let wait_max = if self.exited < self.acknowledged { self.wait * 2 } else { self.wait };
             let Ok(keys) = timeout_at(last + wait_max, self.poll_new_keys(wait_max)).await else {
                 break;
@@ -100,7 +102,7 @@ impl<'a> JobMonitor<'a> {
         }
     }
 
-    /// Waits until the keys change, and returns those that were not shown yet.
+    /// Waits until the job's keys change, and returns the new ones.
     async fn poll_new_keys(&mut self, wait_max: Duration) -> Result<Vec<String>, CliError> {
         let wait = format!("{}ms", wait_max.as_millis().max(1));
         let mut request = ApiRequest::get(ERROR_CONTEXT, key_url_path(&self.keys.prefix())?)
@@ -110,7 +112,7 @@ impl<'a> JobMonitor<'a> {
             request = request.with_param("index", index).with_param("wait", Some(wait));
         }
         let response = self.client.send(&request).await?;
-        // An index that goes back is one of a state that was restored.
+        // A lower index means that a snapshot was restored, so start again from 0.
         self.index = if response.index < self.index { 0 } else { response.index.max(1) };
         let mut keys: Vec<String> = match response.into_optional_body(ERROR_CONTEXT)? {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
@@ -120,7 +122,8 @@ impl<'a> JobMonitor<'a> {
         Ok(keys)
     }
 
-    /// Reads keys: acknowledgements first, then output, then exit codes, since each node writes them so.
+    /// Fetches the values of `keys`, in the order in which each node writes them: acknowledgement,
+    /// output, exit code.
     async fn fetch_updates(&self, keys: &[String]) -> Result<Vec<NodeUpdate>, CliError> {
         let mut keys: Vec<_> =
             keys.iter().filter_map(|key| Some((self.keys.parse(key)?, key))).collect();
@@ -141,7 +144,7 @@ impl<'a> JobMonitor<'a> {
             RemoteJobUpdate::Output(_) | RemoteJobUpdate::Exited => {
                 let request =
                     ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?).with_param("raw", None);
-                // A key that is gone went with the session, whose end is told elsewhere.
+                // A missing key was deleted with the session, whose expiry is reported elsewhere.
                 self.client
                     .send(&request)
                     .await?
@@ -172,7 +175,8 @@ impl<'a> JobMonitor<'a> {
             RemoteJobUpdate::Output(_) => {
                 let mut text = self.partial_lines.remove(&node).unwrap_or_default();
                 text.extend(value);
-                // A line that is cut where a piece ends would look like two.
+                // Buffer an incomplete last line, or a line split across chunks would be printed as
+                // two.
                 let end = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
                 let rest =
                     text.split_off(if text.len() < LINE_BYTES_MAX { end } else { text.len() });
@@ -193,12 +197,11 @@ impl<'a> JobMonitor<'a> {
     }
 }
 
-/// Says something about a node.
 fn print_status(node: &str, text: &str, output: &mut Output) -> Result<(), CliError> {
     output.print_line(&format!("==> {node}: {text}"))
 }
 
-/// Prints what a program printed, each line behind the name of its node.
+/// Prints a program's output, prefixing each line with the node name.
 fn print_node_output(node: &str, text: &[u8], output: &mut Output) -> Result<(), CliError> {
     if text.is_empty() {
         return Ok(());
@@ -208,18 +211,18 @@ fn print_node_output(node: &str, text: &[u8], output: &mut Output) -> Result<(),
     output.print_lines(&lines.collect::<Vec<_>>())
 }
 
-/// What begins an error.
+/// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Failed to read the results";
 
-/// Values that are asked for at one time.
+/// Limit for concurrent value requests.
 const FETCHES_MAX: usize = 16;
 
-/// A line that is longer is printed in pieces.
+/// Longer lines are printed in pieces.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// The exit code where a program failed, or an agent did not say how it ended.
+/// Exit code if a program failed, or an agent did not report an exit code.
 const EXIT_FAILED: u8 = 2;
 
-/// What is said where nobody ran anything.
+/// Hint printed if no agent acknowledged the job.
 const NO_AGENTS_HINT: &str = "hint: agents run programs only where their configuration says `disable_remote_exec = false`, and \
                       where -node, -service and -tag match";

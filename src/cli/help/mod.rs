@@ -1,4 +1,4 @@
-//! A command or a page of the manual → its text: what `-help`, `lictor help` and a mistyped command line print.
+//! Renders the help of commands and the manual pages, for `-help`, `lictor help` and usage errors.
 
 use clap::Args;
 
@@ -8,10 +8,10 @@ use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
 
-/// `lictor help`
+/// Flags of `lictor help`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// A command, as in `kv get`, or a page of the manual
+    /// A command, such as `kv get`, or a page of the manual
     #[arg(value_name = "COMMAND or PAGE")]
     words: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub(super) fn run(
     output.print_text(render(resolve_command(tree, &flags.words)?).trim_end())
 }
 
-/// The command that words name.
+/// Looks up the subcommand that `words` names.
 pub(super) fn resolve_command<'a>(
     tree: &'a clap::Command,
     words: &[String],
@@ -43,15 +43,16 @@ pub(super) fn resolve_command<'a>(
     Ok(command)
 }
 
-/// The help of a command of the built tree.
+/// Renders the help of a command. The command tree must already be built.
 pub(super) fn render(command: &clap::Command) -> String {
     without_shared_flags(command).render_help().to_string()
 }
 
-/// The flags that say which agent is asked are the same for all commands: one line points to their page.
+/// Returns a copy of the command with the connection flags hidden. All commands share them, so the
+/// help refers to their manual page instead.
 pub(super) fn without_shared_flags(command: &clap::Command) -> clap::Command {
     let mut command = command.clone();
-    // Made before those flags are hidden, so that `[OPTIONS]` stays.
+    // Render the usage before hiding the flags, so that it still shows `[OPTIONS]`.
     let usage = command.render_usage().to_string().trim_start_matches("Usage: ").to_owned();
     let hide = |argument: clap::Arg| {
         let is_shared = is_connection_flag(&argument);
@@ -60,8 +61,10 @@ pub(super) fn without_shared_flags(command: &clap::Command) -> clap::Command {
     command.override_usage(usage).mut_args(hide)
 }
 
-/// Makes a command's `after_help`, which has an example a line and then notes, into a text, and adds what holds for flags
-/// in general.
+/// Formats a command's `after_help` as examples followed by notes, and appends the general notes on
+/// flags.
+///
+/// Each line that contains `"lictor "` is an example.
 pub(super) fn with_examples_and_notes(command: clap::Command) -> clap::Command {
     let command_notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let (examples, command_notes): (Vec<&str>, Vec<&str>) =
@@ -80,10 +83,10 @@ fn is_connection_flag(argument: &clap::Arg) -> bool {
     argument.get_help_heading() == Some(CONNECTION_HEADING)
 }
 
-/// Stands in the help of every command that asks an agent.
+/// Appended to the help of every command that connects to an agent.
 const CONNECTION_NOTE: &str = "`-http-addr`, `-token` and eight more flags say which agent is asked: `lictor help connection`.";
 
-/// Stands in every help.
+/// Appended to the help of every command.
 const FLAGS_NOTE: &str =
     "Flags come before other arguments, with one dash or two: `-token x`, `--token=x`.";
 

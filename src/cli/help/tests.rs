@@ -1,4 +1,4 @@
-//! Examples can be typed as they stand.
+//! Tests that the examples in the help are valid command lines.
 
 use crate::cli::arguments::{CommandLine, rewrite_for_clap};
 use crate::cli::command_tree;
@@ -19,7 +19,7 @@ fn every_command_has_two_valid_examples() {
         let examples: Vec<&str> = examples.collect();
         assert_eq!(examples.len(), 2, "{name}: {help}");
         for example in examples {
-            // What a shell makes of it, as far as examples need it.
+            // Approximate the shell's word splitting, as far as the examples need it.
             let words = example.split("lictor ").nth(1).unwrap_or_default().split([')', '|', '>']);
             let words = words.take(1).flat_map(str::split_whitespace);
             let words = words.map(|word| word.trim_matches('"').into());

@@ -1,4 +1,4 @@
-//! A key or prefix → gone.
+//! Implements `lictor kv delete`, which deletes a key or all keys under a prefix.
 
 use clap::Args;
 
@@ -7,22 +7,22 @@ use crate::cli::error::CliError;
 use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
 use crate::cli::output::Output;
 
-/// `lictor kv delete`
+/// Flags of `lictor kv delete`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Deletes only if the entry did not change since `-modify-index`
+    /// Deletes only if the entry has not changed since `-modify-index`
     #[arg(long)]
     cas: bool,
     /// The `ModifyIndex` for `-cas`
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     modify_index: u64,
-    /// Deletes all below the prefix
+    /// Deletes all keys under the prefix
     #[arg(long)]
     recurse: bool,
     /// Key, or prefix with `-recurse`
     #[arg(value_name = "KEY_OR_PREFIX")]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }

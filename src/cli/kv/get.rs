@@ -1,4 +1,4 @@
-//! `/v1/kv/KEY` → a value, a list of entries, or keys.
+//! Implements `lictor kv get`, which prints a value, a list of entries, or a list of keys.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,31 +11,31 @@ use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
 
-/// `lictor kv get`
+/// Flags of `lictor kv get`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
     /// Prints values in base64
     #[arg(long)]
     base64: bool,
-    /// Prints all that is known about an entry
+    /// Also prints the entry's flags, indexes and session
     #[arg(long)]
     detailed: bool,
-    /// Prints the keys below the prefix, to the next separator
+    /// Prints the keys under the prefix, up to the next separator
     #[arg(long)]
     keys: bool,
-    /// Prints all entries below the prefix
+    /// Prints all entries under the prefix
     #[arg(long)]
     recurse: bool,
-    /// Where `-keys` cuts
+    /// Separator at which `-keys` truncates keys
     #[arg(long, value_name = "TEXT", default_value = "/")]
     separator: String,
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
     /// Key, or prefix with `-keys` and `-recurse`
     #[arg(value_name = "KEY_OR_PREFIX")]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -101,9 +101,9 @@ fn print_entry(entry: &KvPair, flags: &Flags, output: &mut Output) -> Result<(),
     if flags.recurse {
         return output.print_lines(&[[entry.key.as_bytes(), b":", &value].concat()]);
     }
-    // Alone, a value may have lines.
+    // A single value is printed with its newlines unescaped.
     output.print_bytes(&value)
 }
 
-/// Consul's words for it.
+/// Prefix of error messages, worded as in Consul.
 const ERROR_CONTEXT: &str = "Error querying agent";

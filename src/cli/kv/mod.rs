@@ -1,4 +1,4 @@
-//! The key/value store: reading, writing, and moving trees as JSON.
+//! Implements `lictor kv`, which reads, writes, exports and imports entries of the key/value store.
 
 use clap::Subcommand;
 
@@ -15,7 +15,7 @@ mod delete;
 
 mod transfer;
 
-/// What to do.
+/// Subcommands of `lictor kv`.
 #[derive(Subcommand)]
 pub(super) enum KvCommand {
     /// Reads a value, or lists keys
@@ -24,13 +24,13 @@ pub(super) enum KvCommand {
     /// Writes a value
     #[command(after_help = "lictor kv put app/name web\nlictor kv put app/config @config.json")]
     Put(put::Flags),
-    /// Deletes a key, or all below a prefix
+    /// Deletes a key, or all keys under a prefix
     #[command(after_help = "lictor kv delete app/name\nlictor kv delete -recurse app/")]
     Delete(delete::Flags),
-    /// Writes a tree as JSON
+    /// Exports the keys under a prefix as JSON
     #[command(after_help = "lictor kv export app/ > app.json\nlictor kv export")]
     Export(transfer::ExportFlags),
-    /// Reads a tree from JSON
+    /// Imports keys from JSON
     #[command(after_help = "lictor kv import @app.json\nlictor kv import -prefix copy/ -")]
     Import(transfer::ImportFlags),
 }
@@ -45,7 +45,8 @@ pub(super) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliErr
     }
 }
 
-/// The path of a key. Slashes stay, except where a step is `.` or `..`, which URLs would swallow.
+/// Returns the URL path of a key. Slashes are percent-encoded only if a segment is `.` or `..`,
+/// which URL normalization would remove.
 pub(super) fn key_url_path(key: &str) -> Result<String, CliError> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
     if is_dots(key) {
@@ -56,7 +57,8 @@ pub(super) fn key_url_path(key: &str) -> Result<String, CliError> {
     Ok(format!("/v1/kv/{}", segments.join(slash)))
 }
 
-/// The one key or prefix among the arguments, without the slash that Consul's clients drop.
+/// Returns the single key or prefix argument, without a leading slash, which Consul's clients also
+/// drop.
 fn parse_key_or_prefix(args: &[String]) -> Result<&str, CliError> {
     match args {
         [] => Ok(""),

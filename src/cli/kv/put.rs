@@ -1,4 +1,4 @@
-//! A key and a value → `/v1/kv/KEY`.
+//! Implements `lictor kv put`, which writes a value to `/v1/kv/KEY`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -15,25 +15,26 @@ use crate::cli::file;
 use crate::cli::kv::{key_url_path, missing_key_error};
 use crate::cli::output::Output;
 
-/// `lictor kv put`
+/// Flags of `lictor kv put`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Takes the lock of the key for the session
+    /// Acquires the key's lock for the session
     #[arg(long)]
     acquire: bool,
-    /// The value is written in base64
+    /// Decodes the value from base64
     #[arg(long)]
     base64: bool,
-    /// Writes only if the entry did not change since `-modify-index`; 0: only if there is none
+    /// Writes only if the entry has not changed since `-modify-index`; with 0, only if it does not
+    /// exist
     #[arg(long)]
     cas: bool,
-    /// A number for your own use
+    /// An arbitrary number to store with the entry
     #[arg(long = "flags", value_name = "NUMBER")]
     number: Option<u64>,
     /// The `ModifyIndex` for `-cas`
     #[arg(long, value_name = "NUMBER")]
     modify_index: Option<u64>,
-    /// Gives the lock of the key back
+    /// Releases the key's lock
     #[arg(long)]
     release: bool,
     /// The session for `-acquire` and `-release`
@@ -42,7 +43,7 @@ pub(in crate::cli) struct Flags {
     /// KEY and VALUE; `@file` reads a file, `-` stdin
     #[arg(value_name = "KEY [VALUE]")]
     operands: Vec<OsString>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -66,7 +67,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         )));
     }
     let value = if flags.base64 { decode_base64(&value)? } else { value };
-    // Consul takes 0 for "not stated" here, and so cannot write "only if there is none".
+    // Consul treats 0 as unset here, so its CLI cannot express "only if the key does not exist".
     if flags.cas && flags.modify_index.is_none() {
         return Err(CliError::Message("Must specify -modify-index with -cas!".to_owned()));
     }
@@ -111,20 +112,19 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }))
 }
 
-/// On what condition to write.
 #[derive(Clone, Copy)]
 enum WriteCondition {
     Unconditional,
-    /// Nobody else wrote.
+    /// The entry has not changed since `-modify-index`.
     Cas,
-    /// Nobody holds the lock.
+    /// No other session holds the lock.
     Acquire,
-    /// We hold the lock.
+    /// The session holds the lock.
     Release,
 }
 
 impl WriteCondition {
-    /// Where several are asked for, the first in Consul's order counts.
+    /// Selects the condition from the flags. If several are given, the precedence is Consul's.
     fn from_flags(flags: &Flags) -> Self {
         match (flags.cas, flags.acquire, flags.release) {
             (true, _, _) => Self::Cas,
@@ -135,7 +135,8 @@ impl WriteCondition {
     }
 }
 
-/// The bytes of a value: stdin for `-`, a file for `@file`, itself else.
+/// Returns the contents of stdin for `-`, of the file for `@file`, and otherwise the argument
+/// itself.
 fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
     let bytes = text.as_bytes();
     match bytes.strip_prefix(b"@") {
@@ -146,11 +147,11 @@ fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
 }
 
 fn decode_base64(value: &[u8]) -> Result<Vec<u8>, CliError> {
-    // Files end in a line end, and may be UTF-16.
+    // A file usually ends in a newline, and may be UTF-16.
     STANDARD
         .decode(text::decode_lossy(value).trim())
         .map_err(|error| CliError::Message(format!("Error! Cannot base 64 decode data: {error}")))
 }
 
-/// Consul's words for it.
+/// Prefix of error messages, worded as in Consul.
 const ERROR_CONTEXT: &str = "Error! Failed writing data";

@@ -1,4 +1,7 @@
-//! A tree ⇄ JSON: `[{"key", "flags", "value" in base64}]`, indented by tabs, as Consul's files are.
+//! Implements `lictor kv export` and `lictor kv import`.
+//!
+//! The format is Consul's: a tab-indented JSON array of objects with `key`, `flags` and a base64
+//! `value`.
 
 use std::ffi::OsStr;
 
@@ -16,45 +19,46 @@ use crate::cli::file;
 use crate::cli::kv::{key_url_path, parse_key_or_prefix};
 use crate::cli::output::Output;
 
-/// `lictor kv export`
+/// Flags of `lictor kv export`.
 #[derive(Args)]
 pub(in crate::cli) struct ExportFlags {
-    /// Prefix; all keys without one
+    /// Prefix to export; all keys by default
     #[arg(value_name = "PREFIX")]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// `lictor kv import`
+/// Flags of `lictor kv import`.
 #[derive(Args)]
 pub(in crate::cli) struct ImportFlags {
-    /// Put before every key
+    /// Prefix to prepend to every key
     #[arg(long, default_value = "")]
     prefix: String,
     /// JSON, `@file`, or `-` for stdin
     #[arg(value_name = "DATA")]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// An entry in the file, in our words or in those of `GET /v1/kv/PREFIX?recurse`, where an empty value is `null`.
+/// An entry of an export file. Also accepts the format of `GET /v1/kv/PREFIX?recurse`, in which an
+/// empty value is `null`.
 #[derive(Deserialize, Serialize)]
 struct ExportedEntry {
     #[serde(alias = "Key")]
     key: String,
-    /// A number for its owner.
+    /// An opaque number that clients store with the entry.
     #[serde(default, alias = "Flags", deserialize_with = "null_is_default")]
     flags: u64,
-    /// Its value in base64.
+    /// The value, encoded in base64.
     #[serde(default, alias = "Value", deserialize_with = "null_is_default")]
     value: String,
 }
 
-/// Writes a tree to stdout.
+/// Prints all entries under a prefix as JSON.
 pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
     let prefix = parse_key_or_prefix(&flags.operands)?;
     let client = AgentClient::open(&flags.client, output)?;
@@ -73,7 +77,8 @@ pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Cli
     output.print_json_indented(&exported, "\t")
 }
 
-/// Reads a tree and writes every entry of it; nothing is written unless all of it can be read.
+/// Writes every entry of a JSON export to the store. Nothing is written unless all entries can be
+/// decoded.
 pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), CliError> {
     let data = match flags.operands.as_slice() {
         [] => return Err(CliError::Message("Error! Missing DATA argument".to_owned())),

@@ -1,8 +1,10 @@
-//! A prefix and a program → the program runs while we hold the prefix's lock.
+//! Implements `lictor lock`, which runs a program while holding a lock on a KV prefix.
 //!
-//! Invariants: the keys are Consul's, so that its `lock` and ours exclude each other; whatever ends the command,
-//! the lock is given back and its session destroyed, since a lock that only expires is held back for a while.
-//! A program whose lock is lost is told to end, and so is one whose `lock` was killed.
+//! Invariants:
+//! - The keys are Consul's, so `consul lock` and `lictor lock` exclude each other.
+//! - However the command ends, it releases the lock and destroys its session, because a lock that
+//!   merely expires is subject to the lock delay.
+//! - The program is terminated if the lock is lost or `lictor lock` is killed.
 
 use std::ffi::{OsStr, OsString};
 use std::pin::{Pin, pin};
@@ -29,31 +31,31 @@ mod mutex;
 
 mod semaphore;
 
-/// `lictor lock`
+/// Flags of `lictor lock`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// How many may hold it at once
+    /// Maximum number of concurrent lock holders
     #[arg(long = "n", value_name = "NUMBER", default_value_t = 1)]
     limit: i64,
-    /// The name of the session; made of the program's by default
+    /// Name of the session; derived from the program by default
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
-    /// How long to wait for the lock at most; 0 is for ever
+    /// Maximum time to wait for the lock; 0 waits forever
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_duration)]
     timeout: Duration,
     /// The old name of `-timeout`
     #[arg(long = "try", hide = true, default_value = "0", value_parser = parse_duration)]
     attempt: Duration,
-    /// Retries when no agent can say whether the lock is still held
+    /// Retries after an error while checking that the lock is still held
     #[arg(long, value_name = "NUMBER", default_value_t = 3)]
     monitor_retry: i64,
-    /// Exits with 2 where the program fails
+    /// Exits with 2 if the program fails
     #[arg(long)]
     child_exit_code: bool,
     /// Passes standard input to the program
     #[arg(long)]
     pass_stdin: bool,
-    /// How the program is started.
+    /// Selects whether the program runs through a shell.
     #[command(flatten)]
     start: ShellFlags,
     /// Prints each step
@@ -62,7 +64,7 @@ pub(super) struct Flags {
     /// Prefix of the lock's keys, and the program
     #[arg(value_name = "PREFIX PROGRAM")]
     words: Vec<OsString>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -84,17 +86,17 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let Ok(retries_max) = u32::try_from(flags.monitor_retry) else {
         return refused("Number for 'monitor-retry' must be >= 0");
     };
-    // What another server knew a moment ago says nothing about a lock.
+    // A stale read cannot show who holds a lock now.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
     let client = AgentClient::open_for_blocking_queries(&client, output)?;
     let prefix = &clean_path(&prefix);
     client.block_on(async {
-        // Caught before anything is taken that would have to be given back.
+        // Install the signal handlers before acquiring anything that needs cleanup.
         let signals = SignalListener::install()?;
         let mut job = LockedJob { program, flags, signals, output };
         let name = job.session_name(prefix);
         let session = tokio::select! {
-            // A session that is being created meanwhile expires.
+            // If a signal interrupts the request, any session that it creates expires by itself.
             biased;
             _ = job.signals.recv_terminating() => {
                 return Err(CliError::Message(INTERRUPTED_MESSAGE.to_owned()));
@@ -119,15 +121,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         match released {
             Ok(true) => job.print_verbose("Cleanup succeeded"),
             Ok(false) => job.print_verbose("Cleanup aborted, lock in use"),
-            // What went wrong first is why.
+            // Report the earlier error, if there is one, since it is the cause.
             Err(error) => return outcome.and(Err(error)),
         }
         outcome
     })
 }
 
-/// Creates the session that holds the lock. Where several may hold one, each has a key of its own, which goes with the
-/// session.
+/// Creates the session that holds the lock. Each holder of a semaphore has its own key, which is
+/// deleted with the session.
 async fn create_session<'a>(
     client: &'a AgentClient,
     name: &str,
@@ -138,19 +140,17 @@ async fn create_session<'a>(
     CliSession::create(client, context, name, behavior).await
 }
 
-/// What is to be run, and who hears of it.
+/// The program to run under the lock, with its options, signal listener and output.
 struct LockedJob<'a> {
     /// The program and its arguments.
     program: &'a [OsString],
-    /// How to run it.
     flags: &'a Flags,
     signals: SignalListener,
-    /// Where to say what is going on.
     output: &'a mut Output,
 }
 
 impl LockedJob<'_> {
-    /// What the session is called.
+    /// Returns the value of `-name`, or a session name derived from the program and the prefix.
     fn session_name(&self, prefix: &str) -> String {
         if !self.flags.name.is_empty() {
             return self.flags.name.clone();
@@ -159,16 +159,15 @@ impl LockedJob<'_> {
         format!("Consul lock for '{}' at '{prefix}'", program.to_string_lossy())
     }
 
-    /// For those who want to know what is going on.
     fn print_verbose(&mut self, message: &str) {
         if self.flags.verbose {
-            // Whoever closed stdout does not: no reason to leave the program without its lock.
+            // Ignore write errors: a closed stdout must not make the program lose its lock.
             let _ = self.output.print_line(message);
         }
     }
 }
 
-/// Waits for the lock, and runs the program under it.
+/// Waits for the lock, and runs the program while holding it.
 async fn acquire_and_run(
     lock: &PrefixLock<'_>,
     session: &CliSession<'_>,
@@ -179,7 +178,7 @@ async fn acquire_and_run(
     let mut expired = pin!(session.renew_until_expired());
     let refused = |message: &str| Err(CliError::Message(message.to_owned()));
     tokio::select! {
-        // What ends the wait comes before what it is for: nobody is there for the lock any more.
+        // Signals, the timeout and session expiry take priority over acquiring the lock.
         biased;
         _ = job.signals.recv_terminating() => return refused(INTERRUPTED_MESSAGE),
         () = sleep_or_pend(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
@@ -204,7 +203,8 @@ async fn acquire_and_run(
     }
 }
 
-/// Runs the program until it ends, or until we must end it. Returns whether it ended by itself, too.
+/// Runs the program until it exits or has to be terminated. Returns its status, and whether it
+/// exited by itself.
 async fn run_child(
     lock: &PrefixLock<'_>,
     mut expired: Pin<&mut impl Future<Output = ()>>,
@@ -217,7 +217,7 @@ async fn run_child(
     let mut lock_lost = pin!(lock.wait_until_lost());
     loop {
         tokio::select! {
-            // A program that has ended needs no signal.
+            // Check for an exit first, so that no signal is sent to a dead process.
             biased;
             status = running.wait() => {
                 job.print_verbose("Child terminated, releasing lock");
@@ -228,7 +228,7 @@ async fn run_child(
                     job.print_verbose("Shutdown triggered, killing child");
                     break;
                 }
-                // What it means is the program's business. While it runs, it has the lock.
+                // The program decides what other signals mean, and keeps the lock while it runs.
                 signal => running.forward_signal(signal),
             },
             () = &mut expired => { report_lock_lost(job); break }
@@ -240,12 +240,11 @@ async fn run_child(
     Ok((status, false))
 }
 
-/// Says that somebody else may hold the lock now.
 fn report_lock_lost(job: &mut LockedJob<'_>) {
     job.output.print_diagnostic("Lock lost, killing child");
 }
 
-/// Waits for some time; for ever where that is none.
+/// Sleeps for `timeout`, or forever if it is zero.
 async fn sleep_or_pend(timeout: Duration) {
     if timeout.is_zero() {
         return std::future::pending().await;
@@ -253,14 +252,14 @@ async fn sleep_or_pend(timeout: Duration) {
     tokio::time::sleep(timeout).await;
 }
 
-/// What is said where a signal ends the wait. The program never ran: `lock … && next` must not go on.
+/// Error for a signal during acquisition. The program never ran, so `lock … && next` must not
+/// continue.
 const INTERRUPTED_MESSAGE: &str = "Shutdown triggered during lock acquisition";
 
-/// What is said where the wait takes too long.
 const TIMEOUT_MESSAGE: &str = "Shutdown triggered or timeout during lock acquisition";
 
-/// How long giving it back may take; by then it is about to expire.
+/// Timeout for releasing the lock; by then the session is about to expire anyway.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The exit code of `-child-exit-code`, whatever the program's own was.
+/// Exit code with `-child-exit-code` if the program fails, regardless of the program's own code.
 const EXIT_CHILD_FAILED: u8 = 2;

@@ -1,4 +1,4 @@
-//! A lock that one session holds: it has acquired the key `PREFIX/.lock`.
+//! Implements an exclusive lock, held by the session that has acquired the key `PREFIX/.lock`.
 
 use reqwest::Method;
 
@@ -6,7 +6,7 @@ use crate::cli::api::kv::KvPair;
 use crate::cli::error::CliError;
 use crate::cli::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
 
-/// Waits until nobody holds it, and takes it.
+/// Waits until the lock is free, and acquires it.
 pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     let (mut index, mut wait) = (0, BLOCKING_WAIT);
     loop {
@@ -25,26 +25,26 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
         if lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await? {
             return Ok(());
         }
-        // Somebody was faster, which is a change, or the lock is held back since its last session was lost,
-        // of whose end nobody tells.
+        // Either another client took the lock, which wakes the query, or a lock delay is active.
+        // Its end wakes nothing, so poll.
         wait = LOCK_DELAY_WAIT;
     }
 }
 
-/// Whether we hold it.
+/// Returns whether this session holds the lock.
 pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
     let session = entries.first().and_then(|entry| entry.session.as_deref());
     session == Some(lock.session)
 }
 
-/// Gives it back; changes nothing where it is another's.
+/// Releases the lock. Has no effect if another session holds it.
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
-    // A write sets the flags, by which others know what the key is.
+    // Every write overwrites the flags, so resend the value that marks the key as a lock.
     let query = [("release", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
     lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await.map(|_| ())
 }
 
-/// Whether its key can go.
+/// Determines whether the lock key can be deleted.
 pub(super) fn lock_key_state(entries: &[KvPair]) -> LockKeyState {
     match entries.first() {
         None => LockKeyState::Absent,
@@ -53,8 +53,8 @@ pub(super) fn lock_key_state(entries: &[KvPair]) -> LockKeyState {
     }
 }
 
-/// By which Consul's clients know the key of such a lock.
+/// The KV flags value by which Consul's clients recognize an exclusive lock.
 const MUTEX_FLAGS: u64 = 3_304_740_253_564_472_344;
 
-/// How long to wait for a change before trying again.
+/// Wait time of the blocking query while a lock delay may be active.
 const LOCK_DELAY_WAIT: &str = "5s";

@@ -1,4 +1,4 @@
-//! A prefix, a limit and a session → the lock below the prefix: taken, watched, given back.
+//! Acquires, monitors and releases the mutex or semaphore under a KV prefix.
 
 use std::time::Duration;
 
@@ -10,32 +10,32 @@ use crate::cli::error::CliError;
 use crate::cli::kv::key_url_path;
 use crate::cli::lock::{mutex, semaphore};
 
-/// A lock that we want, hold or held.
+/// A mutex or semaphore under a KV prefix, as used by one session.
 #[derive(Clone, Copy)]
 pub(super) struct PrefixLock<'a> {
     pub(super) client: &'a AgentClient,
-    /// What begins an error: whether it is being taken or given back.
+    /// Prefix of error messages, which names the operation: acquisition or release.
     pub(super) context: &'a str,
-    /// What its keys begin with, without slashes around it.
+    /// The KV prefix, without leading or trailing slashes.
     pub(super) prefix: &'a str,
-    /// How many may hold it: a mutex for one, a semaphore for more.
+    /// Maximum number of holders: 1 selects a mutex, more a semaphore.
     pub(super) limit: u64,
-    /// The session that takes it.
+    /// ID of the session that acquires the lock.
     pub(super) session: &'a str,
-    /// How often in a row nobody may be able to say whether we hold it.
+    /// Number of consecutive read errors to tolerate before the lock counts as lost.
     pub(super) retries_max: u32,
 }
 
-/// What is below the prefix.
+/// The result of reading a lock's keys.
 pub(super) struct LockEntries {
-    /// To wait for the next change with.
+    /// The index for the next blocking query.
     pub(super) index: u64,
-    /// In the order of their keys.
+    /// Sorted by key.
     pub(super) entries: Vec<KvPair>,
 }
 
 impl PrefixLock<'_> {
-    /// What is about to be taken.
+    /// Returns the `-verbose` message that describes the lock.
     pub(super) fn describe(&self) -> String {
         if self.limit == 1 {
             return format!("Setting up lock at path: {}", self.key(LOCK_KEY));
@@ -43,12 +43,12 @@ impl PrefixLock<'_> {
         format!("Setting up semaphore (limit {}) at prefix: {}", self.limit, self.prefix)
     }
 
-    /// Returns when it is ours.
+    /// Waits until the lock is acquired.
     pub(super) async fn acquire(&self) -> Result<(), CliError> {
         if self.limit == 1 { mutex::acquire(self).await } else { semaphore::acquire(self).await }
     }
 
-    /// Returns when it is no longer ours, or may not be since nobody can say.
+    /// Waits until the lock is lost, or until repeated read errors leave its state unknown.
     pub(super) async fn wait_until_lost(&self) {
         let (mut index, mut failures) = (0, 0);
         loop {
@@ -73,12 +73,12 @@ impl PrefixLock<'_> {
         }
     }
 
-    /// Gives it back where it is ours.
+    /// Releases the lock, if this session holds it.
     pub(super) async fn release(&self) -> Result<(), CliError> {
         if self.limit == 1 { mutex::release(self).await } else { semaphore::release(self).await }
     }
 
-    /// Deletes what is left of it, unless somebody else uses it.
+    /// Deletes the lock key, unless another session uses it. Returns whether the key is gone.
     pub(super) async fn clean_up(&self) -> Result<bool, CliError> {
         let found = self.read_entries(0, BLOCKING_WAIT).await?;
         let state = if self.limit == 1 {
@@ -101,7 +101,7 @@ impl PrefixLock<'_> {
         }
     }
 
-    /// The entries that say who holds it, once they are newer than an index other than 0.
+    /// Reads the lock's entries. If `index` is not 0, blocks for up to `wait` until they change.
     pub(super) async fn read_entries(
         &self,
         index: u64,
@@ -117,7 +117,7 @@ impl PrefixLock<'_> {
             request = request.with_param("index", index).with_param("wait", Some(wait.to_owned()));
         }
         let response = self.client.send(&request).await?;
-        // An index that goes back is one of a state that was restored.
+        // A lower index means that a snapshot was restored, so start again from 0.
         let next = if response.index < index { 0 } else { response.index };
         let entries = match response.into_optional_body(self.context)? {
             Some(body) => decode_json(self.context, &body)?,
@@ -126,7 +126,7 @@ impl PrefixLock<'_> {
         Ok(LockEntries { index: next, entries })
     }
 
-    /// Writes or deletes one of its keys on a condition; whether that held.
+    /// Writes or deletes a key under the prefix. Returns whether the condition in `query` held.
     pub(super) async fn modify_key(
         &self,
         method: Method,
@@ -142,27 +142,26 @@ impl PrefixLock<'_> {
         decode_json(self.context, &self.client.send(&request).await?.into_body(self.context)?)
     }
 
-    /// A key below the prefix.
+    /// Returns the full key for `name` under the prefix.
     pub(super) fn key(&self, name: &str) -> String {
         if self.prefix.is_empty() { name.to_owned() } else { format!("{}/{name}", self.prefix) }
     }
 }
 
-/// Whether the entry that says who holds a lock can go.
+/// Whether the `.lock` key can be deleted.
 pub(super) enum LockKeyState {
-    /// It is not there.
     Absent,
-    /// Somebody holds the lock, or it is something else.
+    /// A session holds the lock, or the key is not a lock.
     InUse,
-    /// If it did not change since.
+    /// The key is unused, and can be deleted with a CAS on this modify index.
     UnusedSince(u64),
 }
 
-/// The last step of the key that says who holds the lock.
+/// Name of the key under the prefix that records the lock's holders.
 pub(super) const LOCK_KEY: &str = ".lock";
 
-/// How long a question waits for a change.
+/// Wait time of blocking queries.
 pub(super) const BLOCKING_WAIT: &str = "60s";
 
-/// Between two questions where the answer was an error.
+/// Delay before retrying a failed read.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

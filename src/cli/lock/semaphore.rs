@@ -1,6 +1,8 @@
-//! A lock that several sessions hold: `PREFIX/.lock` lists them, and each has acquired `PREFIX/SESSION`.
+//! Implements a semaphore: `PREFIX/.lock` lists the holding sessions, and each of them has acquired
+//! `PREFIX/SESSION`.
 //!
-//! A session that ends takes its key with it, so that whoever is listed without a key holds nothing.
+//! A session's key is deleted when the session ends, so a listed session without a key is not a
+//! holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +14,25 @@ use crate::cli::client::decode_json;
 use crate::cli::error::CliError;
 use crate::cli::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
 
-/// The list, as Consul's clients write it.
+/// The value of the `.lock` key, in the format of Consul's clients.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SemaphoreJson {
-    /// How many may be in it.
+    /// Maximum number of holders.
     limit: u64,
-    /// Sessions; the value says nothing.
+    /// The holders' session IDs. The boolean values are unused.
     holders: BTreeMap<String, bool>,
 }
 
-/// The list and its `ModifyIndex`, 0 where it is not there yet.
+/// The current state of a semaphore.
 struct SemaphoreState {
-    /// Who is in it and lives.
+    /// The limit and the holders whose sessions are still alive.
     json: SemaphoreJson,
-    /// To change it only if nobody else did.
+    /// `ModifyIndex` of the `.lock` key, for CAS writes; 0 if the key does not exist yet.
     modify_index: u64,
 }
 
-/// Waits until there is room in the list, and joins it.
+/// Waits for a free slot, and adds this session to the holders.
 pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     let query = [("acquire", lock.session), ("flags", &SEMAPHORE_FLAGS.to_string())];
     if !lock.modify_key(Method::PUT, lock.session, &query, vec![]).await? {
@@ -57,12 +59,12 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     }
 }
 
-/// Whether we are in the list.
+/// Returns whether this session is a holder.
 pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
     parse_state(lock, entries).is_ok_and(|state| state.json.holders.contains_key(lock.session))
 }
 
-/// Leaves the list, where we are in it.
+/// Removes this session from the holders, if present, and deletes its key.
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     loop {
         let mut state = parse_state(lock, &lock.read_entries(0, BLOCKING_WAIT).await?.entries)?;
@@ -73,7 +75,7 @@ pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     lock.modify_key(Method::DELETE, lock.session, &[], vec![]).await.map(|_| ())
 }
 
-/// Whether the list can go.
+/// Determines whether the `.lock` key can be deleted.
 pub(super) fn lock_key_state(
     lock: &PrefixLock<'_>,
     entries: &[KvPair],
@@ -86,7 +88,7 @@ pub(super) fn lock_key_state(
     })
 }
 
-/// The list without those who hold nothing any more.
+/// Parses the semaphore's state, dropping holders whose sessions have ended.
 fn parse_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreState, CliError> {
     let key = lock.key(LOCK_KEY);
     let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
@@ -103,7 +105,7 @@ fn parse_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreSta
     Ok(SemaphoreState { json, modify_index: entry.modify_index })
 }
 
-/// Writes the list, if nobody else did.
+/// Writes the state with a CAS. Returns `false` if another client changed it first.
 async fn write_state(lock: &PrefixLock<'_>, state: &SemaphoreState) -> Result<bool, CliError> {
     let query =
         [("cas", &*state.modify_index.to_string()), ("flags", &SEMAPHORE_FLAGS.to_string())];
@@ -115,5 +117,5 @@ fn semaphore_error(lock: &PrefixLock<'_>, message: &str) -> CliError {
     CliError::Message(format!("{}: {message}", lock.context))
 }
 
-/// By which Consul's clients know the keys of such a lock.
+/// The KV flags value by which Consul's clients recognize a semaphore.
 const SEMAPHORE_FLAGS: u64 = 16_210_313_421_097_356_768;

@@ -1,4 +1,5 @@
-//! `maint -enable -drain`: waits until no cache can hold what went into maintenance.
+//! Implements `lictor maint -enable -drain`, which waits until the affected instances have expired
+//! from DNS caches.
 
 use std::io::{self, IsTerminal as _};
 use std::thread::sleep;
@@ -14,25 +15,27 @@ use crate::cli::output::Output;
 
 #[derive(Args)]
 pub(super) struct DrainFlags {
-    /// With `-enable`: returns only when DNS caches have forgotten the instances
+    /// With `-enable`: waits until the instances have expired from DNS caches
     #[arg(long)]
     pub(super) drain: bool,
-    /// How long `-drain` waits beyond the TTL, for requests that are under way; 5s by default
+    /// How long `-drain` waits beyond the TTL, for requests in flight; 5s by default
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     grace: Option<Duration>,
-    /// Drains the last healthy instance of a service without a question
+    /// Drains the last healthy instance of a service without confirmation
     #[arg(long)]
     force: bool,
 }
 
 impl DrainFlags {
-    /// Whether a script may believe that it drains, and does not.
+    /// Returns whether `-grace` or `-force` was given without `-drain`, which would silently not
+    /// drain.
     pub(super) fn is_drain_missing(&self) -> bool {
         !self.drain && (self.grace.is_some() || self.force)
     }
 }
 
-/// Asks before a service loses its last healthy instance. A script is refused, since nobody would answer.
+/// Asks for confirmation before a service loses its last healthy instance. Fails if stdin is not a
+/// terminal, unless `-force` is set.
 pub(super) fn confirm_last_instance(
     client: &AgentClient,
     id: &str,
@@ -54,7 +57,8 @@ pub(super) fn confirm_last_instance(
     })
 }
 
-/// Waits until the catalog has the maintenance, since DNS names the instances until then, and then for the caches.
+/// Waits until the catalog shows the maintenance, which removes the instances from DNS, and then
+/// until caches have expired.
 pub(super) fn wait_until_drained(
     client: &AgentClient,
     id: &str,
@@ -68,7 +72,7 @@ pub(super) fn wait_until_drained(
             let [total, ttl] = [ttl + flags.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
             output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
             sleep(total.0);
-            // Somebody may have ended the maintenance meanwhile.
+            // The maintenance may have been disabled in the meantime.
             if fetch_report(client, id)?.is_out {
                 return output.print_line("Drained: the process may be stopped now");
             }

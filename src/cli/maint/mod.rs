@@ -1,4 +1,5 @@
-//! A node or one of its services leaves the answers, comes back, or is shown to be out.
+//! Implements `lictor maint`, which enables, disables or shows maintenance mode for a node or its
+//! services.
 
 mod drain;
 
@@ -13,27 +14,27 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// `lictor maint`; without flags it shows what is out
+/// Flags of `lictor maint`. Without any, the command lists what is in maintenance.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Starts maintenance
+    /// Enables maintenance mode
     #[arg(long)]
     enable: bool,
-    /// Ends maintenance
+    /// Disables maintenance mode
     #[arg(long)]
     disable: bool,
-    /// Why, for those who look at its checks
+    /// Reason for the maintenance, shown in its health check
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// The id of a service of the agent; the whole node by default
+    /// ID of one of the agent's services; the whole node by default
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     service: String,
     #[command(flatten)]
     drain: drain::DrainFlags,
-    /// Ignored, as by Consul: `maint -enable web` takes out the whole node.
+    /// Ignored, as in Consul: `maint -enable web` puts the whole node into maintenance.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -93,7 +94,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
 }
 
-/// What is out, the node before its services; nothing where nothing is.
+/// Prints the node and the services that are in maintenance, in that order. Prints nothing if there
+/// are none.
 fn print_status(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
     let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;

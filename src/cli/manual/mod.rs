@@ -1,6 +1,8 @@
-//! The manual: one page a topic, a Markdown file beside this one, shown by `lictor help PAGE_BYTES`.
+//! Embeds the manual, one Markdown page per topic in `src/manual`, and shows it for
+//! `lictor help PAGE`.
 //!
-//! A terminal gets a page laid out ([`layout`]) in the user's pager ([`pager`]); a pipe gets the file as it is.
+//! On a terminal, a page is formatted ([`layout`]) and shown in the user's pager ([`pager`]). A
+//! pipe gets the Markdown source.
 
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -10,7 +12,8 @@ mod layout;
 
 mod pager;
 
-/// Every page by its name: what starts an agent first, then what is looked up. A page's first line is its title.
+/// All pages by topic, with getting-started pages before reference pages. A page's first line is
+/// its title.
 const PAGES: &[(&str, &str)] = &[
     ("configuration", include_str!("../../manual/configuration.md")),
     ("commands", include_str!("../../manual/commands.md")),
@@ -38,12 +41,11 @@ const PAGES: &[(&str, &str)] = &[
     ("development", include_str!("../../manual/development.md")),
 ];
 
-/// The names of all pages.
 pub(super) fn topics<'a>() -> impl Iterator<Item = &'a str> {
     PAGES.iter().map(|(topic, _)| *topic)
 }
 
-/// The text of a page.
+/// Returns the Markdown source of a page.
 pub(super) fn find_page(topic: &str) -> Option<&'static str> {
     PAGES.iter().find(|(name, _)| *name == topic).map(|(_, page)| *page)
 }
@@ -58,13 +60,13 @@ pub(super) fn show_page(page: &str, output: &mut Output) -> Result<(), CliError>
     output.print_text(&rendered)
 }
 
-/// What a page is about: its first line. Empty where there is no such page.
+/// Returns the title of a page, or an empty string if the page does not exist.
 pub(super) fn page_title(topic: &str) -> String {
     let first = find_page(topic).and_then(|page| page.lines().next()).unwrap_or_default();
     first.trim_start_matches("# ").to_owned()
 }
 
-/// Every page with its title, for the help of `lictor` itself.
+/// Lists every page with its title, for the top-level help.
 pub(super) fn table_of_contents() -> String {
     let width = topics().map(str::len).max().unwrap_or_default();
     let lines = topics().map(|topic| format!("  {topic:width$}  {}", page_title(topic)));

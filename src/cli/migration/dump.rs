@@ -1,4 +1,5 @@
-//! `/v1/internal/ui/nodes` → a cluster's nodes, services and checks, in a form that is equal where they say the same.
+//! Normalizes the response of `/v1/internal/ui/nodes`, so that equivalent nodes, services and
+//! checks compare equal.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,19 @@ use serde_json::{Map, Value};
 
 use crate::cli::migration::{array_field, str_field};
 
-/// All nodes of a cluster, by their names in lower case.
+/// All nodes of a cluster, keyed by lowercase name.
 #[derive(Default)]
 pub(super) struct CatalogDump(pub(super) BTreeMap<String, DumpedNode>);
 
 #[derive(Clone, Default)]
 pub(super) struct DumpedNode {
-    /// `Node`, `ID` and the addresses.
+    /// The fields `Node`, `ID`, `Address` and `TaggedAddresses`.
     pub(super) attributes: Value,
-    /// Without the mark of a copy.
+    /// Node metadata, without the key that marks an imported copy.
     pub(super) meta: Map<String, Value>,
     pub(super) is_copy: bool,
     pub(super) is_server: bool,
-    /// By id in lower case, as the checks.
+    /// Keyed by lowercase ID, like `checks`.
     pub(super) services: BTreeMap<String, Value>,
     pub(super) checks: BTreeMap<String, Value>,
 }
@@ -38,7 +39,8 @@ impl CatalogDump {
         )
     }
 
-    /// Takes `/v1/agent/members`. After a restore, Consul's servers lack the service `consul` for up to a minute.
+    /// Marks the servers listed in a `/v1/agent/members` response. After a restore, Consul's
+    /// servers lack the service `consul` for up to a minute.
     pub(super) fn mark_servers(&mut self, members: &Value) {
         for member in members.as_array().into_iter().flatten() {
             if let Some(node) = self.0.get_mut(&str_field(member, "Name").to_lowercase()) {
@@ -78,8 +80,8 @@ impl DumpedNode {
     }
 }
 
-/// The fields of an object that these words name, as far as they say something. Versions differ in whether they show
-/// an empty one.
+/// Returns an object with only the given space-separated fields. Empty fields are omitted, because
+/// versions differ in whether they include them.
 pub(super) fn pick_fields(object: &Value, fields: &str) -> Value {
     let present = fields.split(' ').filter_map(|name| {
         let mut value = object.get(name).filter(|value| !is_empty(value))?.clone();

@@ -1,4 +1,7 @@
-//! The commands of a move from Consul, which speak to two clusters: the old one, and the new one that all other commands ask.
+//! Implements the commands for migrating from Consul, which connect to both the old and the new
+//! cluster.
+//!
+//! The new cluster is the one that the usual connection flags select.
 
 pub(super) mod compare;
 
@@ -15,7 +18,8 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
 use crate::cli::error::CliError;
 use crate::cli::migration::dump::pick_fields;
 
-/// How the old cluster is asked: with the certificates for the new one, and with its token unless there is another.
+/// Returns the connection flags for the old cluster. They reuse the new cluster's certificates, and
+/// its token unless `token_file` is set.
 fn old_cluster_flags(new: &ClientFlags, address: &str, token_file: Option<&String>) -> ClientFlags {
     let flags = ClientFlags { http_addr: Some(address.to_owned()), ..new.clone() };
     match token_file {
@@ -24,9 +28,11 @@ fn old_cluster_flags(new: &ClientFlags, address: &str, token_file: Option<&Strin
     }
 }
 
-/// Whether both agents report the same servers. An agent that does not answer fails the caller's next request.
+/// Returns whether both agents report the same servers. An unreachable agent yields `false`, and
+/// fails the caller's next request.
 ///
-/// IDs alone are not enough, because a lictor server imports the node ID of the Consul server on its machine.
+/// IDs alone are not enough, because a lictor server imports the node ID of the Consul server on
+/// its machine.
 fn is_same_cluster(old: &AgentClient, new: &AgentClient) -> bool {
     let has_same = |servers: fn(&AgentClient) -> Option<BTreeSet<String>>| {
         let (old, new) = (servers(old)?, servers(new)?);
@@ -35,7 +41,7 @@ fn is_same_cluster(old: &AgentClient, new: &AgentClient) -> bool {
     has_same(fetch_raft_peers).or_else(|| has_same(fetch_alive_servers)).unwrap_or(false)
 }
 
-/// The ID and address of each Raft peer. Requires `operator:read`.
+/// Fetches the ID and address of each Raft peer. Requires `operator:read`.
 fn fetch_raft_peers(client: &AgentClient) -> Option<BTreeSet<String>> {
     let request = ApiRequest::get("", "/v1/operator/raft/configuration").with_param("stale", None);
     let configuration: Value = client.fetch_json(&request).ok()?;
@@ -43,7 +49,7 @@ fn fetch_raft_peers(client: &AgentClient) -> Option<BTreeSet<String>> {
     Some(peers.map(|peer| pick_fields(peer, "ID Address").to_string()).collect())
 }
 
-/// The ID and gossip address of each server that is alive. Requires `node:read`.
+/// Fetches the ID and gossip address of each server that is alive. Requires `node:read`.
 fn fetch_alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
     let members: Vec<Value> = client.fetch_json(&ApiRequest::get("", "/v1/agent/members")).ok()?;
     let servers = members.iter().filter_map(|member| {
@@ -55,7 +61,8 @@ fn fetch_alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
     Some(servers.collect())
 }
 
-/// Refuses a token that may not read everything of these kinds. Consul would leave things out of its answers in silence.
+/// Returns an error unless the token can read all resources of these kinds, because Consul would
+/// silently filter its responses.
 async fn check_can_read_all(
     client: &AgentClient,
     context: &str,
@@ -65,7 +72,8 @@ async fn check_can_read_all(
     check_can_read(client, context, &resources).await
 }
 
-/// The same for at most [`AUTHORIZE_BATCH_MAX`] things, by kind and name.
+/// Returns an error unless the token can read each `(kind, name)` resource. Takes at most
+/// [`AUTHORIZE_BATCH_MAX`] resources.
 async fn check_can_read(
     client: &AgentClient,
     context: &str,
@@ -77,7 +85,7 @@ async fn check_can_read(
     let body = checks.collect::<Value>().to_string().into_bytes();
     let request = ApiRequest::put(context, "/v1/internal/acl/authorize", body);
     let response = client.send(&ApiRequest { method: Method::POST, ..request }).await?;
-    // ACLs are off, or Consul is older than 1.7.
+    // ACLs are disabled, or Consul is older than 1.7.
     if matches!(response.status, 401 | 404) {
         return Ok(());
     }
@@ -97,20 +105,21 @@ fn partial_access_error(context: &str, kind: &str) -> CliError {
     }
 }
 
-/// The text of an object's field; empty where it has none.
+/// Returns a string field of an object, or `""` if it is missing.
 fn str_field<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The items of an object's field; none for `null`, which is how Go writes an empty list.
+/// Returns an array field of an object. `null`, which Go writes for an empty list, yields an empty
+/// slice.
 fn array_field<'a>(object: &'a Value, field: &str) -> &'a [Value] {
     object.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// Consul answers so many questions about rights in one request.
+/// Consul's limit for permission checks in one authorize request.
 const AUTHORIZE_BATCH_MAX: usize = 64;
 
-/// `Status` in `/v1/agent/members`.
+/// The `Status` of an alive member in `/v1/agent/members`.
 const MEMBER_ALIVE: u64 = 1;
 
 const OLD_CLUSTER_CONTEXT: &str = "Error asking the old cluster";

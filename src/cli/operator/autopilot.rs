@@ -1,4 +1,5 @@
-//! `/v1/operator/autopilot/*` → the settings, line by line, changes of them, and how the servers are.
+//! Implements `lictor operator autopilot`, which shows and changes autopilot's settings and shows
+//! the servers' health.
 
 use std::fmt::{Display, Write as _};
 
@@ -13,7 +14,7 @@ use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
-/// What to do.
+/// Subcommands of `lictor operator autopilot`.
 #[derive(Subcommand)]
 pub(in crate::cli) enum AutopilotCommand {
     /// Shows the settings
@@ -21,65 +22,65 @@ pub(in crate::cli) enum AutopilotCommand {
         after_help = "lictor operator autopilot get-config\nlictor operator autopilot get-config -format json"
     )]
     GetConfig(GetConfigFlags),
-    /// Changes settings; what is not named stays
+    /// Changes settings; omitted settings are unchanged
     #[command(
         after_help = "lictor operator autopilot set-config -cleanup-dead-servers=false\nlictor operator autopilot set-config -last-contact-threshold 500ms"
     )]
     SetConfig(SetConfigFlags),
-    /// Shows how the servers are
+    /// Shows the health of the servers
     #[command(
         after_help = "lictor operator autopilot state\nlictor operator autopilot state -format json"
     )]
     State(AutopilotStateFlags),
 }
 
-/// `lictor operator autopilot get-config`
+/// Flags of `lictor operator autopilot get-config`.
 #[derive(Args)]
 pub(in crate::cli) struct GetConfigFlags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// `lictor operator autopilot state`
+/// Flags of `lictor operator autopilot state`.
 #[derive(Args)]
 pub(in crate::cli) struct AutopilotStateFlags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// `lictor operator autopilot set-config`
+/// Flags of `lictor operator autopilot set-config`.
 #[derive(Args)]
 pub(in crate::cli) struct SetConfigFlags {
-    /// Whether a dead server is removed once a new one took its place
+    /// Whether to remove a dead server once a new one has replaced it
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cleanup_dead_servers: Option<bool>,
-    /// How long a healthy server may not have heard the leader: `200ms`
+    /// Maximum time since a healthy server last heard from the leader, such as `200ms`
     #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     last_contact_threshold: Option<String>,
     /// How many log entries a healthy server may be behind
     #[arg(long, value_name = "NUMBER")]
     max_trailing_logs: Option<u64>,
-    /// Below how many servers none is removed
+    /// Minimum number of servers, below which none is removed
     #[arg(long, value_name = "NUMBER")]
     min_quorum: Option<u64>,
-    /// How long a new server has to be healthy before it may vote: `10s`
+    /// How long a new server must be healthy before it may vote, such as `10s`
     #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     server_stabilization_time: Option<String>,
-    /// Kept for scripts
+    /// Accepted for compatibility with Consul
     #[arg(long, hide = true)]
     redundancy_zone_tag: Option<String>,
-    /// Kept for scripts
+    /// Accepted for compatibility with Consul
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     disable_upgrade_migration: Option<bool>,
-    /// Kept for scripts
+    /// Accepted for compatibility with Consul
     #[arg(long, hide = true)]
     upgrade_version_tag: Option<String>,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -99,7 +100,7 @@ fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliErro
     flags.listing.print(&response, output, |response| {
         let fields = response.iter().filter(|(name, _)| !name.ends_with("Index"));
         let line = |(name, value): (&String, &Value)| match value {
-            // Consul prints names in quotes and durations without.
+            // Consul prints tag names in quotes, and durations without.
             Value::String(text) if name.ends_with("Tag") => format!("{name} = {text:?}"),
             Value::String(text) => format!("{name} = {text}"),
             other => format!("{name} = {other}"),
@@ -108,7 +109,8 @@ fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliErro
     })
 }
 
-/// Changes what is named, if nobody else changed anything meanwhile.
+/// Updates the given settings with a CAS, which fails if another client changed the configuration
+/// in the meantime.
 fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
     let client = AgentClient::open(&flags.client, output)?;
@@ -185,10 +187,9 @@ fn render_state(state: &AutopilotState) -> String {
     text.trim_end().to_owned()
 }
 
-/// Checks a duration, which stays the text that the API takes.
+/// Validates a duration and returns it unchanged, since the API takes it as a string.
 pub(in crate::cli) fn validate_duration(text: &str) -> Result<String, String> {
     parse_duration(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
-/// Where the settings are.
 const CONFIGURATION_PATH: &str = "/v1/operator/autopilot/configuration";

@@ -1,4 +1,5 @@
-//! Who agrees on the catalog, and what the leader does with them by itself.
+//! Implements `lictor operator`, which manages Raft peers, autopilot and disaster recovery, and
+//! reports usage.
 
 mod raft;
 
@@ -17,7 +18,7 @@ use crate::cli::error::CliError;
 use crate::cli::leave;
 use crate::cli::output::Output;
 
-/// About what.
+/// Subcommands of `lictor operator`.
 #[derive(Subcommand)]
 pub(super) enum OperatorCommand {
     /// Lists servers, removes one, transfers leadership
@@ -29,7 +30,7 @@ pub(super) enum OperatorCommand {
     /// Counts services and their instances
     #[command(subcommand)]
     Usage(usage::UsageCommand),
-    /// Goes on with one server after a majority is gone for good
+    /// Recovers the cluster from one server after a majority is permanently lost
     #[command(
         after_help = "lictor operator recover /var/lib/lictor\nlictor operator recover /mnt/s1 /mnt/s2"
     )]

@@ -1,4 +1,4 @@
-//! `/v1/operator/raft/*` → a table of the servers, and orders about them.
+//! Implements `lictor operator raft`, which lists and removes Raft peers and transfers leadership.
 
 use clap::{Args, Subcommand};
 
@@ -10,7 +10,7 @@ use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 use crate::cli::table::{render_with_header, row};
 
-/// What to do.
+/// Subcommands of `lictor operator raft`.
 #[derive(Subcommand)]
 pub(in crate::cli) enum RaftCommand {
     /// Lists the servers
@@ -18,53 +18,53 @@ pub(in crate::cli) enum RaftCommand {
         after_help = "lictor operator raft list-peers\nlictor operator raft list-peers -format json"
     )]
     ListPeers(ListPeersFlags),
-    /// Takes a server out that will not come back
+    /// Removes a server that will not come back
     #[command(
         after_help = "lictor operator raft remove-peer -address 10.0.0.7:8300\nlictor operator raft remove-peer -id 5b4a7f0c-6c1d-4a53-9d0e-1f2e3d4c5b6a"
     )]
     RemovePeer(RemovePeerFlags),
-    /// Lets another server lead
+    /// Transfers leadership to another server
     #[command(
         after_help = "lictor operator raft transfer-leader\nlictor operator raft transfer-leader -id 5b4a7f0c-6c1d-4a53-9d0e-1f2e3d4c5b6a"
     )]
     TransferLeader(TransferLeaderFlags),
 }
 
-/// `lictor operator raft list-peers`
+/// Flags of `lictor operator raft list-peers`.
 #[derive(Args)]
 pub(in crate::cli) struct ListPeersFlags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }
 
-/// `lictor operator raft remove-peer`
+/// Flags of `lictor operator raft remove-peer`.
 #[derive(Args)]
 pub(in crate::cli) struct RemovePeerFlags {
-    /// Its address: `ip:port`
+    /// Address of the server to remove, as `ip:port`
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
-    /// Its id
+    /// ID of the server to remove
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// `lictor operator raft transfer-leader`
+/// Flags of `lictor operator raft transfer-leader`.
 #[derive(Args)]
 pub(in crate::cli) struct TransferLeaderFlags {
-    /// The id of the one that shall lead; any other by default
+    /// ID of the new leader; any other server by default
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Nothing more is taken.
+    /// Positional arguments, which are ignored with a warning.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }

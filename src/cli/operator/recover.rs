@@ -1,4 +1,5 @@
-//! Data dirs of stopped servers → the one that goes on alone, after a majority is gone for good.
+//! Implements `lictor operator recover`, which turns one stopped server into a single-server
+//! cluster after a majority is permanently lost.
 
 use std::path::{Path, PathBuf};
 
@@ -9,16 +10,16 @@ use crate::cli::output::Output;
 use crate::cli::table::{render_with_header, row};
 use crate::server::{LostEntry, ServerError, StoppedServer};
 
-/// `lictor operator recover`
+/// Flags of `lictor operator recover`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Data dirs of the servers that are left, or copies of them
+    /// Data dirs of the surviving servers, or copies of them
     #[arg(value_name = "DIR")]
     data_dirs: Vec<PathBuf>,
-    /// Goes on with this data dir instead of the most up to date
+    /// Recovers from this data dir instead of the most up-to-date one
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Does not ask
+    /// Skips the confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -52,13 +53,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     ])
 }
 
-/// The server to keep: the stated one, or the most up to date.
+/// Selects the server to recover from: the one given with `-keep`, or else the most up-to-date one.
 fn choose_survivor<'a>(
     servers: &'a [StoppedServer],
     keep: Option<&Path>,
 ) -> Result<&'a StoppedServer, CliError> {
     let requested = servers.iter().find(|server| Some(server.data_dir()) == keep);
-    // The first of several that are equal.
+    // Reversed so that the first server wins a tie.
     let newest = servers.iter().rev().max_by_key(|server| server.last_position());
     let Some(survivor) = requested.or(newest) else {
         return Err(CliError::WithHint {
@@ -88,7 +89,7 @@ fn render_servers(servers: &[StoppedServer]) -> String {
     render_with_header(&["Data dir", "Node", "Address", "Term", "Last entry"], rows)
 }
 
-/// What becomes of the entries if only `kept` goes on.
+/// Describes which log entries are lost if only `survivor` is kept.
 fn describe_losses(
     survivor: &StoppedServer,
     servers: &[StoppedServer],

@@ -1,4 +1,5 @@
-//! Makes a server give up the earlier cluster that it waits for.
+//! Implements `lictor operator start-over`, which makes a server stop waiting for its previous
+//! cluster.
 
 use crate::cli::client::ApiRequest;
 use crate::cli::error::CliError;

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage` → a table of how much there is.
+//! Implements `lictor operator usage`, which prints the numbers of nodes, services and instances.
 
 use clap::{Args, Subcommand};
 
@@ -9,7 +9,7 @@ use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 use crate::cli::table::render_with_header;
 
-/// What to count.
+/// Subcommands of `lictor operator usage`.
 #[derive(Subcommand)]
 pub(in crate::cli) enum UsageCommand {
     /// Counts nodes, services and instances
@@ -19,10 +19,10 @@ pub(in crate::cli) enum UsageCommand {
     Instances(Flags),
 }
 
-/// `lictor operator usage instances`
+/// Flags of `lictor operator usage instances`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
-    /// Whom to ask, and for whom.
+    /// Connection and output flags.
     #[command(flatten)]
     listing: ListingFlags,
 }

@@ -1,4 +1,5 @@
-//! A name → a line for each hop between a program and the agent, and the remedy for the first wrong one.
+//! Implements `lictor resolver check`, which tests each step of name resolution and prints a fix
+//! for the first broken one.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -47,7 +48,7 @@ pub(super) fn run(
     output.print_text(&format!("\n{} reaches the agent", trace.name))
 }
 
-/// A line of the report.
+/// The result of checking one step of name resolution, printed as a line of the report.
 struct ResolutionHop {
     name: &'static str,
     text: String,
@@ -56,9 +57,9 @@ struct ResolutionHop {
 
 enum HopState {
     Passed,
-    /// A flaw that the name does not end at.
+    /// The hop has a problem that does not break the lookup.
     Warning,
-    /// It fails because a later hop is wrong.
+    /// The hop fails only because a later hop is broken.
     Blocked,
     Broken {
         remedy: String,
@@ -93,7 +94,7 @@ impl ResolutionHop {
     }
 }
 
-/// A name, and the agent's answer that each hop is compared with.
+/// A name to trace, and the agent's answer that each hop is compared with.
 struct ResolutionTrace<'a> {
     agent: &'a AgentDns,
     name: String,
@@ -105,7 +106,8 @@ impl<'a> ResolutionTrace<'a> {
         Self { agent, expected: lookup::query_addresses(agent.address, &name), name }
     }
 
-    /// The service of the servers. If ACLs hide it, a name that spells its own address and needs no catalog.
+    /// Traces the service `consul`. If ACLs hide it, falls back to an `addr` name, which encodes
+    /// its own address and needs no catalog access.
     fn with_default_name(agent: &'a AgentDns, output: &mut Output) -> Self {
         let trace = Self::new(agent, format!("consul.service.{}", agent.domain));
         if trace.expected.is_found() || !trace.expected.is_final() {
@@ -121,7 +123,7 @@ impl<'a> ResolutionTrace<'a> {
     fn check_hops(&self) -> Vec<ResolutionHop> {
         let agent = self.check_agent();
         if agent.is_broken() {
-            // There is no answer to compare the other hops with.
+            // Without the agent's answer, there is nothing to compare the other hops with.
             return vec![agent];
         }
         let mut hops = self.check_nsswitch();
@@ -144,13 +146,14 @@ impl<'a> ResolutionTrace<'a> {
         ResolutionHop { name: "getent", text: found.to_string(), state }
     }
 
-    /// nsswitch.conf, and the hops behind the source that answers.
+    /// Checks nsswitch.conf, and then the hops behind the source that handles the name.
     fn check_nsswitch(&self) -> Vec<ResolutionHop> {
         let sources = NssHostSources::parse(&read_lossy("/etc/nsswitch.conf").unwrap_or_default());
         let downstream = sources.reachable_sources().into_iter().find_map(|source| match source {
             "dns" => Some(self.check_resolv_conf()),
             "files" => self.check_etc_hosts().map(|hop| vec![hop]),
-            // It knows `localhost` if its module is installed and systemd-resolved runs.
+            // The `resolve` source finds `localhost` only if its module is installed and
+            // systemd-resolved is running.
             "resolve" if lookup::getent(Some(source), "localhost").is_found() => Some(vec![
                 self.check_resolver(RESOLVED_STUB, &lookup::getent(Some(source), &self.name)),
             ]),
@@ -174,7 +177,7 @@ impl<'a> ResolutionTrace<'a> {
         })
     }
 
-    /// resolv.conf, and the server whose answer the C library takes.
+    /// Checks resolv.conf, and the name server whose answer the C library would use.
     fn check_resolv_conf(&self) -> Vec<ResolutionHop> {
         let text = read_lossy("/etc/resolv.conf");
         let ResolvConf { servers, skipped: unused, mut warnings } =
@@ -237,7 +240,7 @@ impl<'a> ResolutionTrace<'a> {
         if self.is_from_agent(found) {
             return ResolutionHop::passed(name, text);
         }
-        // The resolver of another machine cannot reach the loopback address of this one.
+        // A resolver on another machine cannot reach this machine's loopback address.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local(server);
         let Some(kind) = kind.filter(|_| can_forward) else {
             return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned());
@@ -278,8 +281,10 @@ impl<'a> ResolutionTrace<'a> {
         ResolutionHop::broken("agent", text, remedy)
     }
 
-    /// Whether one of the addresses is the agent's. It may draw a few for each answer, so it is asked until it has named
-    /// no new one for long.
+    /// Returns whether `found` contains an address that the agent returns for the name.
+    ///
+    /// The agent may answer with a random subset, so it is queried until no new address has
+    /// appeared for a while.
     fn is_from_agent(&self, found: &AddressLookupResult) -> bool {
         let (AddressLookupResult::Found(found), AddressLookupResult::Found(expected)) =
             (found, &self.expected)
@@ -301,12 +306,12 @@ impl<'a> ResolutionTrace<'a> {
     }
 }
 
-/// Whether a server is on this machine: only then can its address be bound.
+/// Returns whether a server runs on this machine, by trying to bind its address.
 fn is_local(server: SocketAddr) -> bool {
     UdpSocket::bind((server.ip(), 0)).is_ok()
 }
 
-/// How often the agent has to repeat addresses before they count as all that the name has.
+/// Number of consecutive answers without a new address after which all addresses count as seen.
 const REPEAT_ANSWERS_MAX: usize = 500;
 
 const LIBC_REMEDY: &str = "\

@@ -1,4 +1,5 @@
-//! A name → its addresses, from a DNS server or from the C library; and which program a DNS server is.
+//! Looks up addresses through a DNS server or the C library, and identifies the software of a DNS
+//! server.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,20 +13,19 @@ use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
 use crate::cli::dig;
 use crate::cli::resolver::setup::ResolverKind;
 
-/// The result of looking a name up.
 #[derive(PartialEq, Eq)]
 pub(super) enum AddressLookupResult {
     /// At least one address.
     Found(BTreeSet<IpAddr>),
-    /// An answer without an address.
+    /// The response contains no address.
     Empty(ResponseCode),
-    /// No answer.
+    /// No response was received.
     Failed(io::ErrorKind),
 }
 
 impl AddressLookupResult {
     fn from_answer(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
-        // systemd-resolved leaves records that fail validation in its SERVFAIL.
+        // systemd-resolved includes records that fail validation in its SERVFAIL response.
         let is_found = rcode == ResponseCode::NoError && !addresses.is_empty();
         if is_found { Self::Found(addresses) } else { Self::Empty(rcode) }
     }
@@ -34,7 +34,7 @@ impl AddressLookupResult {
         matches!(self, Self::Found(_))
     }
 
-    /// Whether the C library takes this answer, and asks no further server.
+    /// Returns whether the C library accepts this result without trying the next server.
     pub(super) fn is_final(&self) -> bool {
         matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
     }
@@ -56,14 +56,14 @@ impl fmt::Display for AddressLookupResult {
     }
 }
 
-/// Asks a server for IPv4 addresses, and for IPv6 addresses if the name has none.
+/// Queries a server for A records, and for AAAA records if the name has none.
 pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupResult {
     query_with_options(server, name, &QueryOptions::default())
 }
 
-/// As [`query_addresses`], with DNSSEC validation turned off (RFC 4035 §3.2.2).
+/// Queries a server like [`query_addresses`], with DNSSEC validation disabled (RFC 4035 §3.2.2).
 pub(super) fn query_unvalidated(server: SocketAddr, name: &str) -> AddressLookupResult {
-    // systemd-resolved obeys CD only together with DO.
+    // systemd-resolved honors the CD bit only if DO is also set.
     let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
     query_with_options(
         server,
@@ -72,9 +72,10 @@ pub(super) fn query_unvalidated(server: SocketAddr, name: &str) -> AddressLookup
     )
 }
 
-/// Asks the C library, through one source of nsswitch.conf or through all.
+/// Looks up a name through the C library, using one nsswitch.conf source or, with `None`, all of
+/// them.
 ///
-/// `getent` uses the machine's library even if this program is linked with another one.
+/// `getent` uses the system's C library even if lictor is linked against a different one.
 pub(super) fn getent(source: Option<&str>, name: &str) -> AddressLookupResult {
     let source = source.map(|source| format!("--service={source}"));
     match Command::new("getent").args(source).args(["ahosts", name]).output() {
@@ -87,7 +88,7 @@ pub(super) fn getent(source: Option<&str>, name: &str) -> AddressLookupResult {
     }
 }
 
-/// Recognizes a server by its address or its `version.bind`, which it may hide.
+/// Identifies a resolver by its address or its `version.bind` record, which it may hide.
 pub(super) fn identify_resolver(server: SocketAddr) -> Option<ResolverKind> {
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);
@@ -137,15 +138,15 @@ fn exchange(
     Message::from_vec(&answer).map_err(|_| io::ErrorKind::InvalidData.into())
 }
 
-/// Where systemd-resolved listens.
+/// Address of systemd-resolved's stub listener.
 pub(super) const RESOLVED_STUB: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), DNS_PORT);
 
-/// Where the other resolvers listen by default.
+/// Default listen address of all resolvers except systemd-resolved.
 pub(super) const LOCALHOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DNS_PORT);
 
-/// The class of names that describe the server itself (RFC 1035 §3.2.4).
+/// The CHAOS class, used for queries about the server itself (RFC 1035 §3.2.4).
 const CLASS_CHAOS: u16 = 3;
 
-/// Addresses in a line of the report.
+/// Maximum number of addresses in one line of the report.
 const ADDRESSES_PRINTED_MAX: usize = 3;

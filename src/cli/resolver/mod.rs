@@ -1,11 +1,13 @@
-//! `lictor resolver setup` and `check`: the way of a name from a program on this machine to the agent.
+//! Implements `lictor resolver setup` and `check`, which configure and diagnose DNS resolution from
+//! this machine to the agent.
 //!
-//! A *hop* is a step of that way: `getent`, nsswitch.conf, resolv.conf, a resolver, the agent. A *remedy* is the text
-//! that mends a hop: lines of configuration, with comments that say where they belong.
+//! A *hop* is one step of a lookup: `getent`, nsswitch.conf, resolv.conf, a resolver, or the agent.
+//! A *remedy* is the text that fixes a hop: configuration lines, with comments on where to put
+//! them.
 //!
-//! Invariants: no file is changed, and nothing needs root or a token.
-//! Deliberately absent: parsers for the resolvers' configuration. A resolver is judged by its answers, which also show
-//! a file that it does not include, or has not read yet.
+//! These commands change no file, and need neither root nor a token. They deliberately do not parse
+//! the resolvers' configuration. A resolver is evaluated by its answers, which also reveal a file
+//! that it does not include or has not reloaded yet.
 
 mod setup;
 
@@ -30,11 +32,11 @@ use crate::cli::resolver::setup::ResolverKind;
 
 #[derive(Subcommand)]
 pub(super) enum ResolverCommand {
-    /// Follows a name from the C library to the agent, and says where it ends and how to mend that
+    /// Traces a lookup from the C library to the agent, and shows where it fails and how to fix it
     #[command(after_help = "lictor resolver check\nlictor resolver check web.service.consul\n\
         The exit code is 1 if a hop is wrong.")]
     Check {
-        /// A name in the agent's domain; that of the service `consul` by default
+        /// A name in the agent's domain; by default the name of the service `consul`
         #[arg(value_name = "NAME", value_parser = parse_host_name)]
         name: Option<String>,
         #[command(flatten)]
@@ -55,10 +57,10 @@ pub(super) enum ResolverCommand {
 
 #[derive(Args)]
 pub(super) struct AgentDnsFlags {
-    /// The agent's DNS address; by default the agent is asked for it [env: LICTOR_DNS_ADDR]
+    /// The agent's DNS address; queried from the agent by default [env: LICTOR_DNS_ADDR]
     #[arg(long, value_name = "ADDRESS")]
     dns_addr: Option<String>,
-    /// The agent's domain; by default the agent is asked for it
+    /// The agent's domain; queried from the agent by default
     #[arg(long, value_name = "DOMAIN", value_parser = parse_host_name)]
     domain: Option<String>,
     #[command(flatten)]
@@ -81,15 +83,16 @@ pub(super) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
     }
 }
 
-/// What a resolver has to know about the agent.
+/// The agent's DNS address and domain, which a resolver needs in order to forward to it.
 struct AgentDns {
     address: SocketAddr,
-    /// In lower case, without a final dot.
+    /// Lowercase, without a trailing dot.
     domain: String,
 }
 
 impl AgentDns {
-    /// Takes each value from the flags, else from the agent, else the default with a warning.
+    /// Takes each value from the flags, or else from the agent. If the agent cannot be queried,
+    /// warns and uses the defaults.
     fn discover(flags: &AgentDnsFlags, output: &mut Output) -> Result<Self, CliError> {
         let explicit = server::configured_address(flags.dns_addr.as_deref());
         let explicit =
@@ -118,17 +121,19 @@ impl AgentDns {
     }
 }
 
-/// Reads a name that needs no quoting in any resolver's configuration.
+/// Parses a host name, allowing only characters that need no quoting in any resolver's
+/// configuration.
 fn parse_host_name(text: &str) -> Result<String, &'static str> {
     let name = text.trim_matches('.').to_ascii_lowercase();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    // RFC 1035 §2.3.4: the sizes of labels and names.
+    // Label and name length limits from RFC 1035 §2.3.4.
     let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_plain);
     let is_name = name.len() <= 253 && name.split('.').all(is_label);
     is_name.then_some(name).ok_or("expected a DNS name of letters, digits, `-` and `_`")
 }
 
-/// Reads a file of the C library. A byte order mark and carriage returns stay, because the library sees them too.
+/// Reads a C library configuration file. A byte order mark and carriage returns are preserved,
+/// because the library sees them too.
 fn read_lossy(path: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&fs_err::read(path)?).into_owned())
 }

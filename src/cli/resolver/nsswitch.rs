@@ -1,12 +1,14 @@
-//! The text of nsswitch.conf(5) → the sources that the C library asks for a host, in their order.
+//! Parses the `hosts` line of nsswitch.conf(5), which lists the sources that the C library
+//! consults, in order.
 
-/// The words after `hosts:`. An action in brackets belongs to the source before it.
+/// The sources on the `hosts:` line. Each includes the bracketed actions that follow it.
 pub(super) struct NssHostSources(Vec<String>);
 
 impl NssHostSources {
-    /// Reads the last `hosts` line, as glibc does; without one, its default holds.
+    /// Parses the last `hosts` line, as glibc does. Without such a line, glibc's default applies.
     ///
-    /// A `#` within the line begins no comment for glibc: `files # dns` asks DNS, and `files dns#` does not.
+    /// For glibc, a `#` within the line does not start a comment: `files # dns` queries DNS, and
+    /// `files dns#` does not.
     pub(super) fn parse(text: &str) -> Self {
         let line = text.lines().rev().find_map(|line| {
             let (database, sources) = line.split_once(':')?;
@@ -26,7 +28,8 @@ impl NssHostSources {
         Self(sources)
     }
 
-    /// The names of the sources that are asked for a name that only DNS knows, up to `dns`.
+    /// Returns the sources that are consulted for a name that exists only in DNS, up to and
+    /// including `dns`.
     pub(super) fn reachable_sources(&self) -> Vec<&str> {
         let last = self
             .0
@@ -36,7 +39,7 @@ impl NssHostSources {
         self.0.iter().take(count).map(|source| source_name(source)).collect()
     }
 
-    /// These sources, changed so that the search reaches `dns`.
+    /// Returns a copy of the sources, changed so that the search reaches `dns`.
     pub(super) fn with_dns_reachable(&self) -> Self {
         let Self(uncommented) = Self::parse(self.to_line().split('#').next().unwrap_or_default());
         let retained = uncommented
@@ -55,9 +58,10 @@ fn source_name(source: &str) -> &str {
     source.split_once(' ').map_or(source, |(name, _)| name)
 }
 
-/// Whether the search ends if this source does not know the name.
+/// Returns whether the search stops when this source does not find the name.
 fn should_stop_search(source: &str) -> bool {
-    // mDNS reports UNAVAIL outside `.local`, and `resolve` does while systemd-resolved is not running.
+    // mDNS reports UNAVAIL outside `.local`, and `resolve` does while systemd-resolved is not
+    // running.
     let is_unavailable = source.starts_with("mdns") || source_name(source) == "resolve";
     let status = if is_unavailable { "unavail" } else { "notfound" };
     let actions = source.to_ascii_lowercase();

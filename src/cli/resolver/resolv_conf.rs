@@ -1,4 +1,5 @@
-//! The text of resolv.conf(5) → the servers that the C library asks, and the lines that it skips without a word.
+//! Parses resolv.conf(5) into the name servers that the C library uses and the lines that it
+//! silently skips.
 
 use std::net::SocketAddr;
 
@@ -8,11 +9,11 @@ use nix::net::if_::if_nametoindex;
 use crate::cli::resolver::lookup::LOCALHOST;
 
 pub(super) struct ResolvConf {
-    /// In the order in which they are asked; never empty.
+    /// The name servers in query order; never empty.
     pub(super) servers: Vec<SocketAddr>,
-    /// The servers of the skipped lines.
+    /// The name servers on lines that the C library skips.
     pub(super) skipped: Vec<SocketAddr>,
-    /// A sentence for each skipped `nameserver` line.
+    /// One message for each skipped `nameserver` line.
     pub(super) warnings: Vec<String>,
 }
 
@@ -46,5 +47,5 @@ impl ResolvConf {
     }
 }
 
-/// `MAXNS` of resolv.h.
+/// The C library's limit for name servers (`MAXNS` in resolv.h).
 const SERVERS_MAX: usize = 3;

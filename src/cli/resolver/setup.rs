@@ -1,11 +1,12 @@
-//! A kind of resolver and the agent's DNS → the resolver's configuration. Paths and units are Debian's.
+//! Generates the configuration that makes a resolver forward to the agent. Paths and unit names are
+//! Debian's.
 
 use clap::ValueEnum;
 use lictor_base::model::forward_config::DNS_PORT;
 
 use crate::cli::resolver::AgentDns;
 
-/// What stands between the C library and the agent.
+/// The resolver between the C library and the agent.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(in crate::cli) enum ResolverKind {
     #[value(alias = "resolved")]
@@ -14,13 +15,13 @@ pub(in crate::cli) enum ResolverKind {
     Unbound,
     #[value(alias = "named")]
     Bind,
-    /// Nothing: resolv.conf names the agent.
+    /// No resolver: resolv.conf points directly at the agent.
     #[value(name = "resolv.conf")]
     Direct,
 }
 
 impl ResolverKind {
-    /// The program that answers the C library.
+    /// Returns the name of the program that answers the C library's queries.
     pub(super) fn program_name(self) -> &'static str {
         match self {
             Self::SystemdResolved => "systemd-resolved",
@@ -31,7 +32,8 @@ impl ResolverKind {
         }
     }
 
-    /// [`Self::config_lines`] between comments that say what to do with them. The resolver can read the whole text.
+    /// Returns [`Self::config_lines`] with installation instructions as comments, so the whole text
+    /// is valid configuration.
     pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
         let location = match self {
             Self::SystemdResolved => "Write into /etc/systemd/resolved.conf.d/lictor.conf",
@@ -57,7 +59,7 @@ impl ResolverKind {
         format!("# {location}:\n{}\n{rest}", self.config_lines(agent))
     }
 
-    /// The lines that forward the domain, as the manual shows them.
+    /// Returns the configuration lines that forward the domain, as shown in the manual.
     pub(super) fn config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
         let (ip, port) = (address.ip(), address.port());
         match self {
@@ -84,7 +86,7 @@ stub-zone:
         }
     }
 
-    /// The remedy for a resolver that wants DNSSEC signatures from the agent.
+    /// Returns the fix for a resolver that requires DNSSEC signatures from the agent.
     pub(super) fn dnssec_remedy(self, agent: &AgentDns) -> String {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
@@ -98,7 +100,7 @@ stub-zone:
         }
     }
 
-    /// The remedy for a resolver that drops private addresses, as a defence against DNS rebinding.
+    /// Returns the fix for a resolver that drops private addresses to prevent DNS rebinding.
     pub(super) fn rebinding_remedy(self, agent: &AgentDns) -> Option<String> {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {

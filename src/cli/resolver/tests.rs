@@ -1,4 +1,5 @@
-//! The files of the C library are read as it reads them, and the manual shows what `setup` prints.
+//! Tests that configuration files are parsed as the C library parses them, and that the manual
+//! matches the output of `setup`.
 
 use clap::ValueEnum;
 

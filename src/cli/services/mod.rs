@@ -1,4 +1,5 @@
-//! Services of the agent: registered from flags or files, deregistered by id or files.
+//! Implements `lictor services`, which registers and deregisters the agent's services from flags or
+//! files.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use crate::cli::output::Output;
 
 mod json;
 
-/// What to do.
+/// Subcommands of `lictor services`.
 #[derive(Subcommand)]
 pub(super) enum ServicesCommand {
     /// Registers services with the agent
@@ -30,19 +31,19 @@ pub(super) enum ServicesCommand {
     Deregister(DeregisterFlags),
 }
 
-/// `lictor services register`
+/// Flags of `lictor services register`.
 #[derive(Args)]
 pub(super) struct RegisterFlags {
-    /// Name that clients ask for
+    /// Name of the service
     #[arg(long)]
     name: Option<String>,
-    /// Unique id; the name by default
+    /// Unique ID; the name by default
     #[arg(long)]
     id: Option<String>,
-    /// Its own address, if it is not the node's
+    /// Address of the service; the node's by default
     #[arg(long)]
     address: Option<String>,
-    /// Port
+    /// Port of the service
     #[arg(long)]
     port: Option<u16>,
     /// A tag; may be repeated
@@ -54,24 +55,24 @@ pub(super) struct RegisterFlags {
     /// An address for one network; may be repeated
     #[arg(long, value_name = "NETWORK=HOST:PORT", value_parser = parse_key_value)]
     tagged_address: Vec<String>,
-    /// Files and folders of service definitions
+    /// Files and directories of service definitions
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// `lictor services deregister`
+/// Flags of `lictor services deregister`.
 #[derive(Args)]
 pub(super) struct DeregisterFlags {
-    /// Id of the service
+    /// ID of the service
     #[arg(long)]
     id: Option<String>,
-    /// Files and folders of service definitions
+    /// Files and directories of service definitions
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -144,7 +145,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
     Ok(())
 }
 
-/// The services that files state.
+/// Loads the service definitions from files. Returns an error if there are none.
 fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliError> {
     let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
     let services = lictor_config::load_services(&sources)?;
@@ -154,7 +155,7 @@ fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliErro
     Ok(services)
 }
 
-/// The body for what the flags state; the agent judges it.
+/// Builds the registration body from the flags. Validation is left to the agent.
 fn body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError> {
     let mut body = Map::new();
     body.insert("Name".to_owned(), json!(name));

@@ -1,4 +1,5 @@
-//! What a Consul server keeps in `raft/snapshots` → a snapshot file, for a cluster that does not run any more.
+//! Builds a snapshot file from a Consul server's `raft/snapshots` directory, for a cluster that is
+//! no longer running.
 
 use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
@@ -13,17 +14,18 @@ use serde::Deserialize;
 
 use crate::cli::output::Output;
 
-/// `meta.json` in such a folder.
+/// The `meta.json` file in a Consul snapshot directory.
 #[derive(Deserialize)]
 struct ConsulSnapshotMeta {
     #[serde(flatten)]
     description: ArchiveMeta,
-    /// Of `state.bin`: Go's CRC-64 with the ECMA polynomial, big-endian, in base64.
+    /// Checksum of `state.bin`: Go's CRC-64 with the ECMA polynomial, big-endian, in base64.
     #[serde(rename = "CRC")]
     crc: String,
 }
 
-/// Packs the newest snapshot into a file without a name. `path` is that snapshot's folder, or one above it up to the data dir.
+/// Packs the newest snapshot into an unnamed temporary file. `path` is the snapshot's directory, or
+/// any parent up to the data dir.
 pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::fs::File> {
     let (dir, ConsulSnapshotMeta { description: meta, crc }) = find_newest(path)?;
     let open_state = || fs::File::open(dir.join("state.bin"));
@@ -45,7 +47,8 @@ fn find_newest(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)> {
     let mut candidates = ["raft/snapshots", "snapshots"].into_iter().map(|name| path.join(name));
     let parent = candidates.find(|dir| dir.is_dir()).unwrap_or_else(|| path.to_owned());
     let dirs = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
-    // Consul renames a folder when all of it is written.
+    // Skip incomplete snapshots: Consul removes the `.tmp` suffix once a directory is fully
+    // written.
     let dirs = dirs.filter(|dir| dir.extension().is_none_or(|end| end != "tmp"));
     let mut found = Vec::new();
     for dir in dirs.chain([path.to_owned()]).filter(|it| it.join("state.bin").is_file()) {

@@ -1,4 +1,4 @@
-//! The whole state ⇄ a file.
+//! Implements `lictor snapshot`, which saves, restores and inspects snapshots of the cluster state.
 
 mod consul_dir;
 
@@ -20,7 +20,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::table::{OutputFormat, render_rows, render_with_header, row};
 
-/// What to do.
+/// Subcommands of `lictor snapshot`.
 #[derive(Subcommand)]
 pub(super) enum SnapshotCommand {
     /// Saves the state to a file
@@ -28,30 +28,30 @@ pub(super) enum SnapshotCommand {
         after_help = "lictor snapshot save backup.snap\nlictor snapshot save -stale backup.snap"
     )]
     Save(SnapshotFileFlags),
-    /// Replaces the whole state by a snapshot of lictor's or Consul's
+    /// Replaces the whole state with a lictor or Consul snapshot
     #[command(
         after_help = "lictor snapshot restore backup.snap\nlictor snapshot restore -http-addr 10.0.0.6:8500 backup.snap"
     )]
     Restore(RestoreFlags),
-    /// Shows what is in a file, without an agent
+    /// Shows the contents of a snapshot file; needs no agent
     #[command(
         after_help = "lictor snapshot inspect backup.snap\nlictor snapshot inspect -format json backup.snap"
     )]
     Inspect(InspectFlags),
 }
 
-/// `lictor snapshot save`, `lictor snapshot restore`
+/// Flags shared by `lictor snapshot save` and `lictor snapshot restore`.
 #[derive(Args)]
 pub(super) struct SnapshotFileFlags {
-    /// The file
+    /// The snapshot file
     #[arg(value_name = "FILE")]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// `lictor snapshot restore`
+/// Flags of `lictor snapshot restore`.
 #[derive(Args)]
 pub(super) struct RestoreFlags {
     #[command(flatten)]
@@ -60,10 +60,11 @@ pub(super) struct RestoreFlags {
     transfer: SnapshotFileFlags,
 }
 
-/// The flags of all commands that restore.
+/// Flags shared by all commands that restore a snapshot.
 #[derive(Args)]
 pub(super) struct RestoreOptions {
-    /// Restores a snapshot of Consul Enterprise, of another datacenter, or over what was written since the last restore
+    /// Restores even if the snapshot is from Consul Enterprise or another datacenter, or overwrites
+    /// data written since the last restore
     #[arg(long)]
     force: bool,
     /// How long restored nodes wait for their agents; 1h by default
@@ -71,13 +72,13 @@ pub(super) struct RestoreOptions {
     grace: Option<Duration>,
 }
 
-/// `lictor snapshot inspect`
+/// Flags of `lictor snapshot inspect`.
 #[derive(Args)]
 pub(super) struct InspectFlags {
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// The file
+    /// The snapshot file
     #[arg(value_name = "FILE")]
     operands: Vec<String>,
 }
@@ -90,7 +91,7 @@ pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), 
     }
 }
 
-/// Saves under another name first: what stands under the right one was verified.
+/// Downloads a snapshot to a temporary name, and renames it only after it has been verified.
 fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.operands)?;
     let client = AgentClient::open_without_timeout(&flags.client, output)?;
@@ -101,14 +102,14 @@ fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> 
         Ok(archive.meta.index)
     });
     if saved.is_err() {
-        // It may never have been there.
+        // Ignore the error: the file may never have been created.
         let _ = fs_err::remove_file(&unverified);
     }
     output.print_text(&format!("Saved and verified snapshot to index {}", saved?))
 }
 
 fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, CliError> {
-    // The secrets of all tokens are in it.
+    // Use mode 0600, because the snapshot contains the secrets of all tokens.
     let mut unverified = fs_err::OpenOptions::new()
         .write(true)
         .create(true)
@@ -132,7 +133,7 @@ fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {
     upload_snapshot(&client, open_snapshot(Path::new(file), output)?, &flags.options, output)
 }
 
-/// Has the servers restore a snapshot, and says what they left out.
+/// Uploads a snapshot for the servers to restore, and prints which data they skipped.
 pub(super) fn upload_snapshot(
     client: &AgentClient,
     snapshot: File,
@@ -214,7 +215,7 @@ fn render_table_stats(tables: &[TableStats]) -> String {
     render_with_header(&["Kind", "Count", "Bytes"], rows)
 }
 
-/// Opens a snapshot, or makes one of a folder of a Consul server.
+/// Opens a snapshot file, or builds one from a Consul server's directory.
 fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
     if path.is_dir() {
         consul_dir::pack_newest(path, output).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))

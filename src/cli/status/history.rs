@@ -1,4 +1,5 @@
-//! `status -since`: what happened, in a line for each check, node and service.
+//! Implements `lictor status -since`, which prints recent changes, one line per check, node or
+//! service.
 
 use std::time::Duration;
 
@@ -60,10 +61,10 @@ fn render_history(history: &AgentHistory, lines_max: usize) -> String {
     text.join("\n")
 }
 
-/// `11-23 16:12` of `2026-11-23T16:12:50Z`.
+/// Shortens a timestamp such as `2026-11-23T16:12:50Z` to `11-23 16:12`.
 fn format_minute(timestamp: &str) -> String {
     timestamp.get(5..16).unwrap_or(timestamp).replace('T', " ")
 }
 
-/// Lines that are shown without `-all`; flapping checks get theirs first.
+/// Line limit without `-all`. Flapping checks take priority.
 const LINES_MAX: usize = 20;

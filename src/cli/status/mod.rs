@@ -1,6 +1,8 @@
-//! A cluster → the one look that says what needs attention: leader, nodes, services, most urgent first.
+//! Implements `lictor status`, which summarizes the leader, nodes and services, with the most
+//! urgent problems first.
 //!
-//! Asks only what Consul answers too, and any server, so that it works while there is no leader.
+//! It uses only endpoints that Consul also has, and stale reads, so that it works while there is no
+//! leader.
 
 use std::time::Duration;
 
@@ -24,29 +26,30 @@ mod render;
 
 mod history;
 
-/// `lictor status`
+/// Flags of `lictor status`.
 #[derive(Args)]
 pub(super) struct Flags {
-    /// Shows every service and every instance that fails, however many there are
+    /// Shows every service and every failing instance, without truncation
     #[arg(long)]
     all: bool,
-    /// Shows what happened in the last so much time, as in `8h`, instead of how things are
+    /// Shows the changes within this period, such as `8h`, instead of the current state
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     since: Option<Duration>,
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
-    /// Nothing more is taken.
+    /// Positional arguments, which are rejected.
     #[arg(hide = true)]
     operands: Vec<String>,
-    /// Whom to ask.
+    /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     reject_extra_args(&flags.operands)?;
-    // Without a leader only stale answers come, and then this command is needed most.
+    // Use stale reads: they are the only ones that work without a leader, when this command is
+    // needed most.
     let client = AgentClient::open(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
     if let Some(span) = flags.since {
         return history::run(&client, span, flags, output);
@@ -55,7 +58,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
-            // They may explain why the agent has no catalog.
+            // Print the notices anyway, since they may explain why the catalog is unavailable.
             for notice in notices.iter().filter(|_| matches!(flags.format, OutputFormat::Pretty)) {
                 output.print_text(&format!("Notice     {notice}"))?;
             }
@@ -76,13 +79,14 @@ async fn fetch_status_data(
     notices: Vec<String>,
 ) -> Result<StatusData, CliError> {
     let leader = get_or_default(client, "/v1/status/leader").await?;
-    // The overview of the web page has only what fails, and `-format json` lists every instance.
+    // Fetch all nodes, because `-format json` lists every instance and the web UI's overview has
+    // only failures.
     let nodes = get_or_default(client, "/v1/internal/ui/nodes").await?;
     let servers = fetch_server_health(client).await?;
     Ok(StatusData { leader, servers, nodes, notices })
 }
 
-/// The agent's notices about itself; none if the token lacks `agent:read`.
+/// Fetches the agent's notices about itself. The list is empty if the token lacks `agent:read`.
 async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {
@@ -91,18 +95,18 @@ async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
     }
 }
 
-/// How the servers are; nothing where the token does not allow to ask.
+/// Fetches the servers' health. The list is empty if the token is not allowed to read it.
 async fn fetch_server_health(client: &AgentClient) -> Result<Vec<OperatorServerHealth>, CliError> {
     let request = ApiRequest::get(ERROR_CONTEXT, "/v1/operator/autopilot/health");
     let response = client.send(&request).await?;
-    // 429 says that one of them is not well.
+    // Status 429 means that a server is unhealthy; the body is still valid.
     match response.status {
         200 | 429 => Ok(decode_json::<OperatorHealth>(ERROR_CONTEXT, &response.body)?.servers),
         _ => Ok(Vec::new()),
     }
 }
 
-/// One answer; `null` is an empty one.
+/// Fetches and decodes a JSON response, treating `null` as the default value.
 async fn get_or_default<T: DeserializeOwned + Default>(
     client: &AgentClient,
     path: &str,
@@ -112,7 +116,7 @@ async fn get_or_default<T: DeserializeOwned + Default>(
     Ok(decode_json::<Option<T>>(ERROR_CONTEXT, &body)?.unwrap_or_default())
 }
 
-/// What an error begins with.
+/// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Error querying agent";
 
 #[cfg(test)]

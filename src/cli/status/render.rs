@@ -1,4 +1,5 @@
-//! Report → lines that fit a terminal: what fails, each with its reason, then how much is well.
+//! Renders a status report to fit the terminal, listing failures with their reasons before healthy
+//! services.
 
 use std::fmt::Write;
 
@@ -10,7 +11,7 @@ use crate::cli::status::report::{
 };
 use crate::cli::table::render_with_header;
 
-/// The text. `width` is that of the terminal; with `all` nothing is left out.
+/// Renders the report. `width` is the terminal width, if known; `all` disables the row limits.
 pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bool) -> String {
     let width = width.unwrap_or(usize::MAX);
     let mut text = format!("{}\n", render_summary(report));
@@ -57,7 +58,7 @@ pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bo
     text.trim_end().to_owned()
 }
 
-/// The first lines: how it is as a whole.
+/// Renders the summary at the top of the report: the leader, notices and counts.
 fn render_summary(report: &StatusReport) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
         ("", _) => "none: nothing can be written, and answers may be old".to_owned(),
@@ -79,7 +80,7 @@ fn render_summary(report: &StatusReport) -> String {
     )
 }
 
-/// `12: 1 critical, 11 passing`.
+/// Formats a total and its breakdown by status, such as `12: 1 critical, 11 passing`.
 fn format_status_counts(states: impl Iterator<Item = HealthSeverity>) -> String {
     let states: Vec<HealthSeverity> = states.collect();
     let mut text = states.len().to_string();
@@ -105,7 +106,8 @@ fn node_row(node: &NodeStatusReport) -> Vec<String> {
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 
-/// A service with the first of its instances that fail, each in a line.
+/// Returns the table rows of a service, with one line for each of its first `instances_max` failing
+/// instances.
 fn service_rows(service: &ServiceStatusReport, instances_max: usize) -> Vec<Vec<String>> {
     let failing: Vec<_> =
         service.instances.iter().filter(|item| item.status != HealthSeverity::Passing).collect();
@@ -134,7 +136,8 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
     }
 }
 
-/// Lays out rows of three columns; the last one takes what is left of the width, the first a third at most.
+/// Renders a three-column table within `width`. The first column takes at most a third, and the
+/// last one the remaining space.
 fn render_fitted_table(
     heading: &[&str; 3],
     mut rows: Vec<Vec<String>>,
@@ -157,7 +160,7 @@ fn render_fitted_table(
     for cell in rows.iter_mut().filter_map(|row| row.first_mut()) {
         *cell = truncate(cell, (width / 3).max(NAME_WIDTH_MIN));
     }
-    // Two blanks stand between columns.
+    // The 4 accounts for two gaps of two spaces between the columns.
     let used_width = widest(0, &rows) + widest(1, &rows) + 4;
     for cell in rows.iter_mut().filter_map(|row| row.get_mut(2)) {
         *cell = truncate(cell, width.saturating_sub(used_width).max(REASON_WIDTH_MIN));
@@ -170,14 +173,14 @@ fn render_fitted_table(
     text
 }
 
-/// Services or nodes that are shown of each kind: those that fail, and those that are well.
+/// Row limit for each group: unhealthy nodes, failing services and passing services.
 const ROWS_MAX: usize = 20;
 
-/// Instances that fail of which each service tells.
+/// Number of failing instances listed per service.
 const INSTANCES_MAX: usize = 3;
 
-/// A name is not cut below this.
+/// Names are never truncated below this width.
 const NAME_WIDTH_MIN: usize = 10;
 
-/// A reason is not cut below this.
+/// Reasons are never truncated below this width.
 const REASON_WIDTH_MIN: usize = 16;

@@ -1,4 +1,5 @@
-//! What an agent answered → nodes and services with what is wrong with them, most urgent first.
+//! Builds the status report from the agent's responses: nodes and services with their failing
+//! checks, most urgent first.
 
 use std::collections::HashMap;
 
@@ -8,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
 use crate::cli::api::operator::OperatorServerHealth;
 
-/// What an agent answered.
+/// The agent's responses from which the report is built.
 pub(super) struct StatusData {
-    /// `ip:port`; empty without one.
+    /// The leader's `ip:port`; empty if there is no leader.
     pub(super) leader: String,
-    /// All servers; empty where the agent does not say how they are.
+    /// The health of all servers; empty if the agent does not report it.
     pub(super) servers: Vec<OperatorServerHealth>,
     pub(super) nodes: Vec<NodeInfo>,
     pub(super) notices: Vec<String>,
@@ -21,17 +22,17 @@ pub(super) struct StatusData {
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct StatusReport {
-    /// The leader's address; empty without one.
+    /// The leader's address; empty if there is no leader.
     pub(super) leader: String,
-    /// The leader's node; empty where no node has its address.
+    /// The leader's node name; empty if no node has the leader's address.
     pub(super) leader_node: String,
-    /// The servers whose disk is full.
+    /// Names of the servers whose disk is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) full_disks: Vec<String>,
-    /// Messages of the queried agent about itself.
+    /// The queried agent's notices about itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) notices: Vec<String>,
-    /// The most urgent first, then by name.
+    /// Sorted by severity, most urgent first, and then by name.
     pub(super) nodes: Vec<NodeStatusReport>,
     pub(super) services: Vec<ServiceStatusReport>,
 }
@@ -42,7 +43,7 @@ pub(super) struct NodeStatusReport {
     pub(super) node: String,
     pub(super) address: String,
     pub(super) status: HealthSeverity,
-    /// Its own checks that do not pass.
+    /// The node-level checks that are not passing.
     pub(super) checks: Vec<HealthCheck>,
 }
 
@@ -50,9 +51,9 @@ pub(super) struct NodeStatusReport {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ServiceStatusReport {
     pub(super) service: String,
-    /// How its worst instance is.
+    /// The status of the service's worst instance.
     pub(super) status: HealthSeverity,
-    /// The most urgent first, then by node and id.
+    /// Sorted by severity, most urgent first, and then by node and ID.
     pub(super) instances: Vec<InstanceStatusReport>,
 }
 
@@ -62,17 +63,18 @@ pub(super) struct InstanceStatusReport {
     #[serde(rename = "ID")]
     pub(super) id: String,
     pub(super) node: String,
-    /// Where it is reached.
+    /// The service's address, or the node's if the service has none.
     pub(super) address: String,
     pub(super) port: u16,
-    /// How it is, its node included.
+    /// The worst status among the instance's and its node's checks.
     pub(super) status: HealthSeverity,
-    /// Its checks and its node's that do not pass, the most urgent first.
+    /// The instance's and its node's checks that are not passing, most urgent first.
     pub(super) checks: Vec<HealthCheck>,
 }
 
 impl StatusData {
-    /// Nodes may share an address. Where the servers cannot be asked, the port of the service `consul` tells them apart.
+    /// Returns the leader's node name. If server health is unavailable and nodes share an address,
+    /// the port of the service `consul` identifies the leader.
     fn leader_node(&self) -> Option<&str> {
         let (host, port) = self.leader.rsplit_once(':')?;
         if let Some(server) = self.servers.iter().find(|server| server.leader) {
@@ -93,7 +95,7 @@ impl StatusReport {
     pub(super) fn from_data(data: StatusData) -> Self {
         let leader_node = data.leader_node().unwrap_or_default().to_owned();
         let mut nodes = Vec::new();
-        // By the name in small letters, as in the catalog.
+        // Group by lowercase service name, as the catalog does.
         let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
         for NodeInfo { node, address: node_address, services, checks } in data.nodes {
             let mut failing = failing_by_instance(checks.unwrap_or_default());
@@ -138,7 +140,7 @@ impl StatusReport {
         Self { leader: data.leader, leader_node, full_disks, notices, nodes, services }
     }
 
-    /// The same with what checks say in a line each.
+    /// Reduces the output and notes of every check to a one-line summary.
     pub(super) fn with_summarized_checks(mut self) -> Self {
         let instances = self.services.iter_mut().flat_map(|service| &mut service.instances);
         let checks = instances.flat_map(|instance| &mut instance.checks);
@@ -150,7 +152,7 @@ impl StatusReport {
     }
 }
 
-/// The checks of a node that do not pass. Its own stand under the empty id.
+/// Groups a node's failing checks by service ID. Node-level checks use the empty ID.
 fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
@@ -160,7 +162,8 @@ fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCh
     failing
 }
 
-/// The most urgent first, with how urgent that is. Those about the instance itself say more than its node's.
+/// Sorts checks by severity, most urgent first, and also returns the worst status. On a tie,
+/// service checks precede node checks because they are more specific.
 fn sort_by_severity(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, HealthSeverity) {
     checks.sort_by_key(|check| (check.status, check.service_id.is_empty()));
     let status = checks.first().map_or(HealthSeverity::Passing, |check| check.status);

@@ -1,4 +1,4 @@
-//! Answers of an agent → the text.
+//! Tests the text that `lictor status` renders from an agent's responses.
 
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};

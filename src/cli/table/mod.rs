@@ -1,6 +1,7 @@
-//! Rows of cells → aligned columns, two spaces between, as Consul prints them.
+//! Formats tables as aligned columns separated by two spaces, as Consul does.
 
-/// Lays out rows; the first one is the heading. No line ends in blanks.
+/// Renders rows as aligned columns, without trailing whitespace. A header is passed as the first
+/// row.
 pub(super) fn render_rows(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
@@ -13,7 +14,6 @@ pub(super) fn render_rows(rows: &[Vec<String>]) -> String {
     lines.join("\n")
 }
 
-/// Lays out rows under a heading.
 pub(super) fn render_with_header(
     header: &[&str],
     rows: impl Iterator<Item = Vec<String>>,
@@ -21,7 +21,7 @@ pub(super) fn render_with_header(
     render_rows(&std::iter::once(row(header)).chain(rows).collect::<Vec<_>>())
 }
 
-/// A heading or another row of fixed words.
+/// Builds a table row from string slices.
 pub(super) fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|&cell| cell.to_owned()).collect()
 }
@@ -40,12 +40,12 @@ fn char_count(cell: &str) -> usize {
     cell.chars().count()
 }
 
-/// How a command that prints a table prints it.
+/// The value of the `-format` flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum OutputFormat {
     #[default]
     Pretty,
-    /// For programs: the shapes of the HTTP API.
+    /// JSON in the format of the HTTP API.
     Json,
 }
 

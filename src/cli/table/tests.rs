@@ -1,4 +1,4 @@
-//! Columns line up, whatever stands in them.
+//! Tests the alignment of table columns.
 
 use expect_test::{Expect, expect};
 

@@ -1,4 +1,4 @@
-//! `lictor tls check`: two agents → what is right and wrong between their certificates.
+//! Implements `lictor tls check`, which diagnoses the TLS setup between two agents.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -21,19 +21,19 @@ pub(in crate::cli) struct Flags {
     /// A configuration file of this agent
     #[arg(long, value_name = "FILE")]
     config_file: Vec<PathBuf>,
-    /// A folder with its configuration
+    /// A configuration directory of this agent
     #[arg(long, value_name = "DIR")]
     config_dir: Vec<PathBuf>,
-    /// Who issues certificates, if not as configured
+    /// CA certificate; overrides the configuration
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// This agent's certificate, if not as configured
+    /// This agent's certificate; overrides the configuration
     #[arg(long, value_name = "FILE")]
     client_cert: Option<PathBuf>,
-    /// Its key
+    /// Private key of this agent's certificate
     #[arg(long, value_name = "FILE")]
     client_key: Option<PathBuf>,
-    /// What the other agent's certificate has to be for, if not as configured
+    /// Name to expect in the other agent's certificate; overrides the configuration
     #[arg(long, value_name = "NAME")]
     tls_server_name: Option<String>,
 }
@@ -63,7 +63,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     if is_ok { Ok(()) } else { Err(CliError::Message("these agents cannot use TLS".to_owned())) }
 }
 
-/// The files, and the name that a server has to have.
+/// Returns the TLS files to use, and the name to expect in a server's certificate.
 fn load_tls_settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), CliError> {
     let paths: Vec<PathBuf> = flags.config_file.iter().chain(&flags.config_dir).cloned().collect();
     let (mut files, mut name) = (TlsFiles::default(), None);

@@ -1,4 +1,5 @@
-//! Certificates for agents: `lictor tls ca create`, `tls cert create` and `tls check`.
+//! Implements `lictor tls`, which creates a certificate authority and agent certificates, and
+//! checks them.
 
 mod check;
 
@@ -20,16 +21,16 @@ use lictor_config::Config;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
-/// What to do.
+/// Subcommands of `lictor tls`.
 #[derive(Subcommand)]
 pub(super) enum TlsCommand {
-    /// Creates an authority, which issues certificates
+    /// Creates a certificate authority (CA)
     #[command(subcommand)]
     Ca(TlsCaCommand),
     /// Creates certificates
     #[command(subcommand)]
     Cert(TlsCertCommand),
-    /// Says what is right and wrong between the certificates of two agents
+    /// Checks whether two agents accept each other's certificates
     #[command(
         after_help = "lictor tls check -config-dir /etc/lictor.d 10.0.0.5\nlictor tls check -ca-file consul-agent-ca.pem 10.0.0.5:8501"
     )]
@@ -38,14 +39,14 @@ pub(super) enum TlsCommand {
 
 #[derive(Subcommand)]
 pub(super) enum TlsCaCommand {
-    /// Creates an authority: its certificate, and the key that issues others
+    /// Creates a CA certificate and its private key
     #[command(after_help = "lictor tls ca create\nlictor tls ca create -days 3650")]
     Create(CaFlags),
 }
 
 #[derive(Subcommand)]
 pub(super) enum TlsCertCommand {
-    /// Creates a certificate with its key
+    /// Creates a certificate and its private key
     #[command(
         after_help = "lictor tls cert create -server -dc dc1\nlictor tls cert create -client"
     )]
@@ -54,29 +55,29 @@ pub(super) enum TlsCertCommand {
 
 #[derive(Args)]
 pub(super) struct CaFlags {
-    /// Days until it ends
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
-    /// The DNS domain of the cluster, which also begins the names of the files
+    /// DNS domain of the cluster, also used as the prefix of the file names
     #[arg(long, default_value = "consul")]
     domain: String,
-    /// Has nobody trust it for names outside `-domain` and `localhost`
+    /// Restricts the CA to names in `-domain` and `localhost`
     #[arg(long)]
     name_constraint: bool,
-    /// A further domain for `-name-constraint`
+    /// An additional domain for `-name-constraint`
     #[arg(long, value_name = "DOMAIN")]
     additional_name_constraint: Vec<String>,
 }
 
 #[derive(Args)]
 pub(super) struct CertFlags {
-    /// For a server
+    /// Creates a certificate for a server
     #[arg(long)]
     server: bool,
-    /// For an agent that is no server
+    /// Creates a certificate for a client agent
     #[arg(long)]
     client: bool,
-    /// For the command line and other clients of the HTTPS API
+    /// Creates a certificate for the CLI and other clients of the HTTPS API
     #[arg(long)]
     cli: bool,
     /// The datacenter
@@ -88,19 +89,19 @@ pub(super) struct CertFlags {
     /// Adds the name `NODE.server.DC.DOMAIN` to the certificate of a server
     #[arg(long)]
     node: Option<String>,
-    /// Days until it ends
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
-    /// The authority's certificate [default: DOMAIN-agent-ca.pem]
+    /// The CA certificate [default: DOMAIN-agent-ca.pem]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// The authority's key [default: DOMAIN-agent-ca-key.pem]
+    /// The CA's private key [default: DOMAIN-agent-ca-key.pem]
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// A further name in DNS
+    /// An additional DNS name for the certificate
     #[arg(long, value_name = "NAME")]
     additional_dnsname: Vec<String>,
-    /// A further address
+    /// An additional IP address for the certificate
     #[arg(long, value_name = "IP")]
     additional_ipaddress: Vec<IpAddr>,
 }
@@ -179,12 +180,12 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
     save_new_certificate(&pem, &certificate, &key, output)
 }
 
-/// Where an authority's certificate and key are; the names are Consul's.
+/// Returns the paths of the CA certificate and key, named as in Consul.
 fn ca_file_paths(domain: &str) -> [PathBuf; 2] {
     ["", "-key"].map(|suffix| format!("{domain}-agent-ca{suffix}.pem").into())
 }
 
-/// The first number of which there is no certificate yet.
+/// Returns the certificate and key paths with the lowest number that is not in use yet.
 fn next_unused_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
     let names = (0_u32..).map(|number| format!("{dc}-{role}-{domain}-{number}"));
     let mut files = names.map(|name| {
@@ -194,7 +195,8 @@ fn next_unused_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
     free.unwrap_or_default()
 }
 
-/// Writes both, and overwrites nothing: a lost key cannot be had again.
+/// Saves a certificate and its key. Never overwrites a file, because a lost key cannot be
+/// recovered.
 fn save_new_certificate(
     pem: &PemCertificate,
     certificate: &Path,
@@ -213,7 +215,7 @@ fn save_new_certificate(
     Ok(())
 }
 
-/// Writes two files that are not there yet.
+/// Writes the certificate and key files. Fails if either already exists.
 pub(super) fn write_pem_files(
     pem: &PemCertificate,
     certificate: &Path,
@@ -240,10 +242,10 @@ pub(super) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// A line for each certificate of a configuration that has ended, or ends soon.
+/// Returns a warning for each configured certificate that has expired or expires soon.
 ///
 /// # Errors
-/// [`TlsError`], for files that no agent starts with.
+/// Returns a [`TlsError`] if the files are invalid and would keep an agent from starting.
 pub(in crate::cli) fn expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
@@ -257,5 +259,5 @@ pub(super) fn tls_to_cli_error(error: TlsError) -> CliError {
     }
 }
 
-/// A certificate that is valid for a century is valid for ever.
+/// Maximum validity period: a century, which is effectively forever.
 const DAYS_MAX: i64 = 36_500;

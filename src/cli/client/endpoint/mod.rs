@@ -1,4 +1,6 @@
-//! Flags and environment → where the agent is and as whom we come: Consul's rules, flags first.
+//! Resolves the agent's address and the credentials from flags and environment variables.
+//!
+//! The rules are Consul's: flags take precedence.
 
 use std::path::{Path, PathBuf};
 
@@ -10,24 +12,24 @@ use crate::cli::arguments::parse_go_bool;
 use crate::cli::client::ClientFlags;
 use crate::cli::error::CliError;
 
-/// An agent, and who asks it.
+/// The address of an agent, and the credentials for it.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::cli) struct AgentEndpoint {
-    /// What every URL begins with, without a slash at the end.
+    /// Prefix of every request URL, without a trailing slash.
     pub(super) base_url: String,
-    /// The address for people.
+    /// The address as shown in messages.
     pub(super) display_address: String,
-    /// The UNIX socket, if that is where the agent listens.
+    /// Path of the UNIX socket, if the agent listens on one.
     pub(super) socket: Option<PathBuf>,
     pub(super) token: Option<String>,
-    /// User and password for a proxy in between.
+    /// User and password for HTTP basic authentication at a proxy.
     pub(super) auth: Option<(String, String)>,
-    /// How to check certificates, where the connection is secured.
+    /// `None` if the connection does not use TLS.
     pub(super) tls: Option<ClientTlsOptions>,
 }
 
 impl AgentEndpoint {
-    /// The host in the address, without port and brackets; `None` for a UNIX socket.
+    /// Returns the host without port or IPv6 brackets, or `None` for a UNIX socket.
     pub(super) fn host(&self) -> Option<&str> {
         let (_, rest) = self.display_address.split_once("://").filter(|_| self.socket.is_none())?;
         let authority = rest.split('/').next()?;
@@ -38,22 +40,21 @@ impl AgentEndpoint {
     }
 }
 
-/// How certificates are checked.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientTlsOptions {
-    /// Whether they are.
+    /// Whether to verify the agent's certificate.
     pub(super) verify: bool,
-    /// A file of authorities.
     pub(super) ca_file: Option<String>,
-    /// A folder of such files.
+    /// A directory of CA certificates.
     pub(super) ca_path: Option<String>,
     pub(super) client_cert: Option<String>,
     pub(super) client_key: Option<String>,
-    /// The name that stands in the URL in place of `host:port`, since the certificate carries it.
+    /// The TLS server name, which replaces the host in the URL, and the `host:port` to connect to.
     pub(super) server_name_override: Option<(String, String)>,
 }
 
-/// Finds the agent. `env` reads a variable; an empty one counts as absent, as it does for Consul.
+/// Resolves the agent's endpoint. `env` looks up an environment variable; as in Consul, an empty
+/// value counts as unset.
 pub(super) fn resolve_endpoint(
     flags: &ClientFlags,
     env: &dyn Fn(&str) -> Option<String>,
@@ -90,7 +91,7 @@ pub(super) fn resolve_endpoint(
         None => ("http", with_default_port(&address, "8500")),
     };
     let rest = rest.trim_end_matches('/');
-    // CONSUL_HTTP_SSL makes a plain address secure, and an `http://` one too, as with Consul.
+    // As in Consul, CONSUL_HTTP_SSL enables TLS even for an explicit `http://` address.
     let scheme = if use_tls { "https" } else { scheme };
     let display_address = format!("{scheme}://{rest}");
     let (host, prefix) =
@@ -130,12 +131,13 @@ pub(super) fn resolve_endpoint(
     })
 }
 
-/// A parameter's value or one step of a path, percent-encoded.
+/// Percent-encodes a query parameter value or a path segment.
 pub(in crate::cli) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODE_SET).to_string()
 }
 
-/// The flag before its file, both before the environment.
+/// Returns the ACL token. `-token` takes precedence over `-token-file`, and both over the
+/// environment.
 fn resolve_token(
     flags: &ClientFlags,
     env: &dyn Fn(&str) -> Option<String>,
@@ -171,17 +173,16 @@ fn env_bool(
         .ok_or_else(|| CliError::Message(format!("{name} is `{value}`: expected true or false")))
 }
 
-/// `host` with a port, unless it has one. `:8500` is this machine's.
+/// Appends `port` unless `host` already has one. A bare port such as `:8500` means 127.0.0.1.
 fn with_default_port(host: &str, port: &str) -> String {
     let host = if host.starts_with(':') { format!("127.0.0.1{host}") } else { host.to_owned() };
     let after_address = host.rsplit_once(']').map_or(host.as_str(), |(_, rest)| rest);
     if after_address.contains(':') { host } else { format!("{host}:{port}") }
 }
 
-/// What the address of an agent looks like.
 pub(super) const ADDRESS_FORMS_HINT: &str = "an agent's address is host:port, http://host:port, https://host:port or unix:///path/of/socket";
 
-/// All but RFC 3986's unreserved characters.
+/// All characters except the unreserved ones of RFC 3986.
 const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[cfg(test)]

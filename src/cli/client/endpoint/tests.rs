@@ -1,4 +1,4 @@
-//! Flags and environment → an address, and as whom.
+//! Tests how flags and environment variables resolve to an address and credentials.
 
 use std::fmt::Write;
 
@@ -79,7 +79,8 @@ fn token_file_is_trimmed() {
     check("", &env, &expect!["http://127.0.0.1:8500 token=secret"]);
 }
 
-/// Finds an endpoint; `flags` are `addr=` and `token=`, `env` are variables.
+/// Resolves an endpoint and compares it with `expected`. `flags` (keys `addr` and `token`) and
+/// `env` are lists of `key=value` pairs.
 fn check(flags: &str, env: &str, expected: &Expect) {
     let value = |text: &str, name: &str| {
         let mut pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));

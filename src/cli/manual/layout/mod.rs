@@ -1,11 +1,13 @@
-//! A page in Markdown → plain text for a terminal: headings underlined, tables aligned and wrapped, code indented.
+//! Renders a Markdown page as plain text for a terminal, with underlined headings, aligned tables
+//! and indented code.
 //!
-//! It knows the Markdown that the pages use: headings, paragraphs, flat lists, tables, fences, indented code, links and
-//! `**strong**` text. The result is text alone, so that every pager shows it alike.
+//! Only the Markdown that the manual uses is supported: headings, paragraphs, flat lists, tables,
+//! fences, indented code, links and `**strong**` text. The output has no escape sequences, so it
+//! looks the same in every pager.
 
 use std::iter::repeat_n;
 
-/// Lays out a page for a terminal with so many columns.
+/// Renders a page for a terminal that is `columns` wide.
 pub(super) fn render_markdown(page: &str, columns: usize) -> String {
     let columns = columns.clamp(COLUMNS_MIN, COLUMNS_MAX);
     let mut rendered = Vec::new();
@@ -25,7 +27,7 @@ pub(super) fn render_markdown(page: &str, columns: usize) -> String {
             while let Some(line) = lines.next_if(|line| line.starts_with('|')) {
                 rows.push(parse_cells(line));
             }
-            // The second line of a table only parts its head from the rest.
+            // Drop the separator row below the table header.
             rows.remove(1.min(rows.len().saturating_sub(1)));
             rendered.extend(render_table(&rows, columns));
         } else {
@@ -46,7 +48,7 @@ pub(super) fn render_markdown(page: &str, columns: usize) -> String {
     rendered.join("\n")
 }
 
-/// Whether a line goes on with the paragraph or the item before it.
+/// Returns whether a line continues the preceding paragraph or list item.
 fn is_continuation(line: &str) -> bool {
     let block_prefixes = ["|", "#", "```", "    "];
     !line.is_empty()
@@ -54,7 +56,7 @@ fn is_continuation(line: &str) -> bool {
         && !block_prefixes.iter().any(|start| line.starts_with(start))
 }
 
-/// Bytes of the mark that an item of a list begins with, `- ` or `1. `; 0 for any other line.
+/// Returns the length in bytes of a line's list marker (`- ` or `1. `), or 0 if it has none.
 fn list_marker_len(line: &str) -> usize {
     let rest = line.trim_start_matches(|c: char| c.is_ascii_digit());
     match (line.len().saturating_sub(rest.len()), rest) {
@@ -68,21 +70,21 @@ fn indent_code(line: &str) -> String {
     if line.is_empty() { String::new() } else { format!("    {line}") }
 }
 
-/// How many marks a heading has, and its text.
+/// Parses a heading into its level and title.
 fn parse_heading(line: &str) -> Option<(usize, &str)> {
     let title = line.trim_start_matches('#');
     let level = line.len().saturating_sub(title.len());
     title.strip_prefix(' ').filter(|_| 0 < level).map(|title| (level, title))
 }
 
-/// The cells of a table's line; `\|` is a bar in one.
+/// Splits a table row into cells. `\|` is a literal pipe inside a cell.
 fn parse_cells(line: &str) -> Vec<String> {
     let line = line.replace("\\|", PIPE_PLACEHOLDER);
     let inner = line.trim().trim_start_matches('|').trim_end_matches('|');
     inner.split('|').map(|cell| strip_markup(&cell.trim().replace(PIPE_PLACEHOLDER, "|"))).collect()
 }
 
-/// Rows of cells → lines, two blanks between columns. Cells that are too long go on in the next line.
+/// Renders a table with two spaces between columns, wrapping cells that are too long.
 fn render_table(rows: &[Vec<String>], columns: usize) -> Vec<String> {
     let widths = column_widths(rows, columns);
     let mut lines = Vec::new();
@@ -108,8 +110,10 @@ fn render_row<'a>(cells: impl Iterator<Item = &'a str>, widths: &[usize]) -> Str
     padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
 }
 
-/// How wide each column is. Where the table does not fit, narrow columns keep their width, and the others share the rest;
-/// none is narrower than its longest word.
+/// Computes the width of each column.
+///
+/// If the table does not fit, narrow columns keep their width and the others share the rest. No
+/// column is narrower than its longest word.
 fn column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or_default();
     let longest = |column: usize, length: &dyn Fn(&str) -> usize| {
@@ -120,7 +124,7 @@ fn column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
     let word = |cell: &str| cell.split(' ').map(char_count).max().unwrap_or_default();
     let min_widths: Vec<usize> = (0..count).map(|column| longest(column, &word)).collect();
     let mut rest = columns.saturating_sub(COLUMN_GAP.saturating_mul(count.saturating_sub(1)));
-    // What the columns that are still to come need at least.
+    // The minimum total width of the columns that have no width assigned yet.
     let mut reserved: usize = min_widths.iter().sum();
     let mut order: Vec<(usize, usize, usize)> = full_widths
         .into_iter()
@@ -142,7 +146,7 @@ fn column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
     widths
 }
 
-/// Breaks a text between words.
+/// Wraps text at word boundaries.
 fn wrap(text: &str, columns: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -158,8 +162,8 @@ fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// A text without marks for strong letters, and with links as a reader of a terminal can follow them: to a page by its
-/// command, to anything else by its text.
+/// Removes `**` markers and link syntax. A link to a manual page is followed by the `lictor help`
+/// command that shows it.
 fn strip_markup(text: &str) -> String {
     let mut rendered = String::with_capacity(text.len());
     let mut rest = text;
@@ -187,16 +191,16 @@ fn char_count(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Blanks between two columns of a table.
+/// Number of spaces between table columns.
 const COLUMN_GAP: usize = 2;
 
-/// Stands for a bar inside of a cell while the line is split.
+/// Replaces an escaped pipe while a table row is split into cells.
 const PIPE_PLACEHOLDER: &str = "\u{1}";
 
-/// On a narrower terminal, tables would be a word wide.
+/// Minimum page width; below it, table columns would be only one word wide.
 const COLUMNS_MIN: usize = 60;
 
-/// Longer lines are hard to read.
+/// Maximum page width, because longer lines are hard to read.
 const COLUMNS_MAX: usize = 120;
 
 #[cfg(test)]

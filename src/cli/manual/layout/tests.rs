@@ -1,4 +1,4 @@
-//! What readers of a terminal see.
+//! Tests the rendering of Markdown for a terminal.
 
 use expect_test::{Expect, expect};
 

@@ -1,4 +1,4 @@
-//! The page of limits has the numbers that the program keeps to.
+//! Tests that the manual's limits page matches the constants in the code.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn limits_page_matches_constants() {
     assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
-/// Every row of the page, with what the program says.
+/// Returns the label of every row of the page, with the value that the code uses.
 fn all_limits() -> Vec<(&'static str, String)> {
     let groups = [
         catalog_limits(),
@@ -294,7 +294,8 @@ fn agent_limits() -> Vec<(&'static str, String)> {
 }
 
 fn file_limits() -> Vec<(&'static str, String)> {
-    // The first as `raft::health` counts it: four times what may be proposed. The second is its own too.
+    // These values duplicate `FREE_BYTES_MIN` in `raft::health` and `HANG_THRESHOLD` in
+    // `raft::stall`, which are not exported.
     let [free_bytes_min, disk_time_max] =
         [format_bytes(4 * max::PROPOSED_BYTES_MAX), format_time(Duration::from_secs(60))];
     vec![
@@ -328,7 +329,7 @@ fn file_limits() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A number as people write it: `65,536`.
+/// Formats a number with thousands separators, such as `65,536`.
 fn format_count(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Every page can be found, and says what is so.
+//! Tests that every manual page is reachable and matches the code.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -54,7 +54,8 @@ fn connection_page_lists_every_flag() {
     }
 }
 
-/// What is wrong with pages, given the names of the files that there are, and the README.
+/// Returns the problems found in `pages`, given the names of the page files on disk and the
+/// README's text.
 fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec<String> {
     let tree = command_tree();
     let mut errors = Vec::new();
@@ -94,7 +95,7 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
     errors
 }
 
-/// The names of the pages in the folder.
+/// Returns the names of the Markdown files in `src/manual`, without the extension.
 fn page_file_names() -> BTreeSet<String> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
     let entries = fs_err::read_dir(dir).expect("the folder of the manual is there");
@@ -111,8 +112,9 @@ fn read_repo_file(path: &str) -> String {
     fs_err::read_to_string(path).expect("it is there")
 }
 
-/// So that a page fits a wide terminal.
+/// Line length limit for prose, so that a page fits a wide terminal.
 const LINE_CHARACTERS_MAX: usize = 120;
 
-/// A terminal shows a row of a table in several lines, and what a command printed is as long as it is.
+/// Line length limit for table rows, which are wrapped when rendered, and for command output, which
+/// cannot be shortened.
 const ROW_CHARACTERS_MAX: usize = 240;

@@ -1,4 +1,5 @@
-//! What a cluster's HTTP API says → facts. No fact has a secret or the value of a key in it.
+//! Collects the facts for `lictor compare` from a cluster's HTTP API. No fact contains a secret or
+//! a KV value.
 
 use std::io::BufReader;
 
@@ -20,7 +21,8 @@ use crate::cli::migration::compare::{
 use crate::cli::migration::dump::{CatalogDump, pick_fields};
 use crate::cli::migration::{array_field, partial_access_error, str_field};
 
-/// Nodes, instances and the states of checks; only those of one service, if that is named.
+/// Collects nodes, service instances and check statuses. With `service_filter`, collects only that
+/// service's instances and checks.
 pub(super) fn collect_catalog(
     dump: &CatalogDump,
     service_filter: Option<&str>,
@@ -30,7 +32,7 @@ pub(super) fn collect_catalog(
         let fact = |exemption| AnswerFact { node: Some(key.clone()), exemption };
         if service_filter.is_none() {
             let mut meta = node.meta.clone();
-            // Agents state these themselves, each version others.
+            // Agents set the `consul-` keys themselves, and they differ between versions.
             meta.retain(|name, _| !name.starts_with("consul-"));
             meta.sort_keys();
             let answer = answers.facts_mut(format!("node {key}"));
@@ -86,7 +88,8 @@ fn short_hash(text: &str) -> String {
     HEXLOWER.encode(&Sha256::digest(text)).chars().take(HASH_DIGITS).collect()
 }
 
-/// The answer goes through a file, so that only one value is in memory at a time.
+/// Collects the hash and flags of every KV entry. The response is spooled to a file, so that only
+/// one value is in memory at a time.
 pub(super) fn collect_kv(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
@@ -113,7 +116,8 @@ pub(super) fn collect_kv(
     Ok(())
 }
 
-/// What each prepared query asks for, and what those with a name find.
+/// Collects the definition of each named or template prepared query, and the results of those that
+/// are not templates.
 pub(super) fn collect_queries(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
@@ -149,7 +153,8 @@ pub(super) fn collect_queries(
     Ok(())
 }
 
-/// Tokens and roles with what they grant, and the rules of policies. A cluster without ACLs has none.
+/// Collects tokens and roles with their grants, and the rules of policies. A cluster without ACLs
+/// yields no facts.
 pub(super) fn collect_acls(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
@@ -178,7 +183,7 @@ pub(super) fn collect_acls(
     for role in list("/v1/acl/roles")? {
         answers.facts_mut(format!("role {}", str_field(&role, "Name"))).add(describe_grants(&role));
     }
-    // The built-in policy has the rules of its version.
+    // Skip the built-in policy, whose rules depend on the version.
     for listed in
         list("/v1/acl/policies")?.iter().filter(|it| str_field(it, "Name") != "global-management")
     {
@@ -196,7 +201,7 @@ pub(super) fn collect_acls(
     Ok(())
 }
 
-/// The policies, roles and identities of a token or role.
+/// Formats the policies, roles and identities of a token or role as a sorted list.
 fn describe_grants(owner: &Value) -> String {
     let lists = [
         ("policy", "Policies", "Name"),

@@ -1,4 +1,6 @@
-//! What a cluster's DNS says → facts. It is asked over TCP, since an answer over UDP has only some of the instances.
+//! Collects the facts for `lictor compare` from a cluster's DNS.
+//!
+//! Queries use TCP, because a UDP answer contains only some of the instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -21,7 +23,7 @@ use crate::cli::migration::{array_field, str_field};
 pub(super) struct ComparisonQuestion {
     name: String,
     qtype: RecordType,
-    /// The service that it asks for, in lower case; empty for a node.
+    /// Lowercase name of the queried service; empty for a node query.
     service: String,
     is_about_servers: bool,
 }
@@ -32,7 +34,8 @@ impl fmt::Display for ComparisonQuestion {
     }
 }
 
-/// A, AAAA and SRV of every service, tag and node that either cluster has, as far as DNS can spell them.
+/// Builds A, AAAA and SRV questions for every service, tag and node in either cluster that forms a
+/// valid host name.
 pub(super) fn build_questions(
     dumps: [&CatalogDump; 2],
     service_filter: Option<&str>,
@@ -70,20 +73,21 @@ pub(super) fn build_questions(
     questions.collect()
 }
 
-/// RFC 1035 §2.3.4, and the letters that people use in names.
+/// Returns whether a name is within the limits of RFC 1035 §2.3.4 and has only the usual host name
+/// characters.
 fn is_host_name(name: &str) -> bool {
     name.len() <= 253
         && name.split('.').all(|label| (1..=63).contains(&label.len()))
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// The DNS of an agent.
+/// A DNS client for one cluster's agent.
 pub(super) struct ClusterDns {
     pub(super) address: SocketAddr,
     pub(super) domain: String,
-    /// From how many addresses on an answer has only some of them.
+    /// An answer with at least this many addresses may be incomplete.
     addresses_max: usize,
-    /// Kept open: a connection for each question would use up the ports of this machine.
+    /// Reused for all queries, because one connection per query would exhaust the local ports.
     stream: Option<TcpStream>,
 }
 
@@ -96,7 +100,7 @@ impl ClusterDns {
             Some(text) => server::resolve_address(text, server::DNS_PORT)?,
             None => server::agent_dns_address(client)?,
         };
-        // A token that may not read the agent gets the defaults.
+        // Fall back to the defaults if the token cannot read the agent's configuration.
         let agent: AgentSelf =
             client.fetch_json(&ApiRequest::get("", "/v1/agent/self")).unwrap_or_default();
         let domain = agent.debug_config.dns_domain.as_deref().unwrap_or("consul");
@@ -106,7 +110,8 @@ impl ClusterDns {
         Ok(Self { address, domain, addresses_max: limit.unwrap_or(RECORDS_MAX), stream: None })
     }
 
-    /// The SRV records of the service `consul` and their addresses; `None` if the query fails or ACLs hide the service.
+    /// Queries the SRV records of the service `consul` and their addresses. Returns `None` if the
+    /// query fails or ACLs hide the service.
     pub(super) fn query_servers(&mut self) -> Option<BTreeSet<String>> {
         let question = ComparisonQuestion {
             name: format!("{CONSUL_SERVICE}.service.{}", self.domain),
@@ -128,7 +133,7 @@ impl ClusterDns {
     ) -> Result<(), CliError> {
         let instances = instances_by_endpoint(&answers.dump);
         for question in questions {
-            // A server closes a connection after some questions.
+            // Retry once, because a server closes the connection after a number of queries.
             let result = self.send_query(question).or_else(|_| self.send_query(question));
             let (message, bytes) = result.map_err(|error| CliError::Unreachable {
                 context: format!("{context} for {question}"),
@@ -149,7 +154,7 @@ impl ClusterDns {
         Ok(())
     }
 
-    /// The answer, and its size in bytes.
+    /// Sends a query, and returns the response and its size in bytes.
     fn send_query(&mut self, question: &ComparisonQuestion) -> io::Result<(Message, usize)> {
         let query = build_query(&question.name, question.qtype.into(), &QueryOptions::default(), 1);
         let mut stream = self.stream.take().map_or_else(|| dig::connect_tcp(self.address), Ok)?;
@@ -159,7 +164,7 @@ impl ClusterDns {
     }
 }
 
-/// The id and the node of an instance, by `SERVICE ADDRESS:PORT`.
+/// Maps `SERVICE ADDRESS:PORT` to the ID and node of each instance.
 fn instances_by_endpoint(dump: &CatalogDump) -> BTreeMap<String, (String, String)> {
     let mut instances = BTreeMap::new();
     for (key, node) in &dump.0 {
@@ -204,7 +209,8 @@ fn collect_facts(
     {
         match &record.data {
             RData::SRV(srv) => {
-                // The names that stand for addresses differ between versions; any other name counts as it is.
+                // Generated target names differ between versions, so compare their addresses. Any
+                // other target is compared by name.
                 let target = normalize_name(&srv.target);
                 let is_catalog_name = target.contains(".node.") || target.contains(".addr.");
                 let address = addresses
@@ -218,7 +224,8 @@ fn collect_facts(
                 answer.add(format!("{label}({endpoint}, weight {})", srv.weight)).node =
                     instance.map(|(_, node)| node.clone());
             }
-            // Of several instances with host names, an answer has one at random.
+            // If several instances have host names, the CNAME is chosen at random, so ignore its
+            // target.
             RData::CNAME(_) if !question.service.is_empty() => {
                 answer.add("a CNAME".to_owned());
             }
@@ -233,11 +240,12 @@ fn collect_facts(
     }
 }
 
-/// A name in lower case and without its last dot.
+/// Lowercases a name and removes its trailing dot.
 fn normalize_name(name: &impl ToString) -> String {
     name.to_string().trim_end_matches('.').to_lowercase()
 }
 
-/// Consul cuts an answer to so many SRV records, and to 64 KiB, mostly without saying so.
+/// Consul truncates an answer to this many SRV records, and to 64 KiB, usually without indicating
+/// it.
 const RECORDS_MAX: usize = 1_024;
 const NEARLY_FULL_BYTES: usize = 60_000;

@@ -1,6 +1,8 @@
-//! `lictor compare`: the same questions to two clusters → those whose answers differ.
+//! Implements `lictor compare`, which sends the same queries to two clusters and reports the
+//! differing answers.
 //!
-//! An answer is a set of facts, so order, indexes and TTLs make no difference. A fact that may differ by design says why.
+//! Each answer is reduced to a set of facts (strings), so order, indexes and TTLs are ignored. A
+//! fact that may differ by design carries the reason as its exemption.
 
 mod api;
 
@@ -25,67 +27,68 @@ use crate::cli::migration::{
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
 
-/// `lictor compare`
+/// Flags of `lictor compare`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
     /// HTTP address of an agent of the old cluster
     #[arg(long, value_name = "URL")]
     old: String,
-    /// DNS address of the old cluster; by default the one that its agent tells
+    /// DNS address of the old cluster; by default the one that its agent reports
     #[arg(long, value_name = "ADDRESS")]
     old_dns: Option<String>,
-    /// File with the token for the old cluster, if it is not that for the new one
+    /// File with the token for the old cluster, if it differs from the new cluster's
     #[arg(long, value_name = "FILE")]
     old_token_file: Option<String>,
-    /// DNS address of the new cluster; by default the one that its agent tells [env: LICTOR_DNS_ADDR]
+    /// DNS address of the new cluster; by default the one that its agent reports [env:
+    /// LICTOR_DNS_ADDR]
     #[arg(long, value_name = "ADDRESS")]
     dns_addr: Option<String>,
     /// Compares only this service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Also shows what differs by design
+    /// Also shows differences that exist by design
     #[arg(long)]
     all: bool,
-    /// `pretty` or `json`
+    /// Output format: `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: OutputFormat,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// One of the two clusters.
+/// The HTTP and DNS clients for one of the two clusters.
 struct ComparedCluster {
     client: AgentClient,
     dns: ClusterDns,
-    /// How its errors begin.
+    /// Prefix of error messages about this cluster.
     context: &'static str,
 }
 
-/// What a cluster answered, by question. One that is missing has an empty answer.
+/// A cluster's answers, keyed by question. A missing question counts as an empty answer.
 #[derive(Default)]
 struct ClusterAnswers {
     dump: CatalogDump,
     by_question: BTreeMap<String, AnswerFacts>,
 }
 
-/// An answer: its facts by their texts.
+/// One answer, as a set of facts keyed by their text.
 #[derive(Default)]
 struct AnswerFacts {
     by_text: BTreeMap<String, AnswerFact>,
-    /// Why all of it may differ by design.
+    /// The reason why the whole answer may differ by design, if any.
     exemption: Option<&'static str>,
 }
 
 #[derive(Clone, Default)]
 struct AnswerFact {
-    /// The node that it is about, in lower case.
+    /// Lowercase name of the node that the fact refers to.
     node: Option<String>,
-    /// Why the other cluster may lack it by design.
+    /// The reason why the other cluster may lack this fact by design, if any.
     exemption: Option<&'static str>,
 }
 
 pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    // During the switch the old cluster has no leader.
+    // Use stale reads, because the old cluster has no leader during the switchover.
     let old = ClientFlags {
         stale: true,
         ..old_cluster_flags(&flags.client, &flags.old, flags.old_token_file.as_ref())
@@ -125,7 +128,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     if report.differing_questions().is_empty() { Ok(()) } else { Err(CliError::Silent(2)) }
 }
 
-/// Refuses to compare a cluster with itself, which would report no difference whatever the other cluster contains.
+/// Rejects comparing a cluster with itself, which would report no differences regardless of what
+/// the other cluster contains.
 fn check_clusters_differ(
     old: &mut ComparedCluster,
     new: &mut ComparedCluster,
@@ -139,7 +143,8 @@ fn check_clusters_differ(
                     .to_owned(),
         });
     }
-    // Equal records alone prove nothing: a Consul that restored lictor's snapshot lists lictor's servers for a while.
+    // Equal DNS records alone prove nothing: a Consul cluster that restored lictor's snapshot lists
+    // lictor's servers for a while.
     let has_same_dns = old.dns.address == new.dns.address
         || (old.fetch_healthy_servers()? != new.fetch_healthy_servers()?
             && old
@@ -171,7 +176,7 @@ impl ComparedCluster {
         Ok(Self { dns: ClusterDns::discover(&client, dns)?, client, context })
     }
 
-    /// Asks the API about one service, or about everything.
+    /// Collects answers from the HTTP API, for one service or, with `None`, for all data.
     fn collect_answers(&self, service: Option<&str>) -> Result<ClusterAnswers, CliError> {
         let mut dump = CatalogDump::new(&self.get_json(CatalogDump::PATH)?);
         dump.mark_servers(&self.get_json("/v1/agent/members")?);
@@ -193,7 +198,7 @@ impl ComparedCluster {
         Ok(ClusterAnswers { dump, ..answers })
     }
 
-    /// The instances of the service `consul` that this cluster's DNS should return.
+    /// Fetches the instances of the service `consul` that this cluster's DNS should return.
     fn fetch_healthy_servers(&self) -> Result<BTreeSet<String>, CliError> {
         let request =
             ApiRequest::get(self.context, "/v1/health/service/consul").with_param("passing", None);
@@ -219,7 +224,7 @@ impl AnswerFacts {
     }
 }
 
-/// What differs may only be on its way, and is asked again after this time.
+/// Delay before differences are rechecked, since a change may still be propagating.
 const RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 const SERVERS_EXEMPTION: &str = "each cluster has servers of its own";

@@ -1,4 +1,4 @@
-//! The answers of two clusters → what differs, for people and for programs.
+//! Computes the differences between the answers of two clusters, and formats them as text or JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,10 @@ use crate::cli::migration::str_field;
 
 pub(super) struct ComparisonReport {
     questions: usize,
-    /// By question.
+    /// Keyed by question.
     differences: BTreeMap<String, AnswerDifference>,
-    /// The cluster whose DNS tells nothing of what its catalog has: one cause for many differences.
+    /// Names the cluster whose DNS returns no records at all, which is a single cause for many
+    /// differences.
     empty_dns_cluster: Option<&'static str>,
 }
 
@@ -22,7 +23,7 @@ pub(super) struct ComparisonReport {
 #[serde(rename_all = "PascalCase")]
 struct AnswerDifference {
     question: String,
-    /// How many facts each cluster answered.
+    /// Number of facts in the old cluster's answer; `new` counts those of the new cluster.
     old: usize,
     new: usize,
     missing: Vec<String>,
@@ -86,7 +87,7 @@ impl ComparisonReport {
         let has_empty_dns = |survey: &ClusterAnswers| {
             let mut answers =
                 dns_questions.iter().filter_map(|question| survey.by_question.get(question));
-            // A node is in DNS whatever its checks say.
+            // A node is in DNS regardless of its health, so node queries should never all be empty.
             dns_questions.iter().any(|it| it.contains(".node."))
                 && answers.all(|answer| answer.count_significant() == 0)
         };
@@ -103,12 +104,13 @@ impl ComparisonReport {
         self.questions == 0
     }
 
-    /// The questions whose answers differ other than by design.
+    /// Returns the questions whose answers differ, excluding differences by design.
     pub(super) fn differing_questions(&self) -> BTreeSet<String> {
         self.visible_differences(false).map(|difference| difference.question.clone()).collect()
     }
 
-    /// Keeps of those only what a second look found too, as it was then.
+    /// Replaces each unexpected difference with its result from the `second` comparison, dropping
+    /// those that have disappeared.
     pub(super) fn retain_confirmed(&mut self, mut second: Self) {
         for question in self.differing_questions() {
             self.differences.remove(&question);
@@ -182,5 +184,5 @@ impl AnswerDifference {
     }
 }
 
-/// The JSON has all of them.
+/// Facts per list in text output. JSON output includes all of them.
 const FACTS_PRINTED_MAX: usize = 3;

@@ -1,10 +1,12 @@
-//! Keeps copies of the old cluster's nodes in the new one.
+//! Implements `lictor import -follow`, which keeps copies of the old cluster's nodes up to date in
+//! the new cluster.
 //!
-//! Invariants
-//! - Each round compares all that the two clusters have, so whatever one of them lost comes back.
-//! - Only a whole list from a cluster with a leader is believed, and nothing is removed while its index is lower than it
-//!   once was.
-//! - One copier writes at a time: each round begins by taking the lock of [`IMPORT_LOCK_KEY`].
+//! Invariants:
+//! - Each round compares the full catalogs, so data that either cluster lost is copied again.
+//! - Only a complete node list from a cluster with a leader is trusted, and nothing is removed
+//!   while its index is below the highest one seen.
+//! - Only one copier writes at a time: each round begins by acquiring the lock on
+//!   [`IMPORT_LOCK_KEY`].
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -32,13 +34,14 @@ struct CatalogCopier<'a> {
     old: &'a AgentClient,
     new: &'a AgentClient,
     output: &'a mut Output,
-    /// The index of the last list that was copied; 0 where the next one is not to be waited for.
+    /// Index of the last node list that was copied; 0 makes the next read return without blocking.
     index: u64,
-    /// What was wrong in the last round, and need not be said again.
+    /// The warnings of the last round, which are not printed again.
     warnings: BTreeSet<String>,
 }
 
-/// Copies until a signal ends it. Once it has begun, no failure of either cluster does.
+/// Copies the catalog until a signal arrives. After startup, failures of either cluster are
+/// retried.
 pub(super) async fn copy_continuously(
     old: &AgentClient,
     new: &AgentClient,
@@ -50,17 +53,17 @@ pub(super) async fn copy_continuously(
     let mut session = open_session(new).await?;
     let mut copier = CatalogCopier { old, new, output, index: 0, warnings: BTreeSet::new() };
     tokio::select! {
-        // A signal does not wait for a round.
+        // A signal interrupts the current round.
         biased;
         _ = signals.recv_terminating() => {}
         never = copier.run(&mut session) => match never {},
     }
-    // Where this fails, the session expires.
+    // If the release fails, the session expires by itself.
     let _ = tokio::time::timeout(RELEASE_TIMEOUT, release_lock(new, &session)).await;
     output.print_text("Stopped. The copies stay until `lictor import -remove`")
 }
 
-/// Removes all copies, unless a copier runs.
+/// Removes all copied nodes. Fails if a copier is running.
 pub(super) async fn remove_copies(new: &AgentClient, output: &mut Output) -> Result<(), CliError> {
     check_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
     let session = open_session(new).await?;
@@ -84,14 +87,15 @@ impl<'a> CatalogCopier<'a> {
     async fn run(&mut self, session: &mut CliSession<'a>) -> Infallible {
         loop {
             tokio::select! {
-                // Without its session a copier must not go on writing.
+                // A copier must stop writing when its session expires.
                 biased;
                 () = session.renew_until_expired() => {}
                 never = self.copy_loop(session) => match never {},
             }
             *session = loop {
                 if let Ok(next) = open_session(self.new).await {
-                    // The old session may have outlived an outage, and would keep the lock from the new one.
+                    // The old session may have survived an outage, and would then still hold the
+                    // lock.
                     let _ = release_lock(self.new, session).await;
                     break next;
                 }
@@ -120,7 +124,8 @@ impl<'a> CatalogCopier<'a> {
         }
     }
 
-    /// Waits for a change or a few seconds, and brings the copies up to date. Returns warnings.
+    /// Waits up to `BLOCKING_WAIT` for a change, then updates the copies. Returns the warnings of
+    /// this round.
     async fn sync_once(&mut self, session: &CliSession<'_>) -> Result<Vec<String>, CliError> {
         let (source, index) = self.read_source().await?;
         let highest = acquire_lock(self.new, session, index).await?;
@@ -130,7 +135,8 @@ impl<'a> CatalogCopier<'a> {
             removals.clear();
             warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it is there again"));
         }
-        // The token may have lost rights since the start, or have a rule against one name.
+        // An entry may only look deleted: the token may have lost permissions since startup, or
+        // have a deny rule for that name.
         for resources in missing.chunks(AUTHORIZE_BATCH_MAX) {
             if let Err(error) = check_can_read(self.old, OLD_CLUSTER_CONTEXT, resources).await {
                 removals.clear();
@@ -146,7 +152,7 @@ impl<'a> CatalogCopier<'a> {
             for body in bodies {
                 match put_json(self.new, path, &body).await {
                     Ok(()) => *count += 1,
-                    // One entry that lictor refuses must not hold up the others.
+                    // One rejected entry must not block the others.
                     Err(CliError::HttpStatus { body: reason, .. })
                         if !reason.contains("No cluster leader") =>
                     {
@@ -170,7 +176,7 @@ impl<'a> CatalogCopier<'a> {
     }
 
     async fn read_source(&self) -> Result<(CatalogDump, u64), CliError> {
-        // `consistent` has a majority confirm the leader, and overrides `discovery_max_stale`.
+        // `consistent` makes a quorum confirm the leader, and overrides `discovery_max_stale`.
         let request =
             ApiRequest::get(OLD_CLUSTER_CONTEXT, CatalogDump::PATH).with_param("consistent", None);
         let request = request
@@ -198,7 +204,9 @@ async fn open_session(new: &AgentClient) -> Result<CliSession<'_>, CliError> {
     CliSession::create(new, NEW_CLUSTER_CONTEXT, "lictor import", SessionBehavior::Release).await
 }
 
-/// Takes or keeps the lock, and notes the time. Returns the highest index that any copier has seen, which the key holds.
+/// Acquires or keeps the lock, and records the current time in the key's flags.
+///
+/// Returns the highest index that any copier has seen, which is stored as the key's value.
 async fn acquire_lock(
     new: &AgentClient,
     session: &CliSession<'_>,
@@ -220,7 +228,8 @@ async fn acquire_lock(
     ))
 }
 
-/// Gives the lock back and leaves the key as it is. The end of the session alone would keep others out for a while.
+/// Releases the lock, preserving the key's value and flags. Only destroying the session would block
+/// other copiers for the lock delay.
 async fn release_lock(new: &AgentClient, session: &CliSession<'_>) -> Result<(), CliError> {
     let released = async {
         let flags =
@@ -250,7 +259,7 @@ async fn read_highest_index(new: &AgentClient) -> Result<u64, CliError> {
 
 async fn fetch_and_plan(new: &AgentClient, source: &CatalogDump) -> Result<CopyPlan, CliError> {
     let target = CatalogDump::new(&get_json(new, CatalogDump::PATH).await?);
-    // After the nodes, so that an agent that has joined meanwhile is known.
+    // Fetch the members after the nodes, so that an agent that joined in between is included.
     Ok(plan_copies(source, &target, &get_json(new, "/v1/agent/members").await?))
 }
 
@@ -275,16 +284,17 @@ fn lock_key_path() -> String {
 const REGISTER_PATH: &str = "/v1/catalog/register";
 const DEREGISTER_PATH: &str = "/v1/catalog/deregister";
 
-/// What the token has to read in both clusters.
+/// Resource kinds that the token must be able to read in both clusters.
 const REQUIRED_RESOURCES: [&str; 2] = ["node", "service"];
 
-/// The longest time between two rounds.
+/// Wait time of the blocking query, and thus the longest time between two rounds.
 const BLOCKING_WAIT: &str = "5s";
 
-/// The shortest one: a busy cluster changes all the time, and each round reads all of it.
+/// Minimum time between two rounds, because a busy cluster changes constantly and each round reads
+/// its whole catalog.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a copier that is told to stop waits for the new cluster.
+/// Timeout for releasing the lock on shutdown.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,4 +1,5 @@
-//! `lictor import`: a running Consul → this cluster, all of it once, or its catalog for as long as the command runs.
+//! Implements `lictor import`, which copies a running Consul cluster into this one: all data once,
+//! or the catalog continuously.
 
 mod follow;
 
@@ -14,16 +15,16 @@ use crate::cli::migration::{
 use crate::cli::output::Output;
 use crate::cli::snapshot::{RestoreOptions, upload_snapshot};
 
-/// `lictor import`
+/// Flags of `lictor import`.
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
     /// HTTP address of an agent of the old cluster
     #[arg(long, value_name = "URL", required_unless_present = "remove")]
     from: Option<String>,
-    /// File with the token for the old cluster, if it is not that for the new one
+    /// File with the token for the old cluster, if it differs from the new cluster's
     #[arg(long, value_name = "FILE")]
     from_token_file: Option<String>,
-    /// Copies nodes, services and checks until it is stopped, and nothing else
+    /// Continuously copies only nodes, services and checks, until stopped
     #[arg(long, conflicts_with_all = ["remove", "force", "grace", "stale"])]
     follow: bool,
     /// Removes the nodes that -follow has copied
@@ -44,7 +45,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
     check_clusters_differ(&open(&old, output)?, &new)?;
-    // Another client, without connections: the copier drives both on the runtime of `new`.
+    // Create a new client without pooled connections, because the copier drives both clients on the
+    // runtime of `new`.
     let old = open(&old, output)?;
     if flags.follow {
         return new.block_on(follow::copy_continuously(&old, &new, output));
@@ -64,9 +66,11 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     upload_snapshot(&new, snapshot, &flags.restore, output)
 }
 
-/// `CONSUL_HTTP_ADDR` and the usual port may well lead to Consul, whose state an import would replace.
+/// Verifies that the target agent is lictor. `CONSUL_HTTP_ADDR` or the default port may lead to
+/// Consul, whose state an import would replace.
 fn check_is_lictor(new: &AgentClient) -> Result<(), CliError> {
-    // Consul does not have this path, and lictor refuses it without a name.
+    // Consul returns 404 for this path, while lictor rejects the missing `name` parameter with
+    // another status.
     if new.block_on(new.send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, "/v1/dns/explain")))?.status
         != 404
     {

@@ -1,4 +1,5 @@
-//! A definition → the body of `/v1/agent/service/register`, in Consul's spelling.
+//! Converts a service definition to the body of `/v1/agent/service/register`, with Consul's field
+//! names.
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::name::Tag;
@@ -6,7 +7,7 @@ use lictor_base::model::time::GoDuration;
 use lictor_config::probe_to_json;
 use serde_json::{Map, Value, json};
 
-/// A service with its checks.
+/// Serializes a service together with its checks.
 pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
     let tags: Vec<&str> = service.tags.iter().map(Tag::as_str).collect();
     let tagged: Map<String, Value> = service
@@ -47,7 +48,8 @@ fn check_to_json(check: &CheckDefinition) -> Value {
         "SuccessBeforePassing": check.success_before_passing,
         "FailuresBeforeCritical": check.failures_before_critical,
     });
-    // Stated only where they are, since older agents do not know them or refuse empty ones.
+    // Include these fields only if set, because older agents do not know them or reject empty
+    // values.
     let optional_fields = [
         ("Status", check.initial_status.map(|status| json!(status.as_str()))),
         (

@@ -1,4 +1,4 @@
-//! A definition with one of everything, as the agent is told it.
+//! Tests the serialization of a service definition with many kinds of checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +56,7 @@ fn definition_serializes_with_consul_field_names() {
         token: String::new(),
     };
     let mut body = service_to_json(&definition);
-    // What all checks have alike is looked at once.
+    // Compare the fields that all checks share only on the first check.
     let checks = body["Checks"].as_array_mut().expect("it is a list");
     for check in checks.iter_mut().skip(1) {
         for key in ["CheckID", "Name", "Notes", "Status", "SuccessBeforePassing"] {

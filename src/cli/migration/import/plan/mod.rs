@@ -1,4 +1,5 @@
-//! The nodes of the old cluster × those of the new one → the writes that bring the copies up to date.
+//! Compares the nodes of the old and the new cluster, and plans the writes that bring the copies up
+//! to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +13,22 @@ use serde_json::{Value, json};
 use crate::cli::migration::dump::{CatalogDump, DumpedNode};
 use crate::cli::migration::str_field;
 
-/// Bodies for `/v1/catalog/register` and `/v1/catalog/deregister`, to be sent in this order.
+/// Request bodies for `/v1/catalog/register` and `/v1/catalog/deregister`, to be sent in this
+/// order.
 #[derive(Default)]
 pub(super) struct CopyPlan {
     pub(super) registrations: Vec<Value>,
     pub(super) removals: Vec<Value>,
-    /// Kind and name of the nodes and services that the removals take for gone.
+    /// Kind and name of each node and service that `removals` assumes was deleted from the old
+    /// cluster.
     pub(super) missing: Vec<(&'static str, String)>,
     pub(super) warnings: Vec<String>,
 }
 
-/// `members` are the agents of the new cluster. Their nodes are their own, whatever the old cluster still says of them.
+/// Plans the writes that update the copies in `target` from `source`.
+///
+/// `members` are the agents of the new cluster. Their nodes are never changed, even if the old
+/// cluster still lists them.
 pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &Value) -> CopyPlan {
     let members = members.as_array().into_iter().flatten();
     let members = members.filter(|member| member.get("Status") != Some(&MEMBER_LEFT.into()));
@@ -37,7 +43,7 @@ pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &
     let mut plan = CopyPlan::default();
     for (key, node) in source.0.iter().filter(|(_, node)| !node.is_copy && !is_migrated(node)) {
         match target.0.get(key) {
-            // A node that a snapshot brought becomes a copy.
+            // An identical node that was restored from a snapshot is adopted as a copy.
             Some(existing) if existing.is_copy || existing.attributes == node.attributes => {
                 plan.sync_node(&build_copy(node), existing);
             }
@@ -56,7 +62,8 @@ pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &
     plan
 }
 
-/// A node as the new cluster is to have it.
+/// Builds the copy of a node: removes the service `consul`, and replaces `serfHealth` with the
+/// import check.
 fn build_copy(node: &DumpedNode) -> DumpedNode {
     let mut copy = node.clone();
     copy.services.remove(CONSUL_SERVICE);
@@ -69,7 +76,8 @@ fn build_copy(node: &DumpedNode) -> DumpedNode {
 }
 
 impl CopyPlan {
-    /// A node or service is written together with its checks, so that DNS never has it without them.
+    /// Plans the writes that turn `existing` into `desired`. A node or service is written together
+    /// with its checks, so that DNS never sees it without them.
     fn sync_node(&mut self, desired: &DumpedNode, existing: &DumpedNode) {
         let node = desired.name();
         let mut changed: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
@@ -100,7 +108,8 @@ impl CopyPlan {
                 self.registrations.push(body);
             }
         }
-        // Services first: one that lost a critical check would be healthy for a moment.
+        // Remove services before checks, or a service that lost a critical check would briefly look
+        // healthy.
         for (id, service) in
             existing.services.iter().filter(|(id, _)| !desired.services.contains_key(*id))
         {
@@ -113,7 +122,7 @@ impl CopyPlan {
     }
 }
 
-/// The status of a member that has left.
+/// The `Status` of a member that has left, in `/v1/agent/members`.
 const MEMBER_LEFT: u8 = 3;
 
 #[cfg(test)]

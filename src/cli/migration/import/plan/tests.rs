@@ -1,4 +1,4 @@
-//! Which nodes a copier writes, and which it leaves alone.
+//! Tests which nodes the import plan writes, removes and skips.
 
 use expect_test::{Expect, expect};
 
