@@ -16,11 +16,12 @@
 //!       ▼                                               publish/   View (one Arc swap a batch) + wake-ups
 //!   socket bytes  ◄────────── dns/ and api/ read ───────────┘   → blocking queries
 //! ```
-//! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only [`lictor_state::publish::Reader::load`] shows
-//! it to others, and only [`lictor_dns::responder::respond`] makes DNS answers.
+//! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only
+//! [`lictor_state::publish::Reader::load`] shows it to others, and only
+//! [`lictor_dns::responder::respond`] makes DNS answers.
 //!
-//! A path without `.rs` is a folder, which begins with its `mod.rs`. `cli/manual/development.md` has the recipes for a new
-//! table, configuration key, kind of check and route.
+//! A path without `.rs` is a folder, which begins with its `mod.rs`. `cli/manual/development.md`
+//! has the recipes for a new table, configuration key, kind of check and route.
 //!
 //! | to see how | read |
 //! |---|---|
@@ -43,9 +44,10 @@
 //! | a session expires | `cluster/leader/sessions`, `server/leading.rs` |
 //!
 //! # Floors and rooms
-//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is `src/dns/responder`. The rooms of the
-//! last floor, this crate, are in `src` itself. A floor imports only from floors before it in this list, which the compiler
-//! ensures; `tests/it/tidy.rs` has the finer rules for rooms.
+//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is
+//! `src/dns/responder`. The rooms of the last floor, this crate, are in `src` itself. A floor
+//! imports only from floors before it in this list, which the compiler ensures; `tests/it/tidy.rs`
+//! has the finer rules for rooms.
 //!
 //! | floor | room | what it does |
 //! |---|---|---|
@@ -75,12 +77,13 @@
 //! | | `sim` | runs simulated servers and agents with faults, and checks what their clients saw; only tests have it |
 //! | | `cli` | is the command line: commands, tables, errors with a hint |
 //!
-//! A public module `fixture` has what the tests of other floors need. It is built with the program, so that `cargo test`
-//! uses the crates that `cargo run` has built; the linker leaves it out.
+//! A public module `fixture` has what the tests of other floors need. It is built with the program,
+//! so that `cargo test` uses the crates that `cargo run` has built; the linker leaves it out.
 //!
 //! # One word, one thing
-//! Words that a newcomer may take for something else. Each type in this table has a name of its own within the
-//! workspace; `tests/it/tidy.rs` checks it. The other words of a room stand in its `mod.rs`.
+//! Words that a newcomer may take for something else. Each type in this table has a name of its own
+//! within the workspace; `tests/it/tidy.rs` checks it. The other words of a room stand in its
+//! `mod.rs`.
 //!
 //! | word in code | means | not to be confused with |
 //! |---|---|---|

@@ -1,6 +1,7 @@
-//! The program: hands its arguments to the command line.
+//! Entry point of the `lictor` binary, which passes its arguments to the CLI.
 
-/// The agent makes and drops small things on many threads; see the dependency.
+/// The agent allocates and frees small objects on many threads; see the note on this dependency in
+/// `Cargo.toml`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,5 @@
-//! What was written through agents and seen at them → what no correct agent could have done.
+//! Records instance writes and client agent reads, and checks them for lost writes and missing
+//! services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +14,7 @@ use lictor_state::catalog::{ExcerptKey, View};
 use crate::sim::history::{HistoryTimestamp, OperationResult};
 use crate::sim::servers::LEADER_HOLD;
 
-/// What was done while agents ran, in the order in which it ended.
+/// The instance writes and client agent reads of a run, in order of completion.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AgentHistory {
     pub(super) writes: Vec<InstanceWrite>,
@@ -21,60 +22,60 @@ pub(super) struct AgentHistory {
     pub(super) last_number: u64,
 }
 
-/// A write about an instance.
+/// A registration, update or deregistration of a service instance.
 #[derive(Clone, Debug)]
 pub(super) struct InstanceWrite {
     pub(super) instance: (NodeName, ServiceId),
-    /// The agent or server that was asked for it.
+    /// The name of the client agent or server that received the write.
     pub(super) via: String,
     pub(super) started: HistoryTimestamp,
     pub(super) ended: HistoryTimestamp,
     pub(super) state: InstanceState,
     pub(super) result: OperationResult,
-    /// Whether the View of that agent showed it when it was acknowledged.
+    /// Whether that agent's view reflected the write when it was acknowledged.
     pub(super) is_visible: bool,
 }
 
-/// What the catalog has of an instance.
+/// The state of a service instance in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InstanceState {
     Absent,
-    /// No other write has this number; it is the name of the instance's check.
+    /// `number` uniquely identifies the write. It is stored as the name of the instance's check.
     Present {
         number: u64,
         status: HealthStatus,
     },
 }
 
-/// What an agent said of a service.
+/// The result of querying a client agent for a service.
 #[derive(Clone, Debug)]
 pub(super) struct AgentRead {
     pub(super) agent: u8,
     pub(super) service: &'static str,
     pub(super) started: HistoryTimestamp,
     pub(super) ended: HistoryTimestamp,
-    /// How many healthy instances it has.
+    /// Number of healthy instances returned.
     pub(super) healthy: usize,
 }
 
-/// The service that has a healthy instance all the time.
+/// A service that has at least one healthy instance throughout the run.
 pub(super) const STEADY_SERVICE: &str = "steady";
 
 impl AgentHistory {
-    /// The number of the next write.
+    /// Returns a unique number for the next write.
     pub(super) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    /// Each write and answer with the number of its end.
+    /// Formats each write and read, paired with the sequence number of its completion.
     pub(super) fn lines(&self) -> impl Iterator<Item = (u64, String)> {
         let writes = self.writes.iter().map(|write| (write.ended.sequence, write.to_string()));
         let reads = self.reads.iter().map(|read| (read.ended.sequence, read.to_string()));
         writes.chain(reads)
     }
 
-    /// Compares what was done with what the catalog has in the end.
+    /// Checks the history against the final catalog and returns any violations.
     pub(super) fn find_violations(&self, catalog: &View) -> Vec<String> {
         let mut violations = Vec::new();
         let mut by_instance: BTreeMap<_, Vec<&InstanceWrite>> = BTreeMap::new();
@@ -84,7 +85,8 @@ impl AgentHistory {
             let is_acknowledged = matches!(write.result, OperationResult::Written(_));
             let is_covered =
                 by_instance[&write.instance].iter().any(|other| other.may_apply_after(write));
-            // An agent that no server answers any more acknowledges the write after this time.
+            // A client agent that has lost its servers acknowledges the write after
+            // `FIRST_EXCERPT_TIMEOUT`, even if it is not yet visible.
             if is_acknowledged
                 && !write.is_visible
                 && !is_covered
@@ -111,14 +113,15 @@ impl AgentHistory {
 }
 
 impl InstanceWrite {
-    /// Whether a write that nobody answered may be made after another one: a server may still hold it.
+    /// Returns whether this write has an unknown outcome and may be applied after `other`, because
+    /// a server may still have it queued.
     fn may_apply_after(&self, other: &Self) -> bool {
         self.result == OperationResult::Unknown
             && other.started.time <= self.ended.time + LEADER_HOLD
     }
 }
 
-/// How one instance may be after these writes, each of which began after the one before had ended.
+/// Returns the states that an instance may be in after `writes`, which must be sequential.
 fn possible_states(writes: &[&InstanceWrite]) -> Vec<InstanceState> {
     let is_acknowledged =
         |write: &&InstanceWrite| matches!(write.result, OperationResult::Written(_));
@@ -133,7 +136,6 @@ fn possible_states(writes: &[&InstanceWrite]) -> Vec<InstanceState> {
     possible
 }
 
-/// What a View shows of an instance.
 pub(super) fn instance_state(view: &View, (node, id): &(NodeName, ServiceId)) -> InstanceState {
     let instance = view.instance(node, id);
     let check = instance.and_then(|instance| instance.service_checks.first());
@@ -143,7 +145,7 @@ pub(super) fn instance_state(view: &View, (node, id): &(NodeName, ServiceId)) ->
     })
 }
 
-/// What an agent holds of the catalog's services and nodes that is other there.
+/// Describes the services and nodes for which a client agent's cache differs from the catalog.
 pub(super) fn find_differences(cached: &View, catalog: &View) -> Vec<String> {
     let services = |view: &View| -> Vec<_> {
         let names = view.services().map(|service| service.name.clone());
@@ -173,7 +175,7 @@ impl From<HealthStatus> for InstanceState {
 }
 
 impl InstanceState {
-    /// The same, as this write has it.
+    /// Tags the state with the unique number of a write.
     pub(super) fn with_number(self, number: u64) -> Self {
         match self {
             Self::Absent => Self::Absent,

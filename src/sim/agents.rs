@@ -1,4 +1,4 @@
-//! Agents that are no servers.
+//! Starts, stops and kills the simulated client agents.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::SimHost;
 use crate::sim::servers::{SimServers, agent_config, create_temp_dir};
 
-/// Agents `a1`, `a2`, …; clones are the same ones.
+/// The simulated client agents `a1`, `a2`, …. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct SimAgents {
     servers: SimServers,
@@ -29,46 +29,46 @@ pub(super) struct SimAgents {
 struct SimAgentsState {
     started: BTreeMap<u8, StartedAgent>,
     tasks: JoinSet<()>,
-    /// The third number of an agent's address, if it was moved.
+    /// The third octet of each relocated agent's IP address.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
-    /// Where agents keep what they hold and whom they know.
+    /// Contains the agents' data directories, which store their caches and known peers.
     dir: TempDir,
 }
 
-/// An agent that runs, or is about to.
+/// A client agent that is starting or running.
 struct StartedAgent {
     process: SimProcess,
     host: SimHost,
     ended: CancellationToken,
-    /// Nothing, until it has started.
+    /// `None` until startup completes.
     agent: Option<SimAgent>,
 }
 
-/// An agent that runs.
+/// A handle to a running client agent.
 #[derive(Clone)]
 pub(super) struct SimAgent {
     pub(super) running: FixtureAgent,
     pub(super) cache: CatalogCache,
-    /// The server that its calls go to.
+    /// Selects the server that receives the agent's RPCs.
     pub(super) route: ServerRoute,
     pub(super) proposer: Arc<dyn Proposer>,
     pub(super) process: SimProcess,
-    /// Cancelled once it is told to end in order.
+    /// Cancelled when a graceful shutdown is requested.
     stopping: CancellationToken,
-    /// Cancelled when it has ended.
+    /// Cancelled when the agent has exited.
     ended: CancellationToken,
 }
 
 impl SimAgent {
-    /// Has the agent do something for a client. Nothing, where it ends meanwhile.
+    /// Runs `work` in the agent's process. Returns `None` if the agent exits first.
     pub(super) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
 
 impl SimAgents {
-    /// So many agents, none of which runs yet.
+    /// Creates `count` client agents without starting them.
     pub(super) fn new(servers: &SimServers, count: u8, seed: u64) -> Self {
         let state = SimAgentsState {
             started: BTreeMap::new(),
@@ -88,12 +88,12 @@ impl SimAgents {
         lock(&self.state).ip(number)
     }
 
-    /// An agent, if it runs.
+    /// Returns the agent, or `None` if it is not running.
     pub(super) fn agent(&self, number: u8) -> Option<SimAgent> {
         lock(&self.state).started.get(&number)?.agent.clone()
     }
 
-    /// Starts an agent with what it kept, unless it runs.
+    /// Starts an agent from its existing data directory. Does nothing if it is already running.
     pub(super) fn start(&self, number: u8) {
         let state = &mut *lock(&self.state);
         if state.started.contains_key(&number) {
@@ -137,7 +137,7 @@ impl SimAgents {
         });
     }
 
-    /// Has an agent end in order, if it runs: it keeps what it holds.
+    /// Shuts down a running agent gracefully, so that it persists its cache.
     pub(super) fn stop(&self, number: u8) {
         let Some(agent) = self.agent(number).filter(|agent| !agent.stopping.is_cancelled()) else {
             return;
@@ -151,7 +151,7 @@ impl SimAgents {
         });
     }
 
-    /// Has an agent run whose faults are over.
+    /// Resumes or restarts an agent after the last fault.
     pub(super) async fn repair(&self, number: u8) {
         while let Some(agent) = self.agent(number) {
             agent.process.resume();
@@ -163,7 +163,7 @@ impl SimAgents {
         self.start(number);
     }
 
-    /// Ends an agent at once, if it runs.
+    /// Kills an agent immediately, if it is running.
     pub(super) fn kill(&self, number: u8) {
         let started = lock(&self.state).started.remove(&number);
         let Some(StartedAgent { process, host, ended, .. }) = started else { return };
@@ -172,7 +172,7 @@ impl SimAgents {
         ended.cancel();
     }
 
-    /// Gives the machine of an agent a new address, unless the agent runs.
+    /// Assigns a new IP address to a stopped agent. Does nothing if it is running.
     pub(super) fn relocate(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
@@ -189,7 +189,6 @@ impl SimAgentsState {
     }
 }
 
-/// The node of an agent.
 pub(super) fn agent_node_name(number: u8) -> NodeName {
     NodeName::new(&format!("a{number}")).unwrap()
 }

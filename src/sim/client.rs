@@ -1,4 +1,4 @@
-//! A client: reads and writes keys through one server or another, and record what it was told.
+//! Simulates KV clients that read and write keys through random servers and record the results.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,24 +19,23 @@ use tokio_util::sync::CancellationToken;
 use crate::sim::history::{ClientOperation, HistoryTimestamp, OperationResult};
 use crate::sim::servers::{SimServer, SimServers};
 
-/// What a client can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KvRequestKind {
-    /// Writes a key that others write too.
+    /// Writes a key that other clients also write.
     Set,
-    /// The same, if the key is as the server shows it.
+    /// Writes a shared key with check-and-set, expecting the version that the server currently has.
     Cas,
-    /// Writes a key that nobody else writes.
+    /// Writes a new key that no other client writes.
     Put,
     /// Reads a key with `?consistent`.
     Consistent,
-    /// Reads a key without a parameter.
+    /// Reads a key in the default consistency mode.
     Default,
     /// Reads a key with `?stale`.
     Stale,
 }
 
-/// All of them, with their words.
+/// All request kinds and their keywords in `.sim` scripts.
 pub(super) const REQUEST_KINDS: [(&str, KvRequestKind); 6] = [
     ("set", KvRequestKind::Set),
     ("cas", KvRequestKind::Cas),
@@ -68,7 +67,7 @@ impl fmt::Display for KvRequestKind {
     }
 }
 
-/// Where all clients note what they do; clones are the same one.
+/// Collects the operations of all clients. Clones share the same history.
 #[derive(Clone)]
 pub(super) struct HistoryRecorder {
     state: Arc<Mutex<RecorderState>>,
@@ -79,7 +78,7 @@ pub(super) struct HistoryRecorder {
 struct RecorderState {
     event_count: u64,
     value_count: u64,
-    /// How many keys were made that only one client writes.
+    /// Number of single-writer keys allocated so far.
     unique_keys: u32,
     operations: Vec<ClientOperation>,
 }
@@ -99,14 +98,14 @@ impl HistoryRecorder {
         std::mem::take(&mut lock(&self.state).operations)
     }
 
-    /// All keys that somebody may have written.
+    /// Returns all keys that a client may have written.
     pub(super) fn keys(&self) -> Vec<u32> {
         let unique_keys = lock(&self.state).unique_keys;
         (0..SHARED_KEYS).chain(SHARED_KEYS..SHARED_KEYS + unique_keys).collect()
     }
 }
 
-/// One client. It does one thing after the other.
+/// A simulated client that sends one request at a time.
 pub(super) struct KvClient {
     pub(super) number: u8,
     pub(super) servers: SimServers,
@@ -116,7 +115,7 @@ pub(super) struct KvClient {
 }
 
 impl KvClient {
-    /// Works until it is told to stop, and its last operation has an answer.
+    /// Sends random requests until `stop` is cancelled. A request in progress is completed first.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
@@ -140,11 +139,11 @@ impl KvClient {
         if kind.is_write() || state.unique_keys == 0 || self.rng.bool() {
             return self.rng.u32(0..SHARED_KEYS);
         }
-        // One of the newest: those have the most to lose.
+        // Read one of the newest keys, since recent writes are the most likely to be lost.
         SHARED_KEYS + state.unique_keys - 1 - self.rng.u32(0..state.unique_keys.min(10))
     }
 
-    /// Does something through a server, and record it. Returns whether the server did it.
+    /// Sends a request to a server and records the result. Returns whether it succeeded.
     pub(super) async fn execute(&mut self, number: u8, kind: KvRequestKind, key: u32) -> bool {
         let Some(server) = self.servers.server(number) else { return false };
         let value = {
@@ -197,7 +196,7 @@ async fn write_key(server: &SimServer, set: KvSet) -> OperationResult {
     }
 }
 
-/// Reads a key; nothing where the server does not answer or cannot.
+/// Reads a key. Returns `None` if the server is killed or cannot serve the read.
 async fn read_key(server: &SimServer, kind: KvRequestKind, key: u32) -> Option<OperationResult> {
     let consistency = match kind {
         KvRequestKind::Consistent => ReadConsistency::Linearizable,
@@ -214,7 +213,8 @@ async fn read_key(server: &SimServer, kind: KvRequestKind, key: u32) -> Option<O
     server.call(read).await?
 }
 
-/// The version of a key and its value.
+/// Returns a key's modify index and value (stored in its flags), or zeros if the key does not
+/// exist.
 fn version_and_value(view: &View, key: u32) -> (Revision, u64) {
     let pair = view.kv_pair(key_name(key).as_bytes());
     pair.map_or((Revision(0), 0), |pair| (pair.modify_revision, pair.flags))
@@ -224,14 +224,13 @@ fn key_name(number: u32) -> KvKey {
     KvKey::new(format!("k{number}")).unwrap()
 }
 
-/// The number of the client that looks whether everything is in order.
+/// The ID of the client that runs the final checks.
 pub(super) const CHECKER_CLIENT: u8 = 0;
 
-/// How many keys all clients write.
+/// Number of keys that all clients write to.
 const SHARED_KEYS: u32 = 3;
 
-/// How long a client waits at most before it does the next thing, in milliseconds.
+/// Maximum pause between a client's requests.
 const PAUSE_MS_MAX: u64 = 200;
 
-/// The length of a value.
 const VALUE_BYTES_MAX: usize = 500;

@@ -1,4 +1,4 @@
-//! The arguments of `cargo sim` → runs, and a report.
+//! Implements the `cargo sim` command: runs seeds or a script file, and reports the results.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -27,7 +27,6 @@ use crate::sim::script::SimScript;
 use crate::sim::shrink::shrink;
 use crate::sim::simulation::{RunReport, run};
 
-/// What is printed for `--help`.
 const HELP: &str = "\
 Runs servers and agents with faults on virtual time, and checks what their clients saw.
 
@@ -41,10 +40,10 @@ Runs servers and agents with faults on virtual time, and checks what their clien
 Optimised it is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim -- --seeds 10000
 ";
 
-/// Does what the arguments say, and returns what there is to tell.
+/// Runs the simulator with the given command-line arguments and returns its report.
 ///
 /// # Errors
-/// A text that tells what went wrong, and how to repeat it.
+/// Returns a description of the failure and how to reproduce it.
 pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
     match arguments {
         [] => run_seeds(0..DEFAULT_SEED_COUNT),
@@ -77,7 +76,8 @@ fn parse_number(number: &str) -> Result<u64, String> {
     number.parse().map_err(|_| format!("`{number}` is no number"))
 }
 
-/// The time since the beginning of a run, by the clock of the process that logs something.
+/// Timestamps log lines with the time since the start of the run, according to the logging
+/// process's clock.
 struct ProcessClock;
 
 impl FormatTime for ProcessClock {
@@ -87,7 +87,7 @@ impl FormatTime for ProcessClock {
     }
 }
 
-/// What many runs had in common.
+/// Statistics summed over several runs.
 #[derive(Default)]
 struct RunTotals {
     runs: u64,
@@ -159,7 +159,7 @@ fn run_script(script: &SimScript) -> Result<String, String> {
     Err(format!("{text}\n{}\n", report.violations.join("\n")))
 }
 
-/// Runs seeds on all processors, up to the first one that fails.
+/// Runs seeds in parallel on all CPUs, stopping at the first failure.
 fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
     let started = Instant::now();
     let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
@@ -178,7 +178,7 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
             let mut totals = lock(&totals);
             totals.add(&script, &report);
             if totals.runs % PROGRESS_EVERY == 0 {
-                // Progress is for people, and nobody misses it where there is no terminal.
+                // Progress output is only informational, so write errors are ignored.
                 let _ = write!(std::io::stderr(), "{}", totals.summary(started.elapsed()));
             }
         }
@@ -193,7 +193,7 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
     failed.map(|()| totals.clone()).map_err(|error| format!("{totals}\n{error}"))
 }
 
-/// What went wrong, and a short script that repeats it.
+/// Describes a failed run and includes a shrunk script that reproduces it.
 fn describe_failure(script: &SimScript, report: &RunReport) -> String {
     let shortest = shrink(script, |script| !run_catching_panics(script).violations.is_empty());
     let violations = report.violations.join("\n");
@@ -204,8 +204,8 @@ fn describe_failure(script: &SimScript, report: &RunReport) -> String {
     )
 }
 
-/// After how many runs a line says how far they are.
+/// Number of runs between progress lines.
 const PROGRESS_EVERY: u64 = 250;
 
-/// How many seeds are run with all other tests: 15 s of two processors.
+/// Number of seeds in a normal test run, which takes about 15 s on two CPUs.
 const DEFAULT_SEED_COUNT: u64 = 25;

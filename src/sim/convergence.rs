@@ -1,4 +1,5 @@
-//! The last word of each run: a while after the last fault, all is as before.
+//! Checks at the end of a run that the cluster recovers fully within a deadline after the last
+//! fault.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use crate::sim::simulation::{Simulation, current_leader};
 use crate::sim::updater::NameClaims;
 
 impl Simulation {
-    /// Waits until every agent sees every other one alive, and a write through each works. All of them run.
+    /// Waits until a write succeeds through every agent and all agents see each other as alive. All
+    /// agents must have been started.
     pub(super) async fn await_recovery(&mut self, deadline: Instant) -> Result<(), String> {
         let mut checker = self.new_client(CHECKER_CLIENT, &[]);
         for number in self.server_numbers.clone() {
@@ -59,7 +61,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until the agents hold what the catalog has. Writes that nobody answered may still change it.
+    /// Waits until every client agent's cache matches the catalog, which unacknowledged writes may
+    /// still change.
     pub(super) async fn await_cache_convergence(&self) -> Result<(), String> {
         let started = Instant::now();
         for number in self.agents.numbers() {
@@ -79,7 +82,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// What an agent holds that is other than the catalog has it; nothing where it is up to date.
+    /// Describes how a client agent's cache differs from the leader's catalog. Returns `None` if it
+    /// is up to date.
     fn cache_differences(&self, number: u8) -> Option<String> {
         let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
         let Some(leader) = current_leader(&self.servers) else {
@@ -95,7 +99,7 @@ impl Simulation {
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
     }
 
-    /// Whether an agent uses a server that does not belong to the cluster, and has to notice it.
+    /// Returns whether a client agent is still routed to a server that is not a cluster member.
     fn uses_removed_server(&self, number: u8) -> bool {
         let server = self.agents.agent(number).and_then(|agent| agent.route.current());
         let ip = server.map(|server| server.ip());
@@ -104,7 +108,8 @@ impl Simulation {
         number.is_some_and(|number| !self.is_member(*number))
     }
 
-    /// Waits until DNS tells all healthy instances at every agent. No client writes any more.
+    /// Waits until every agent's DNS returns exactly the healthy instances. The clients must have
+    /// stopped writing.
     pub(super) async fn await_dns_convergence(
         &self,
         services: &[&str],
@@ -132,7 +137,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until DNS at every agent gives each name of the dynamic zone to the client that was told so.
+    /// Waits until every agent resolves each name in the dynamic zone to the client whose claim
+    /// succeeded.
     pub(super) async fn await_zone_convergence(
         &self,
         claims: &NameClaims,
@@ -149,7 +155,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// All agents that run, with their names and processes.
+    /// Returns all running servers and client agents, with their names and processes.
     fn running_agents(&self) -> Vec<(String, FixtureAgent, SimProcess)> {
         let servers = self.server_numbers.iter().filter_map(|number| {
             let server = self.servers.server(*number)?;
@@ -162,7 +168,7 @@ impl Simulation {
         servers.chain(agents).collect()
     }
 
-    /// An agent that another one does not see, or that does not run.
+    /// Describes an agent that is not running or that another agent does not see as alive, if any.
     fn find_missing_member(&self) -> Option<String> {
         let agents = self.running_agents();
         let expected = self.server_numbers.iter().map(|number| format!("n{number}"));
@@ -181,7 +187,7 @@ impl Simulation {
     }
 }
 
-/// The nodes of the healthy instances of a service, as the catalog has them.
+/// Returns the names of the nodes that have a healthy instance of `service` in the catalog.
 fn healthy_nodes(view: &View, service: &str) -> BTreeSet<String> {
     let instances = view.service(service).map(|entry| entry.instances.values());
     let healthy =
@@ -189,7 +195,7 @@ fn healthy_nodes(view: &View, service: &str) -> BTreeSet<String> {
     healthy.map(|one| one.node.name.to_string()).collect()
 }
 
-/// The nodes that an agent's DNS says have the service.
+/// Sends an SRV query for `service` to the agent and returns the node names in the answer.
 async fn query_srv_targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
     let Some(reply) = agent.query_dns(&format!("{service}.service.consul"), "SRV").await else {
         return BTreeSet::new();
@@ -211,14 +217,13 @@ fn timeout_message(problem: &str) -> String {
     format!("{problem}, {} after the last fault", GoDuration(RECOVERY_DEADLINE))
 }
 
-/// The time after the last fault within which all is as before.
+/// Time after the last fault within which the cluster must have recovered.
 pub(super) const RECOVERY_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How long agents may be behind when nothing changes any more.
+/// Maximum time that client agent caches may lag once the catalog stops changing.
 pub(super) const CACHE_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// After this time, agents have left a server that hears no leader.
+/// Maximum time for a client agent to fail over from a server that has no leader.
 const SERVER_FAILOVER_MAX: Duration = Duration::from_secs(8);
 
-/// How often to look.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,12 +1,15 @@
-//! Queries the DNS of every running agent throughout a run, and records each failure for a healthy service.
+//! Queries the DNS of every running agent throughout a run, and records each failure to resolve a
+//! healthy service.
 //!
 //! The monitor registers its own services, which never change:
-//! - `fixed`, which it queries all the time, and `cold-N`, each of which it first queries late in a run. Their node has
-//!   no agent, so they are always healthy.
-//! - `on-aN` on the node of each client agent. It counts as healthy until the script disturbs that agent or the network.
+//! - `fixed`, which is queried constantly, and `cold-N`, each of which is first queried late in a
+//!   run. Their node has no agent, so they are always healthy.
+//! - `on-aN` on the node of each client agent. It is considered healthy until the script disturbs
+//!   that agent or the network.
 //!
-//! An agent owes an answer from the moment that it is known to have the service: it has returned it once, or has
-//! prefetched all services. After a restart it still does, unless it had no time to write it to disk.
+//! An agent must resolve a service once it is known to have it, that is, after it has returned the
+//! service once or has prefetched all services. This also applies after a restart, unless the agent
+//! had no time to persist the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -28,7 +31,7 @@ use crate::sim::script::{NodeSelector, ScriptAction};
 use crate::sim::servers::{SimServer, SimServers};
 use crate::sim::simulation::current_leader;
 
-/// Clones are the same monitor.
+/// Checks DNS availability during a run. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct DnsMonitor {
     servers: SimServers,
@@ -38,23 +41,21 @@ pub(super) struct DnsMonitor {
 
 #[derive(Default)]
 struct MonitorState {
-    /// By machine and service: for how many rounds one process has had the service.
+    /// Number of query rounds for which each (host, service) pair has been cached.
     rounds_cached: BTreeMap<(String, String), u32>,
     /// Services whose instance may be unhealthy.
     disturbed: BTreeSet<String>,
     report: DnsReport,
 }
 
-/// What the monitor saw.
 #[derive(Debug, Default)]
 pub(super) struct DnsReport {
-    /// Queries to which an answer was owed.
+    /// Number of queries that were required to succeed.
     pub(super) checked: usize,
-    /// The first failures.
+    /// The first `FAILURES_MAX` failures.
     pub(super) failures: Vec<String>,
 }
 
-/// One process of a server or a client agent.
 enum MonitoredProcess {
     Server(SimServer),
     Client(SimAgent),
@@ -65,7 +66,8 @@ impl DnsMonitor {
         Self { servers: servers.clone(), agents: agents.clone(), state: Arc::default() }
     }
 
-    /// Registers the services that are always healthy. `fixed` is the last, so an agent that has it has the others.
+    /// Registers the services that are always healthy. `fixed` is registered last, so an agent that
+    /// has it also has the others.
     pub(super) async fn register_services(&self) {
         for name in (0..COLD_SERVICES).map(cold_service).chain([FIXED_SERVICE.to_owned()]) {
             let service = json!({"id": name, "name": name});
@@ -77,7 +79,7 @@ impl DnsMonitor {
         }
     }
 
-    /// Repeats a registration until it succeeds.
+    /// Retries a registration until it succeeds.
     async fn register(&self, command: Value) {
         loop {
             if let Some(server) =
@@ -93,7 +95,8 @@ impl DnsMonitor {
         }
     }
 
-    /// Notes a step of the script before it takes effect.
+    /// Marks the services that a script action may make unhealthy. Call this before applying the
+    /// action.
     pub(super) fn observe_action(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
             ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
@@ -111,11 +114,11 @@ impl DnsMonitor {
         std::mem::take(&mut lock(&self.state).report)
     }
 
-    /// Starts to query each process as soon as it runs. Never returns.
+    /// Starts querying each agent process as soon as it is running. Never returns.
     pub(super) async fn run(self) {
         let mut registrations = JoinSet::new();
         for number in self.agents.numbers() {
-            // Refused until the leader has registered the node.
+            // This registration is rejected until the leader has registered the agent's node.
             let service = json!({"id": hosted_service(number), "name": hosted_service(number)});
             let command =
                 json!({"op": "register", "node": agent_node_name(number), "service": service});
@@ -136,7 +139,8 @@ impl DnsMonitor {
         }
     }
 
-    /// The running processes, by the name of their machine. A server with a new disk is a new machine.
+    /// Returns the running processes by host name. A server with a new disk is treated as a new
+    /// host.
     fn targets(&self) -> Vec<(String, MonitoredProcess)> {
         let servers = self.servers.running().into_iter().filter_map(|number| {
             let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
@@ -148,7 +152,7 @@ impl DnsMonitor {
         servers.chain(clients).collect()
     }
 
-    /// Queries one process until it ends, and returns `machine`.
+    /// Queries one process until it exits, then returns `machine`.
     async fn monitor_process(self, machine: String, target: MonitoredProcess) -> String {
         let is_retained = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
@@ -217,7 +221,8 @@ impl DnsMonitor {
 }
 
 impl MonitoredProcess {
-    /// `Err` describes a reply without an address. `None` if the process has ended.
+    /// Sends an A query for `service`. Returns `Err` if the reply has no address, and `None` if the
+    /// process has exited.
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
         let reply = match self {
@@ -246,17 +251,17 @@ fn hosted_service(agent: u8) -> String {
 
 const FIXED_SERVICE: &str = "fixed";
 
-/// One more is queried in each second of a run.
+/// Number of `cold-N` services. The monitor moves on to the next one every second.
 const COLD_SERVICES: u64 = 12;
 
 /// The pause between two rounds of queries to one process.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After this many rounds, a process has written a service to its disk.
+/// Number of query rounds after which a cached service is assumed to be on disk.
 const ROUNDS_UNTIL_DURABLE: u32 = 5;
 
-/// How soon a new process gets its first query.
+/// How often the monitor looks for newly started processes.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Failures that one run reports.
+/// Maximum number of failures reported per run.
 const FAILURES_MAX: usize = 5;

@@ -1,4 +1,4 @@
-//! Action of a script → what it does to servers, agents and the network between them.
+//! Applies script actions to the simulated servers, client agents and network.
 
 use std::net::IpAddr;
 
@@ -78,7 +78,7 @@ impl Simulation {
                 | NodeAction::TransferLeadership,
                 ..,
             ) => {
-                // The operator ends with the world.
+                // Sending cannot fail, because the receiving task lives as long as the simulation.
                 let _ = self
                     .membership_requests
                     .send(MembershipRequest { change: node_action, number });
@@ -117,12 +117,12 @@ impl Simulation {
                 self.cut_one_way(node_action, self.agents.ip(number))
             }
             NodeAction::BlockUdp => self.servers.net.block_udp(self.agents.ip(number)),
-            // The script's reader refuses all others.
+            // The script parser rejects all other actions for client agents.
             _ => {}
         }
     }
 
-    /// Loses what one of them sends to all others, or what they send to it.
+    /// Drops all outbound or all inbound traffic of the host at `ip`.
     fn cut_one_way(&self, node_action: NodeAction, ip: IpAddr) {
         for other in self.all_addresses().into_iter().filter(|other| *other != ip) {
             let (from, to) =
@@ -131,7 +131,7 @@ impl Simulation {
         }
     }
 
-    /// Cuts the links between those that no group has both of.
+    /// Partitions the network so that two hosts can communicate only if they share a group.
     fn partition(&self, groups: &[Vec<IpAddr>]) {
         self.servers.net.heal();
         let all = self.all_addresses();
@@ -156,7 +156,7 @@ impl Simulation {
         servers.chain(agents).collect()
     }
 
-    /// The servers of these names.
+    /// Resolves selectors to server numbers, ignoring client agents.
     fn resolve_servers(&self, selectors: &[NodeSelector]) -> Vec<u8> {
         let first = self.server_numbers.first().copied().unwrap_or(1);
         let leader = current_leader(&self.servers).unwrap_or(first);
@@ -175,7 +175,7 @@ impl Simulation {
         selectors.iter().flat_map(resolve).collect()
     }
 
-    /// The agents of these names.
+    /// Resolves selectors to client agent numbers, ignoring servers.
     fn resolve_agents(&self, selectors: &[NodeSelector]) -> impl Iterator<Item = u8> + use<> {
         let count = self.agents.numbers().count();
         let number_of = |selector: &NodeSelector| match selector {

@@ -1,4 +1,4 @@
-//! Seed → a script of faults.
+//! Generates a random fault script from a seed.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use fastrand::Rng;
 
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 
-/// The script that a seed stands for.
 pub(super) fn generate_script(seed: u64) -> SimScript {
     let mut rng = Rng::with_seed(seed);
     let servers = *rng.choice(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap();
@@ -21,7 +20,8 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
         has_updates: false,
         steps: Vec::new(),
     };
-    // Without a majority of its disks, a cluster is lost: either voters lose their disks, or there are fewer voters.
+    // Losing a majority of the voters' disks is unrecoverable, so a script either wipes a minority
+    // of disks or removes voters, but not both.
     let wipes_left = if rng.bool() { (servers - 1) / 2 } else { 0 };
     let keeps_disks = wipes_left == 0;
     let mut builder = ScriptBuilder { rng, at: Duration::ZERO, wipes_left, keeps_disks, script };
@@ -39,7 +39,7 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
             chosen -= weight;
         }
     }
-    // From chances of their own, so that what happens to the servers does not depend on the agents.
+    // Use a separate RNG, so that the server faults do not depend on the client agents.
     let mut rng = Rng::with_seed(!seed);
     if rng.u8(0..3) == 0 {
         add_agents(&mut builder.script, &mut rng);
@@ -52,7 +52,7 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
     builder.script
 }
 
-/// Blocks UDP to all machines or to one, at the start or before a random step.
+/// Blocks UDP to one host or to all hosts, at the start or before a random step.
 fn block_udp(script: &mut SimScript, rng: &mut Rng) {
     let mut selectors: Vec<NodeSelector> = (1..=script.servers).map(NodeSelector::Server).collect();
     selectors.extend((1..=script.agents).map(NodeSelector::Agent));
@@ -67,7 +67,8 @@ fn block_udp(script: &mut SimScript, rng: &mut Rng) {
     );
 }
 
-/// Has a script run some agents, which are on any side of its splits, and have faults of their own.
+/// Adds client agents to a script, assigns them to random sides of its partitions, and injects
+/// faults into them.
 fn add_agents(script: &mut SimScript, rng: &mut Rng) {
     script.agents = rng.u8(1..=3);
     for step in &mut script.steps {
@@ -106,19 +107,19 @@ fn add_agents(script: &mut SimScript, rng: &mut Rng) {
 
 struct ScriptBuilder {
     rng: Rng,
-    /// When the next step is.
+    /// The time of the next step.
     at: Duration,
-    /// How many disks may still be lost.
+    /// Number of disks that may still be wiped.
     wipes_left: u8,
-    /// Whether no server loses its disk. Then servers may lose their votes.
+    /// Whether the script wipes no disks. Only then may servers be demoted or removed.
     keeps_disks: bool,
     script: SimScript,
 }
 
-/// Adds steps to a draft.
+/// Appends the steps of one fault to a script.
 type FaultGenerator = fn(&mut ScriptBuilder);
 
-/// What can happen, and how often it does.
+/// The possible faults and their relative weights.
 const WEIGHTED_FAULTS: &[(u32, FaultGenerator)] = &[
     (10, |builder| builder.add_server_action(NodeAction::Kill)),
     (10, |builder| {
@@ -185,7 +186,7 @@ impl ScriptBuilder {
         NodeSelector::Server(self.rng.u8(1..=self.script.servers))
     }
 
-    /// Has the next step come later.
+    /// Delays the next step by a random time of up to `ms_max` milliseconds.
     fn advance_time(&mut self, ms_max: u64) {
         let time = self.random_duration(ms_max);
         self.at += time;
@@ -195,7 +196,6 @@ impl ScriptBuilder {
         Duration::from_millis(self.rng.u64(1..=ms_max))
     }
 
-    /// All servers, in any order.
     fn shuffled_servers(&mut self) -> Vec<NodeSelector> {
         let mut selectors: Vec<NodeSelector> =
             (1..=self.script.servers).map(NodeSelector::Server).collect();
@@ -203,7 +203,7 @@ impl ScriptBuilder {
         selectors
     }
 
-    /// Kills a server, and starts it again soon.
+    /// Kills a server and restarts it shortly afterwards.
     fn restart_server(&mut self) {
         let selector = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
         self.add_step(ScriptAction::NodeAction(NodeAction::Kill, vec![selector]));
@@ -222,7 +222,6 @@ impl ScriptBuilder {
         self.partition(vec![vec![selector], others]);
     }
 
-    /// All servers but one.
     fn servers_except(&self, selector: NodeSelector) -> Vec<NodeSelector> {
         let to_selector = |number| {
             if selector == NodeSelector::Leader {
@@ -245,7 +244,7 @@ impl ScriptBuilder {
         self.partition(vec![selectors, rest]);
     }
 
-    /// Two halves that share one server.
+    /// Partitions the servers into two halves that share one server.
     fn partition_with_bridge(&mut self) {
         let mut selectors = self.shuffled_servers();
         let mut rest = selectors.split_off(selectors.len() / 2);
@@ -253,7 +252,7 @@ impl ScriptBuilder {
         self.partition(vec![selectors, rest]);
     }
 
-    /// Each server reaches the one before it and the one after it.
+    /// Partitions the servers so that each can reach only its two neighbours.
     fn partition_into_ring(&mut self) {
         let selectors = self.shuffled_servers();
         let next = selectors.iter().cycle().skip(1);
@@ -262,7 +261,7 @@ impl ScriptBuilder {
         self.partition(groups);
     }
 
-    /// A server loses its disk, and comes back as a new one.
+    /// Wipes a server's disk and adds it back to the cluster as a new server.
     fn replace_server(&mut self) {
         if self.wipes_left == 0 {
             return;
@@ -281,14 +280,14 @@ impl ScriptBuilder {
         }
     }
 
-    /// A server votes no more.
+    /// Demotes or removes a random server, unless the script wipes disks.
     fn remove_vote(&mut self, node_action: NodeAction) {
         if self.keeps_disks {
             self.add_server_action(node_action);
         }
     }
 
-    /// A new server joins.
+    /// Starts a new server, adds it to the cluster and promotes it to voter.
     fn add_server(&mut self) {
         let selector = NodeSelector::Server(self.rng.u8(6..=7));
         for node_action in [NodeAction::Start, NodeAction::Add, NodeAction::Promote] {
@@ -298,17 +297,17 @@ impl ScriptBuilder {
     }
 }
 
-/// How many things happen at most to the servers in a run.
+/// Maximum number of server faults in a script.
 const STEPS_MAX: u8 = 12;
 
-/// How long all links are off at most, in milliseconds.
+/// Maximum duration of a total network outage.
 const OFF_MS_MAX: u64 = 20_000;
 
-/// The longest time between two of them, in milliseconds.
+/// Maximum pause between two server faults.
 const PAUSE_MS_MAX: u64 = 1_500;
 
-/// How long agents may have faults after the last of the servers.
+/// How long after the last server fault a client agent fault may still begin.
 const AGENT_FAULTS_EXTRA_TIME: Duration = Duration::from_secs(1);
 
-/// How often agents have faults of their own.
+/// Maximum number of client agent faults in a script.
 const AGENT_FAULTS_MAX: u8 = 4;

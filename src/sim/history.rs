@@ -1,4 +1,4 @@
-//! What clients did and saw, in the order in which it happened.
+//! Defines the recorded history of client operations.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use lictor_base::model::time::GoDuration;
 
 use crate::sim::client::KvRequestKind;
 
-/// Something that a client did through a server, from its beginning to its end.
+/// One client request to a server, with its timing and result.
 #[derive(Clone, Debug)]
 pub(super) struct ClientOperation {
     pub(super) client: u8,
     pub(super) server: u8,
-    /// When that server was started.
+    /// When the server process was started, relative to the start of the run.
     pub(super) server_started: Duration,
     pub(super) started: HistoryTimestamp,
     pub(super) ended: HistoryTimestamp,
@@ -21,31 +21,30 @@ pub(super) struct ClientOperation {
     pub(super) key: u32,
     /// The version that a [`KvRequestKind::Cas`] expects.
     pub(super) expected: Revision,
-    /// What a write puts under the key: no other write has this number.
+    /// The value written, which uniquely identifies the write.
     pub(super) value: u64,
     pub(super) result: OperationResult,
 }
 
-/// A place in the order of all beginnings and ends, and its time.
+/// A point in the history. `sequence` totally orders the starts and ends of all operations.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HistoryTimestamp {
     pub(super) sequence: u64,
     pub(super) time: Duration,
 }
 
-/// What became of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperationResult {
-    /// A write was made; it is the key's version from now on.
+    /// The write was applied, and this is the key's new version.
     Written(Revision),
-    /// A write was refused: the key had another version than was expected.
+    /// The write was rejected because the key did not have the expected version.
     CasMismatch,
-    /// The client was told that the write was not made.
+    /// The server reported that the write was not applied.
     NotApplied,
-    /// The write may have been made, or may still be made.
+    /// The write may have been applied, or may be applied later.
     Unknown,
-    /// A read saw the catalog at `index`, and there the value that a write put under the key. A key that nobody has
-    /// written has value and version 0.
+    /// The read saw this version and value in the catalog at `index`. Both are 0 for a key that was
+    /// never written.
     Read { index: Revision, version: Revision, value: u64 },
 }
 
@@ -72,7 +71,8 @@ impl fmt::Display for ClientOperation {
     }
 }
 
-/// The times from which on no write was acknowledged soon enough.
+/// Reports each `(start, duration)` window in `expected` during which no write was both sent and
+/// acknowledged.
 pub(super) fn find_missing_writes(
     history: &[ClientOperation],
     expected: &[(Duration, Duration)],

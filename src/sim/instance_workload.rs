@@ -1,7 +1,8 @@
-//! Instances that come, go and fall ill while faults happen, and clients that ask agents for them.
+//! Registers, updates and deregisters service instances during faults, and queries client agents
+//! for them.
 //!
-//! Only one registrar writes about an instance, and it waits for each answer. So the last write that was acknowledged says
-//! what the catalog has to hold in the end.
+//! Each instance has a single writer, which waits for every reply. The last acknowledged write
+//! therefore determines the expected final state.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,7 +29,7 @@ use crate::sim::client::HistoryRecorder;
 use crate::sim::history::OperationResult;
 use crate::sim::servers::SimServers;
 
-/// Registers instances, and asks agents for them.
+/// A workload that registers service instances and queries client agents for them.
 pub(super) struct InstanceWorkload {
     pub(super) servers: SimServers,
     pub(super) agents: SimAgents,
@@ -37,15 +38,14 @@ pub(super) struct InstanceWorkload {
     pub(super) rng: Rng,
 }
 
-/// A machine on which instances run.
+/// A node on which the workload registers instances.
 #[derive(Clone)]
 struct WorkloadNode {
     name: NodeName,
-    /// The agent that writes for it. Where there is none, any server does.
+    /// The client agent that sends this node's writes. If `None`, they are sent to a random server.
     agent: Option<u8>,
 }
 
-/// An instance on a machine.
 #[derive(Clone)]
 struct WorkloadInstance {
     node: WorkloadNode,
@@ -67,7 +67,7 @@ impl InstanceWorkload {
         assert!(is_acknowledged, "nobody stops it");
     }
 
-    /// Starts all who work until the stop.
+    /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
     pub(super) fn start(mut self, stop: &CancellationToken, tasks: &mut JoinSet<()>) {
         for node in self.nodes() {
             tasks.spawn(self.fork().churn_instances(node, stop.clone()));
@@ -88,12 +88,12 @@ impl InstanceWorkload {
         }
     }
 
-    /// Where the instance is that moves, at first.
+    /// Returns the initial instance of the steady service.
     fn first_steady_instance(&self) -> WorkloadInstance {
         WorkloadInstance::steady(&self.nodes()[0], 0)
     }
 
-    /// Those without an agent first.
+    /// Returns all nodes, starting with those that have no agent.
     fn nodes(&self) -> Vec<WorkloadNode> {
         let others = ["m1", "m2"].map(|name| NodeName::new(name).unwrap());
         let others = others.into_iter().map(|node| WorkloadNode { name: node, agent: None });
@@ -107,7 +107,7 @@ impl InstanceWorkload {
         sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
     }
 
-    /// Registers, changes and removes instances on one machine.
+    /// Randomly registers, updates and deregisters instances on one node.
     async fn churn_instances(mut self, node: WorkloadNode, stop: CancellationToken) {
         while !stop.is_cancelled() {
             self.sleep_randomly().await;
@@ -123,7 +123,8 @@ impl InstanceWorkload {
         }
     }
 
-    /// Moves the one service from machine to machine. It leaves the old one when it is on the new one.
+    /// Moves the steady service between nodes, registering each new instance before deregistering
+    /// the old one.
     async fn move_steady_service(mut self, stop: CancellationToken) {
         let (nodes, mut old) = (self.nodes(), self.first_steady_instance());
         for number in 1.. {
@@ -139,7 +140,7 @@ impl InstanceWorkload {
         }
     }
 
-    /// Repeats a write until it is acknowledged; whether it was before the stop.
+    /// Retries a write until it is acknowledged. Returns `false` if `stop` is cancelled first.
     async fn write_until_acknowledged(
         &mut self,
         instance: &WorkloadInstance,
@@ -155,7 +156,7 @@ impl InstanceWorkload {
         false
     }
 
-    /// Writes once, and notes what came of it; whether it was acknowledged.
+    /// Sends one write and records its result. Returns whether it was acknowledged.
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
         let WorkloadInstance { node: WorkloadNode { name: node, agent }, id, .. } = instance;
         let state = state.with_number(lock(&self.history).next_number());
@@ -189,7 +190,7 @@ impl InstanceWorkload {
         matches!(result, OperationResult::Written(_))
     }
 
-    /// Asks an agent for services.
+    /// Queries a client agent for random services until `stop` is cancelled.
     async fn query_agent(mut self, number: u8, stop: CancellationToken) {
         while !stop.is_cancelled() {
             self.sleep_randomly().await;
@@ -229,13 +230,15 @@ impl InstanceWorkload {
 }
 
 impl WorkloadInstance {
-    /// Each time another instance: a write whose answer was lost may still be made, and must not hurt a later one.
+    /// Creates an instance with a unique ID, so that a delayed, unacknowledged write cannot affect
+    /// a later instance.
     fn steady(node: &WorkloadNode, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }
     }
 
-    /// Has the catalog hold the instance in this state. With `is_check_only`, it is refused unless the instance is there.
+    /// Builds the command that puts the instance in `state`. With `is_check_only`, it only updates
+    /// the check and fails if the instance does not exist.
     fn to_command(&self, state: InstanceState, is_check_only: bool) -> Command {
         let Self { node: WorkloadNode { name: node, .. }, id, service } = self;
         let command: Value = match state {
@@ -257,20 +260,20 @@ impl WorkloadInstance {
     }
 }
 
-/// What became of a write; nothing where its agent or server ended meanwhile.
+/// Classifies the result of a write. `None` means that the agent or server exited before replying.
 fn classify_write(result: Option<&Result<Reply, ProposeError>>) -> OperationResult {
     match result {
         Some(Ok(Reply::Done(revision))) => OperationResult::Written(*revision),
         Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
-        // A check without its service is refused.
+        // For example, the catalog rejects a check whose service does not exist.
         Some(Ok(_) | Err(_)) => OperationResult::NotApplied,
     }
 }
 
-/// Services whose instances come and go.
+/// Services whose instances are randomly registered and deregistered.
 pub(super) const CHURNED_SERVICES: [&str; 3] = ["api", "db", "web"];
 
-/// How long somebody waits at most before the next thing, in milliseconds.
+/// Maximum pause between two operations of a workload task.
 const PAUSE_MS_MAX: u64 = 300;

@@ -1,4 +1,4 @@
-//! Changes of the servers that belong to the cluster, one after the other.
+//! Applies a script's Raft membership changes, one at a time.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::sim::script::NodeAction;
 use crate::sim::servers::SimServers;
 use crate::sim::simulation::current_leader;
 
-/// Something that is to become of a server.
+/// A request to add, promote, demote or remove a server, or to transfer leadership to it.
 pub(super) struct MembershipRequest {
     pub(super) change: NodeAction,
     pub(super) number: u8,
 }
 
-/// Does what it is asked for, for as long as somebody can ask.
+/// Applies membership requests in order, with retries, until the channel is closed.
 pub(super) async fn apply_membership_changes(
     servers: SimServers,
     mut changes: UnboundedReceiver<MembershipRequest>,
@@ -32,7 +32,7 @@ pub(super) async fn apply_membership_changes(
     }
 }
 
-/// Tries it once; whether nothing is left to do.
+/// Attempts a membership change once. Returns `false` if it should be retried.
 async fn try_membership_change(servers: &SimServers, change: NodeAction, number: u8) -> bool {
     let Some(leader_server) = current_leader(servers).and_then(|leader| servers.server(leader))
     else {
@@ -61,7 +61,7 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
     for change in changes {
         match leader_server.call(leader_server.node.change_peers(&Principal::Agent, change)).await {
             Some(Ok(())) => {}
-            // It is not possible, and will not be.
+            // The change is invalid, so retrying would not help.
             Some(Err(ProposeError::Peers(_))) => return true,
             Some(Err(_)) | None => return false,
         }
@@ -69,8 +69,6 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
     true
 }
 
-/// How often something is tried.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// The time between two tries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,14 +1,20 @@
-//! The simulator: scripts or seeds → servers, agents, clients and faults on virtual time → what no correct cluster does.
+//! Simulates a cluster on virtual time, injects faults from a script or a seed, and checks for
+//! violations.
 //!
-//! It runs the program's own code, as `server/fixture.rs` puts it together: consensus, data dir, catalog, calls between
-//! agents, gossip, what the leader does by itself, and DNS. Only the edges are simulated: datagrams and streams
-//! ([`network`]), what syncs take and a power loss leaves (`raft/fixture/disk.rs`), clocks and processes
-//! (`supervise/process`). What is a model here is untested. A run depends on nothing but its script, so that a failure can
-//! be repeated.
+//! The simulator runs the production code, assembled by `server/fixture.rs`: Raft, the data
+//! directory, the catalog, RPC, gossip, the leader's background tasks and DNS. Only the I/O is
+//! simulated: datagrams and streams ([`network`]), fsync latency and power loss
+//! (`raft/fixture/disk.rs`), and clocks and processes (`supervise/process`). The real
+//! implementations of these are not tested here. A run depends only on its script, so failures are
+//! reproducible.
 //!
-//! `cargo sim -- --help` says how to use it. What happens in a run is described in [`script`], what is checked in
-//! [`oracle`], of client agents in [`agent_history`], of dynamic zones in [`updater`], of DNS during
-//! the faults in [`dns_monitor`], and in [`convergence`] that all is as before some seconds after the last fault.
+//! For usage, run `cargo sim -- --help`. [`script`] describes the steps of a run. The checks are
+//! in:
+//! - [`oracle`]: the main safety checks;
+//! - [`agent_history`]: client agents;
+//! - [`updater`]: dynamic zones;
+//! - [`dns_monitor`]: DNS availability during faults;
+//! - [`convergence`]: full recovery within seconds of the last fault.
 
 mod network;
 

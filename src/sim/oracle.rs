@@ -1,8 +1,9 @@
-//! A history → what no correct cluster could have done.
+//! Checks a history of client operations for linearizability.
 //!
-//! Every write has its place in one log, which is the version of its key, and every read says up to which place its server
-//! had come. So a history is linearizable if each operation has a place after all that was known to anybody when it began.
-//! Stale reads may be old, but they show one place of the log, and a server does not go back.
+//! Every write has a log index, which is also its key's version, and every read reports the index
+//! that its server had applied. A history is therefore linearizable if each operation's index
+//! follows every index observed before the operation started. A stale read may be outdated, but it
+//! must reflect a single log index, and a server's index must never decrease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::sim::client::KvRequestKind;
 use crate::sim::history::{ClientOperation, OperationResult};
 use crate::sim::servers::LEADER_HOLD;
 
-/// All find_violations in a history, which has to be in the order in which operations ended.
+/// Returns all violations in `history`, which must be sorted by completion time.
 pub(super) fn find_violations(history: &[ClientOperation]) -> Vec<String> {
     let mut violations = Vec::new();
     let versions = KeyVersions::from_history(history, &mut violations);
@@ -27,14 +28,14 @@ pub(super) fn find_violations(history: &[ClientOperation]) -> Vec<String> {
     violations
 }
 
-/// The values that each key is known to have had.
+/// The known versions of each key.
 struct KeyVersions<'a> {
-    /// By key and version: the write.
+    /// The write that produced each (key, version) pair.
     writes: BTreeMap<(u32, Revision), &'a ClientOperation>,
 }
 
 impl<'a> KeyVersions<'a> {
-    /// A write whose answer was lost is among them if its value was read.
+    /// Collects the acknowledged writes, and the unacknowledged writes whose value was read.
     fn from_history(history: &'a [ClientOperation], violations: &mut Vec<String>) -> Self {
         let writes = history.iter().filter(|operation| operation.kind.is_write());
         let by_value: BTreeMap<u64, &ClientOperation> =
@@ -74,14 +75,14 @@ impl<'a> KeyVersions<'a> {
         Self { writes: versions }
     }
 
-    /// The first write of a key after a version.
+    /// Returns the first known write to `key` after `version`.
     fn next_write(&self, key: u32, version: Revision) -> Option<(Revision, &'a ClientOperation)> {
         let mut later =
             self.writes.range((key, Revision(version.0 + 1))..=(key, Revision(u64::MAX)));
         later.next().map(|((_, version), write)| (*version, *write))
     }
 
-    /// Whether a read shows a key as it was at the place of the log that it names.
+    /// Checks that a read returned the key's value as of the log index that it reported.
     fn check_read(&self, read: &ClientOperation, violations: &mut Vec<String>) {
         let OperationResult::Read { index, version, .. } = read.result else { return };
         if index < version {
@@ -94,7 +95,7 @@ impl<'a> KeyVersions<'a> {
         }
     }
 
-    /// Whether a condition was met where a write was made, and was not where it was refused.
+    /// Checks that a CAS write was applied if and only if its condition held.
     fn check_cas(
         &self,
         cas: &ClientOperation,
@@ -110,7 +111,8 @@ impl<'a> KeyVersions<'a> {
             OperationResult::CasMismatch
                 if next.is_none_or(|(_, write)| cas.ended.sequence < write.started.sequence) =>
             {
-                // A write whose answer was lost may have been made, and written over before anybody read it.
+                // An unacknowledged write may have been applied and then overwritten before any
+                // client read it.
                 let mut others = history.iter().filter(|other| {
                     (other.key, other.result) == (cas.key, OperationResult::Unknown)
                         && other.started.sequence < cas.ended.sequence
@@ -125,7 +127,7 @@ impl<'a> KeyVersions<'a> {
     }
 }
 
-/// Looks for operations with a place in the log before what was known when they began.
+/// Reports operations whose log index precedes an index that was observed before they started.
 fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<String>) {
     let mut observed = ObservedProgress::default();
     let mut by_server: BTreeMap<u8, ObservedProgress<'_>> = BTreeMap::new();
@@ -147,7 +149,8 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
             violations.push(format!("{problem}: {before}; {operation}"));
         }
         observed.add(index, operation);
-        // A server that is far behind acknowledges a write that it does not show, once it has waited this long.
+        // A lagging server acknowledges a write after `LEADER_HOLD`, even if it has not applied it
+        // yet.
         let elapsed = operation.ended.time.saturating_sub(operation.started.time);
         if !is_write || elapsed < LEADER_HOLD {
             server.add(index, operation);
@@ -156,7 +159,7 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
     }
 }
 
-/// The place of an operation in the log, if it is known.
+/// Returns the log index of an operation, if it is known.
 fn log_index(operation: &ClientOperation) -> Option<Revision> {
     match operation.result {
         OperationResult::Written(version) => Some(version),
@@ -167,7 +170,8 @@ fn log_index(operation: &ClientOperation) -> Option<Revision> {
     }
 }
 
-/// How far the log is known to have come, and who saw that: each operation here saw more than those that ended before.
+/// The operations that each observed a higher log index than all earlier ones, in order of
+/// completion.
 #[derive(Default)]
 struct ObservedProgress<'a>(Vec<(Revision, &'a ClientOperation)>);
 
@@ -178,7 +182,8 @@ impl<'a> ObservedProgress<'a> {
         }
     }
 
-    /// What was known when an operation began.
+    /// Returns the highest log index observed before `operation` started, and the operation that
+    /// observed it.
     fn latest_before(
         &self,
         operation: &ClientOperation,
@@ -189,6 +194,6 @@ impl<'a> ObservedProgress<'a> {
     }
 }
 
-/// For this time after its start, a server shows only what a leader has brought up to date. Then it shows what is on
-/// its disk.
+/// For this long after startup, a server only serves data that a leader has brought up to date.
+/// After that it serves the data on its disk.
 const STARTUP_CATCH_UP: Duration = Duration::from_secs(3);

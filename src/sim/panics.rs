@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::sync::Once;
 
-/// Runs `work`, and returns the message and location of each panic on this thread meanwhile. A run has one thread.
+/// Runs `work` and returns the message and location of each panic on this thread. This covers a
+/// whole simulation, which is single-threaded.
 pub(super) fn capture<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
     HOOK.call_once(|| {
         let previous = std::panic::take_hook();

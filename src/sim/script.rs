@@ -1,4 +1,4 @@
-//! The text of a `.sim` file ⇄ what happens to the servers, and when.
+//! Parses and formats `.sim` scripts, which describe a cluster and a timeline of faults.
 //!
 //! ```text
 //! # Why this file is there.
@@ -12,14 +12,18 @@
 //! 2s expect write 5s
 //! 9s heal
 //! ```
-//! The first lines say how many servers found the cluster, how many clients it has and what they do (without a list:
-//! everything), how many agents there are that are no servers (without this line: none), and what determines the chances
-//! of this run. With `forgetful`, logs soon forget what is applied, so that servers which were away are sent whole states.
-//! With `updates`, two clients compete for the names of a dynamic zone.
+//! The header lines configure the run:
+//! - `servers`: the number of servers that bootstrap the cluster.
+//! - `clients`: the number of KV clients and their request kinds (default: all kinds).
+//! - `agents`: the number of client agents (default: none).
+//! - `seed`: the seed of the random number generator.
+//! - `forgetful`: Raft logs are purged early, so servers that were away receive snapshots.
+//! - `updates`: two clients compete for the names of a dynamic zone.
 //!
-//! Each other line is a [`ScriptStep`], in the order of their times, which begin when there is a first leader.
-//! Servers are `n1`, `n2`, …; `leader` is the one that leads at that time, and `f1`, `f2`, … are those after it. Agents
-//! are `a1`, `a2`, …; they can be started, stopped, killed, moved, paused, muted and deafened, and can have UDP blocked.
+//! Every other line is a [`ScriptStep`]. Steps are in chronological order, and their times are
+//! relative to the election of the first leader. Servers are `n1`, `n2`, …; `leader` is the leader
+//! at that time, and `f1`, `f2`, … are the servers numbered after it. Client agents are `a1`, `a2`,
+//! …; they support `start`, `stop`, `kill`, `move`, `pause`, `mute`, `deafen` and `block-udp`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,24 +33,24 @@ use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::sim::client::KvRequestKind;
 
-/// A run of the simulation.
+/// The configuration and fault timeline of one simulation run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SimScript {
     pub(super) servers: u8,
     pub(super) clients: u8,
-    /// What the clients do; everything, if it is empty.
+    /// The request kinds that clients send. Empty means all kinds.
     pub(super) request_kinds: Vec<KvRequestKind>,
-    /// Agents that are no servers.
+    /// Number of client agents.
     pub(super) agents: u8,
     pub(super) seed: u64,
-    /// Whether logs soon forget what is applied.
+    /// Whether servers purge applied Raft log entries early.
     pub(super) purges_logs_early: bool,
     /// Whether clients update a dynamic zone.
     pub(super) has_updates: bool,
     pub(super) steps: Vec<ScriptStep>,
 }
 
-/// Something that happens at a time after the first leader.
+/// An action and its time, relative to the election of the first leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ScriptStep {
     pub(super) at: Duration,
@@ -55,73 +59,76 @@ pub(super) struct ScriptStep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ScriptAction {
-    /// `split n1 n2 | n2 n3 a1`: servers and agents reach each other only if they stand in the same group.
+    /// `split n1 n2 | n2 n3 a1`: partitions the network, so that two nodes can communicate only if
+    /// they share a group.
     Partition(Vec<Vec<NodeSelector>>),
-    /// `heal`: all reach each other.
+    /// `heal`: restores full network connectivity.
     Heal,
-    /// `off 7s`: nobody reaches anybody for this time, after which all is as before.
+    /// `off 7s`: drops all network traffic for this long.
     Outage(Duration),
-    /// `delay 50ms`: messages take up to this time.
+    /// `delay 50ms`: sets the maximum network latency.
     Delay(Duration),
-    /// `expect write 5s`: a write that begins from now on is acknowledged within this time.
+    /// `expect write 5s`: asserts that a write sent after this step is acknowledged within this
+    /// time.
     ExpectWrite(Duration),
-    /// `kill n1 n2`: each of the servers changes.
+    /// `kill n1 n2`: applies an action to each selected node.
     NodeAction(NodeAction, Vec<NodeSelector>),
 }
 
-/// What can happen to one server or agent.
+/// A fault or operation that applies to one server or client agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeAction {
-    /// Runs, with what is on its disk. A new one belongs to no cluster.
+    /// Starts the node from its existing data. A new server is not yet a cluster member.
     Start,
-    /// An agent ends in order, and keeps what it holds.
+    /// Shuts down a client agent gracefully, so that it persists its cache.
     Stop,
-    /// Ends at once, and loses what was not synced.
+    /// Kills the node, losing any data that was not fsynced.
     Kill,
-    /// The machine starts anew, and has another address.
+    /// Restarts the node with a new IP address.
     Move,
-    /// Has lost its disk. It must not run.
+    /// Erases the server's disk. The server must be stopped.
     WipeDisk,
-    /// Cannot write to its disk until it is started again.
+    /// Makes the server's disk writes fail until it is restarted.
     FailDisk,
-    /// `slow n1 200ms`: a sync takes up to this time.
+    /// `slow n1 200ms`: sets the maximum fsync latency.
     SlowDisk(Duration),
-    /// `hang n1 75s`: no write to its log completes for this time.
+    /// `hang n1 75s`: blocks all Raft log writes for this long.
     HangDisk(Duration),
-    /// `pause n1 2s`: the process does nothing for this time.
+    /// `pause n1 2s`: suspends the process for this long.
     Pause(Duration),
-    /// `clock n1 1h`: its clock is this much ahead.
+    /// `clock n1 1h`: moves the server's clock forward by this much.
     SkewClock(Duration),
-    /// Its messages to others are lost.
+    /// Drops all packets that the node sends.
     DropOutbound,
-    /// Messages of others to it are lost.
+    /// Drops all packets sent to the node.
     DropInbound,
-    /// `block-udp n1 a1`: datagrams to it are lost until the next `heal` or `split`. Streams still work.
+    /// `block-udp n1 a1`: drops datagrams to the node until the next `heal` or `split`. Streams
+    /// still work.
     BlockUdp,
-    /// Belongs to the cluster, without a vote. A server of the same name does so no more.
+    /// Adds the server to the cluster as a non-voter, replacing any member with the same name.
     Add,
     Promote,
     Demote,
-    /// Belongs to the cluster no more.
+    /// Removes the server from the cluster.
     Remove,
-    /// Leads, if the leader can hand over.
+    /// Transfers leadership to the server, if possible.
     TransferLeadership,
 }
 
-/// Which servers or agents something happens to.
+/// Selects the servers or client agents that an action applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeSelector {
-    /// `n1`.
+    /// A server by number, written `n1`.
     Server(u8),
     Leader,
-    /// `f1` is the one with the next higher number than the leader, or `n1`.
+    /// A server relative to the leader. `f1` has the next higher number, wrapping around to `n1`.
     Follower(u8),
     All,
-    /// `a1`.
+    /// A client agent by number, written `a1`.
     Agent(u8),
 }
 
-/// The words of the changes that need no time.
+/// Keywords of the actions that take no duration.
 const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("start", NodeAction::Start),
     ("stop", NodeAction::Stop),
@@ -139,10 +146,9 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("lead", NodeAction::TransferLeadership),
 ];
 
-/// A change that needs a time.
+/// The keyword and constructor of an action that takes a duration.
 type TimedAction = (&'static str, fn(Duration) -> NodeAction);
 
-/// The words of the changes that need one.
 const TIMED_ACTIONS: &[TimedAction] = &[
     ("slow", NodeAction::SlowDisk),
     ("hang", NodeAction::HangDisk),
@@ -335,7 +341,7 @@ impl fmt::Display for ScriptStep {
     }
 }
 
-/// The names, each behind a space.
+/// Formats selectors, each preceded by a space.
 fn format_selectors(selectors: &[NodeSelector]) -> String {
     let format_one = |selector: &NodeSelector| match selector {
         NodeSelector::Server(number) => format!(" n{number}"),
@@ -347,5 +353,5 @@ fn format_selectors(selectors: &[NodeSelector]) -> String {
     selectors.iter().map(format_one).collect()
 }
 
-/// How many servers and clients there may be.
+/// Maximum number of servers, client agents or clients in a script.
 const SERVERS_MAX: u8 = 99;

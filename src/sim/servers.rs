@@ -1,6 +1,6 @@
-//! Several servers in one process, on a simulated network and simulated disks, on paused time.
+//! Runs several servers in one process, with a simulated network, simulated disks and paused time.
 //!
-//! A server that is killed loses what was not synced, and can be started again.
+//! A killed server loses any data that was not fsynced, and can be restarted.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -28,42 +28,43 @@ use tokio_util::sync::CancellationToken;
 use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::{SimHost, SimNetwork};
 
-/// Servers `n1`, `n2`, … and the network between them; clones are the same ones.
+/// The simulated servers `n1`, `n2`, … and their network. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct SimServers {
     pub(crate) net: SimNetwork,
-    /// When the simulation began.
+    /// When the simulation started.
     pub(super) start_time: Instant,
     state: Arc<Mutex<SimServersState>>,
 }
 
 struct SimServersState {
-    /// How many servers wait for each other, to found a cluster. Without any, the servers have no pool, and do only what
-    /// they are told.
+    /// Number of servers that bootstrap the cluster automatically. If 0, gossip is disabled and the
+    /// test manages the membership.
     bootstrap_expect: u8,
-    /// Further servers that bootstrap together, and join only the host `seed`.
+    /// Additional servers that bootstrap together and join only the host named `seed`.
     replacements: Option<RangeInclusive<u8>>,
-    /// Whether logs forget what is applied, so that servers which were away are sent the whole state.
+    /// Whether servers purge applied Raft log entries early, so that lagging servers receive
+    /// snapshots.
     purges_logs_early: bool,
-    /// The dynamic zones and keys of all servers and agents.
+    /// The dynamic zones and TSIG keys of all servers and client agents.
     primary: PrimaryConfig,
     started: BTreeMap<u8, StartedServer>,
     disks: BTreeMap<u8, SimDisk>,
-    /// How many data dirs there were.
+    /// Number of data directories created so far.
     data_dirs: u64,
-    /// Where the data dirs are.
+    /// The parent of all data directories.
     dir: TempDir,
-    /// The third number of a server's address, if it was moved.
+    /// The third octet of each relocated server's IP address.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
 }
 
-/// A server that runs, or is about to.
+/// A server that is starting or running.
 struct StartedServer {
     process: SimProcess,
     host: SimHost,
     ended: CancellationToken,
-    /// Nothing, until the server has started.
+    /// `None` until startup completes.
     server: Option<SimServer>,
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct SimServer {
 }
 
 impl SimServer {
-    /// Has the server do something for a client. Nothing, where it is killed meanwhile.
+    /// Runs `work` in the server's process. Returns `None` if the server is killed first.
     pub(crate) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
@@ -92,7 +93,8 @@ impl Default for SimServers {
 }
 
 impl SimServers {
-    /// Servers of which so many found a cluster by themselves. Without any, the test has to see to it.
+    /// Creates a cluster that bootstraps itself once `bootstrap_expect` servers run. If it is 0,
+    /// the test must call `bootstrap`.
     pub(crate) fn new(seed: u64, bootstrap_expect: u8) -> Self {
         let mut rng = Rng::with_seed(seed);
         let net = SimNetwork::new(rng.u64(..));
@@ -114,18 +116,20 @@ impl SimServers {
         Self { net, start_time: Instant::now(), state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Has the logs of servers that are new from now on forget what is applied, so that whole states are sent.
+    /// Makes servers created from now on purge their Raft logs early, which forces snapshot
+    /// transfers.
     pub(crate) fn purge_logs_early(&self) {
         lock(&self.state).purges_logs_early = true;
     }
 
-    /// Gives these servers the `bootstrap_expect` of the first ones, and `seed` as their `retry_join`.
+    /// Configures these servers with the original servers' `bootstrap_expect`, and with `seed` as
+    /// their `retry_join`.
     pub(super) fn configure_replacements(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
     }
 
-    /// Gives servers and agents that start from now on these zones and keys.
+    /// Sets the dynamic zones and TSIG keys for servers and client agents started from now on.
     pub(super) fn set_primary_config(&self, primary: PrimaryConfig) {
         lock(&self.state).primary = primary;
     }
@@ -134,7 +138,7 @@ impl SimServers {
         lock(&self.state).primary.clone()
     }
 
-    /// Starts so many servers, which found a cluster together, and waits until one leads.
+    /// Starts `count` servers, bootstraps a cluster and waits for a leader.
     pub(crate) async fn start_cluster(count: u8) -> Self {
         let servers = Self::default();
         for number in 1..=count {
@@ -145,7 +149,7 @@ impl SimServers {
         servers
     }
 
-    /// Has these servers found a cluster together.
+    /// Bootstraps a cluster from the given servers.
     pub(crate) async fn bootstrap(&self, numbers: &[u8]) {
         let peers: Vec<_> = numbers.iter().filter_map(|number| self.peer(*number)).collect();
         for number in numbers {
@@ -154,7 +158,8 @@ impl SimServers {
         }
     }
 
-    /// Starts a server, with what is on its disk, unless it runs. It may be killed before this returns.
+    /// Starts a server from its existing disk, unless it is already running. The server may be
+    /// killed before this returns.
     pub(crate) async fn start(&self, number: u8) {
         let process =
             SimProcess::new(server_node_name(number).as_str(), self.random_seed(), self.start_time);
@@ -189,7 +194,7 @@ impl SimServers {
         }
     }
 
-    /// Ends a server at once, if it runs.
+    /// Kills a server immediately, if it is running, and discards its unsynced writes.
     pub(crate) fn kill(&self, number: u8) {
         let state = &mut *lock(&self.state);
         let Some(StartedServer { process, host, ended, .. }) = state.started.remove(&number) else {
@@ -201,7 +206,7 @@ impl SimServers {
         state.disks[&number].lose_power();
     }
 
-    /// Empties the disk of a server, unless it runs.
+    /// Erases a stopped server's disk. Does nothing if it is running.
     pub(crate) fn wipe_disk(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
@@ -209,7 +214,7 @@ impl SimServers {
         }
     }
 
-    /// Gives the machine of a server a new address, unless the server runs.
+    /// Assigns a new IP address to a stopped server. Does nothing if it is running.
     pub(crate) fn relocate(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
@@ -219,12 +224,11 @@ impl SimServers {
         }
     }
 
-    /// The disk of a server, if it has one.
     pub(crate) fn disk(&self, number: u8) -> Option<SimDisk> {
         lock(&self.state).disks.get(&number).cloned()
     }
 
-    /// Cuts all links between a server and the others.
+    /// Cuts all links between a server and the other running servers.
     pub(crate) fn isolate(&self, number: u8) {
         for other in self.running().into_iter().filter(|other| *other != number) {
             self.net.cut_link(self.ip(number), self.ip(other));
@@ -232,20 +236,20 @@ impl SimServers {
         }
     }
 
-    /// Joins two servers again.
+    /// Restores the link between two servers in both directions.
     pub(crate) fn reconnect(&self, number: u8, other: u8) {
         self.net.restore_link(self.ip(number), self.ip(other));
         self.net.restore_link(self.ip(other), self.ip(number));
     }
 
-    /// The servers that run.
+    /// Returns the numbers of the running servers.
     pub(crate) fn running(&self) -> Vec<u8> {
         let state = lock(&self.state);
         let running = state.started.iter().filter(|(_, started)| started.server.is_some());
         running.map(|(number, _)| *number).collect()
     }
 
-    /// A server, if it runs.
+    /// Returns the server, or `None` if it is not running.
     pub(crate) fn server(&self, number: u8) -> Option<SimServer> {
         lock(&self.state).started.get(&number)?.server.clone()
     }
@@ -258,20 +262,20 @@ impl SimServers {
         self.server(number).unwrap().reader
     }
 
-    /// A server as the others address it, if it has a disk.
+    /// Returns a server's Raft peer entry, or `None` if it has no disk.
     pub(crate) fn peer(&self, number: u8) -> Option<RaftPeer> {
         let id = self.disk(number)?.id;
         let address = SocketAddr::new(self.ip(number), RPC_PORT);
         Some(RaftPeer { id, node: server_node_name(number), address, is_voter: true })
     }
 
-    /// Waits until a server leads that a majority answers, and returns its number.
+    /// Waits until a server holds the leader lease, and returns its number.
     pub(crate) async fn wait_for_leader(&self) -> u8 {
         let has_lease = |number: &u8| self.node(*number).leader_contact().has_lease;
         self.wait_for("a leader", || self.running().into_iter().find(has_lease)).await
     }
 
-    /// Waits until `find` finds something.
+    /// Polls `find` until it returns `Some`. Panics on timeout.
     pub(super) async fn wait_for<T>(&self, what: &str, find: impl Fn() -> Option<T>) -> T {
         for _ in 0..WAIT_MS_MAX {
             if let Some(found) = find() {
@@ -291,24 +295,23 @@ impl SimServers {
         self.node(number).propose(&Principal::Agent, set).await
     }
 
-    /// The keys that a server shows, in their order.
+    /// Returns the KV keys in a server's view, in sorted order.
     pub(crate) fn keys(&self, number: u8) -> Vec<String> {
         let view = self.reader(number).load_full();
         view.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
     }
 
-    /// Waits until a server shows a key.
+    /// Waits until `key` is visible on a server.
     pub(crate) async fn wait_for_key(&self, number: u8, key: &str) {
         let is_visible = || self.reader(number).load().kv_pair(key).map(|_| ());
         self.wait_for(&format!("{key} at n{number}"), is_visible).await;
     }
 
-    /// Where the machine of a server is.
     pub(crate) fn ip(&self, number: u8) -> IpAddr {
         lock(&self.state).ip(number)
     }
 
-    /// Where agents that start now look for others.
+    /// Returns the `retry_join` addresses for newly started agents.
     pub(crate) fn seeds(&self) -> Vec<SeedAddress> {
         lock(&self.state).seeds()
     }
@@ -335,7 +338,7 @@ impl SimServersState {
         hosts.map(|host| SeedAddress { host, port: None }).collect()
     }
 
-    /// What an operator writes for a server.
+    /// Builds the configuration of a server.
     fn config(&self, number: u8, disk: u64) -> Config {
         let mut config = agent_config(
             server_node_name(number),
@@ -356,12 +359,13 @@ impl SimServersState {
     }
 }
 
-/// A folder for data dirs, in memory where the system has one there: a run waits for thousands of syncs.
+/// Creates a temporary directory, in `/dev/shm` if possible because a run performs thousands of
+/// fsyncs.
 pub(super) fn create_temp_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-/// The settings that all simulated agents have in common.
+/// Returns the configuration shared by all simulated agents.
 pub(super) fn agent_config(node: NodeName, id: String) -> Config {
     let mut config = Config::new(false);
     (config.node_name, config.node_id) = (Some(node), Some(id));
@@ -374,11 +378,10 @@ fn server_node_name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number}")).unwrap()
 }
 
-/// Where servers listen for the calls of other agents.
 pub(super) const RPC_PORT: u16 = 8_300;
 
-/// How long to wait for something that has to happen.
+/// Timeout of `SimServers::wait_for`.
 const WAIT_MS_MAX: u64 = 30_000;
 
-/// How long a write waits for a leader, and then for the View that shows it.
+/// How long a write waits for a leader, and then for the local view to reflect it.
 pub(crate) const LEADER_HOLD: Duration = Duration::from_secs(7);

@@ -1,12 +1,12 @@
-//! A script that fails → one with fewer steps that fails too.
+//! Shrinks a failing script to one with fewer steps that still fails.
 
 use crate::sim::script::SimScript;
 
-/// Leaves out what is not needed, within a number of tries.
+/// Removes steps while the script still fails, running it at most `ATTEMPTS_MAX` times.
 pub(super) fn shrink(script: &SimScript, fails: impl Fn(&SimScript) -> bool) -> SimScript {
     let mut shortest = script.clone();
     let mut attempts_left = ATTEMPTS_MAX;
-    // Many steps at a time first.
+    // Try removing large chunks of steps first, then halve the chunk size.
     let mut width = shortest.steps.len().div_ceil(2);
     while 0 < width {
         let mut start = 0;
@@ -26,5 +26,5 @@ pub(super) fn shrink(script: &SimScript, fails: impl Fn(&SimScript) -> bool) -> 
     shortest
 }
 
-/// How often a script is run for this.
+/// Maximum number of runs spent on shrinking.
 const ATTEMPTS_MAX: u32 = 60;

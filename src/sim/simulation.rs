@@ -1,4 +1,4 @@
-//! Script → servers and clients on virtual time → what the clients saw, and what is wrong with it.
+//! Runs a script on virtual time, and reports the clients' history and any violations.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -28,24 +28,22 @@ use crate::sim::script::{ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
 use crate::sim::updater::{NameClaims, UpdateClient};
 
-/// What came out of a run.
 #[derive(Debug, Default)]
 pub(super) struct RunReport {
     pub(super) history: Vec<ClientOperation>,
     pub(super) agent_history: AgentHistory,
     pub(super) claims: NameClaims,
-    /// DNS answers that were checked during the run.
+    /// Number of DNS answers checked during the run.
     pub(super) dns_answers: usize,
-    /// What no correct cluster could have done.
+    /// Descriptions of incorrect behaviour. Empty if the run passed.
     pub(super) violations: Vec<String>,
-    /// The last term: about how many elections there were.
+    /// The final Raft term, which approximates the number of elections.
     pub(super) terms: u64,
-    /// How long the run took for those in it.
     pub(super) virtual_time: Duration,
 }
 
 impl RunReport {
-    /// What clients did, in the order in which it ended, one line each.
+    /// Formats all client operations, one per line, in order of completion.
     pub(super) fn format_history(&self) -> String {
         let operations = self.history.iter().map(|one| (one.ended.sequence, one.to_string()));
         let mut lines: Vec<_> = operations.chain(self.agent_history.lines()).collect();
@@ -54,7 +52,7 @@ impl RunReport {
     }
 }
 
-/// Runs a script from beginning to end.
+/// Runs a script to completion on a new runtime with paused time.
 pub(super) fn run(script: &SimScript) -> RunReport {
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
@@ -78,13 +76,13 @@ pub(super) fn run(script: &SimScript) -> RunReport {
 
 pub(super) struct Simulation {
     pub(super) servers: SimServers,
-    /// Those that are no servers.
+    /// The client agents.
     pub(super) agents: SimAgents,
     recorder: HistoryRecorder,
     dns: DnsMonitor,
-    /// All servers that there ever were.
+    /// Every server that has been part of the run, including stopped ones.
     pub(super) server_numbers: BTreeSet<u8>,
-    /// Those that cannot write to their disk.
+    /// Servers whose disk writes currently fail.
     pub(super) failed_disks: BTreeSet<u8>,
     pub(super) membership_requests: UnboundedSender<MembershipRequest>,
     pub(super) tasks: JoinSet<()>,
@@ -118,7 +116,8 @@ impl Simulation {
         }
     }
 
-    /// First what the script says, with clients at work; then everything is made whole, and the cluster has to work again.
+    /// Executes the script's steps under client load, then heals all faults and checks that the
+    /// cluster recovers.
     async fn run_script(
         &mut self,
         script: &SimScript,
@@ -209,7 +208,7 @@ impl Simulation {
         clients
     }
 
-    /// Starts the agents, and who uses them.
+    /// Starts the client agents and the workload that uses them.
     async fn start_agents(
         &mut self,
         history: &Arc<Mutex<AgentHistory>>,
@@ -246,7 +245,7 @@ impl Simulation {
         KvClient { number, servers, recorder, kinds, rng: self.rng.fork() }
     }
 
-    /// Starts a server, and again each time that a bug ends it.
+    /// Starts a server and restarts it after each fatal error.
     pub(super) fn start_server(&mut self, number: u8) {
         let servers = self.servers.clone();
         self.tasks.spawn(async move {
@@ -285,18 +284,18 @@ impl Simulation {
             .await
     }
 
-    /// Whether the leader knows a server as a member of the cluster.
+    /// Returns whether the leader lists the server as a cluster member.
     pub(super) fn is_member(&self, number: u8) -> bool {
         let (leader, server) = (current_leader(&self.servers), self.servers.server(number));
         let cluster = leader.map(|leader| self.servers.node(leader).cluster_status());
-        // Nobody is excused while there is no leader.
+        // Without a leader, treat every server as a member, so that no check is relaxed.
         cluster.is_none_or(|cluster| {
             server
                 .is_some_and(|server| cluster.peers.iter().any(|peer| peer.id == server.node.id()))
         })
     }
 
-    /// Reads every key, and compares the catalogs. Returns that of a member.
+    /// Reads every key and checks that all members have the same catalog. Returns that catalog.
     async fn compare_catalogs(&mut self, report: &mut RunReport) -> Arc<View> {
         let mut checker = self.new_client(CHECKER_CLIENT, &[]);
         let members: Vec<u8> =
@@ -305,14 +304,15 @@ impl Simulation {
         let are_running =
             |servers: &SimServers| members.iter().all(|number| servers.server(*number).is_some());
         for number in &members {
-            // A bug may just have ended one, which then starts again.
+            // A server may be restarting after a fatal error.
             let running = self.wait_until("all servers run again", are_running).await;
             report.violations.extend(running.err());
             if !checker.execute(*number, KvRequestKind::Consistent, 0).await {
                 report.violations.push(format!("n{number} does not answer a consistent read"));
             }
         }
-        // Writes whose answer was lost may still be made, and a server may start again.
+        // Wait for equal revisions: unacknowledged writes may still be applied, and a server may
+        // restart.
         let is_same = |servers: &SimServers| {
             let revisions = members.iter().map(|number| {
                 let server = servers.server(*number)?;
@@ -363,7 +363,7 @@ impl Simulation {
     }
 }
 
-/// The server that leads and has a lease.
+/// Returns the number of the running server that reports itself as the leader.
 pub(super) fn current_leader(servers: &SimServers) -> Option<u8> {
     let is_leader = |number: &u8| {
         let cluster = servers.server(*number).map(|server| server.node.cluster_status());
@@ -372,17 +372,16 @@ pub(super) fn current_leader(servers: &SimServers) -> Option<u8> {
     servers.running().into_iter().find(is_leader)
 }
 
-/// The longest run, with all its waits.
+/// Maximum virtual duration of a run.
 const RUN_MAX: Duration = Duration::from_secs(600);
 
-/// How long clients go on after the last step, before everything is made whole.
+/// How long clients keep running between the last step and the healing of all faults.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
 
-/// How long a whole cluster may take until it works.
+/// Maximum time for a cluster without faults to become operational.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
 
-/// How long a server that met a bug is down.
+/// Delay before a server is restarted after a fatal error.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// How often to look whether something happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

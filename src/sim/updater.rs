@@ -1,7 +1,9 @@
-//! Two clients that compete for the names of a dynamic zone while faults happen → what no correct cluster does with updates.
+//! Simulates two clients that compete for the names of a dynamic zone, and checks that each name
+//! has exactly one winner.
 //!
-//! Each claims the names in turn, with its own address and the prerequisite that the name is free. It sends a message that
-//! gets no verdict again, unchanged, to any server or agent, as clients over UDP do.
+//! Each client claims the names in order, using its own address and the prerequisite that the name
+//! is unused. If it gets no definite reply, it resends the same message to a random server or
+//! client agent, as UDP clients do.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -23,7 +25,7 @@ use crate::server::fixture::{FixtureAgent, sign_request};
 use crate::sim::agents::SimAgents;
 use crate::sim::servers::SimServers;
 
-/// One of the clients.
+/// A client that claims names with dynamic DNS updates.
 pub(super) struct UpdateClient {
     pub(super) address: Ipv4Addr,
     pub(super) servers: SimServers,
@@ -32,12 +34,12 @@ pub(super) struct UpdateClient {
     pub(super) rng: Rng,
 }
 
-/// By the number of a name, and the address of a client: whether that client was told that it has the name.
+/// Whether each claim succeeded according to its reply, by name number and client address.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameClaims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
 
 impl UpdateClient {
-    /// The zone, and the key of the clients.
+    /// Returns the configuration with the dynamic zone and the clients' TSIG key.
     pub(super) fn primary_config() -> PrimaryConfig {
         let (keys, zones) = ([(KEY_NAME.to_owned(), tsig_key())].into(), [ZONE.to_owned()].into());
         PrimaryConfig { keys, zones, ..PrimaryConfig::default() }
@@ -59,7 +61,7 @@ impl UpdateClient {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
             let reply = timeout(REPLY_TIMEOUT, self.send(message.to_vec())).await.ok().flatten();
             let code = reply.map(|reply| ResponseCode::from_low(reply[3]));
-            // The network loses some replies of its own.
+            // Drop one reply in eight to simulate packet loss.
             match code.filter(|_| 0 < self.rng.u8(0..8)) {
                 Some(ResponseCode::NoError) => return true,
                 Some(ResponseCode::YXDomain) => return false,
@@ -81,7 +83,8 @@ impl UpdateClient {
 }
 
 impl NameClaims {
-    /// The first name of which an agent says something else than the clients were told.
+    /// Describes the first name for which the agent's DNS answer contradicts the replies that the
+    /// clients received.
     pub(super) async fn find_difference(&self, agent: &FixtureAgent) -> Option<String> {
         for (number, claims) in &self.0 {
             let name = claim_name(*number).to_string();
@@ -96,7 +99,8 @@ impl NameClaims {
     }
 }
 
-/// RFC 2136 §2.4.5, §2.5.1. It is signed at the start, since no run is as long as a signature lasts.
+/// Builds an update that adds an A record if the name is unused (RFC 2136 §2.4.5, §2.5.1). It is
+/// signed with the start time, because no run outlasts a signature's validity.
 fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
     (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
@@ -126,8 +130,7 @@ const ZONE: &str = "dyn.test.";
 
 const KEY_NAME: &str = "key.";
 
-/// How long a client waits for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long it waits at most before it sends a message, in milliseconds.
+/// Maximum pause before a client sends a message.
 const PAUSE_MS_MAX: u64 = 200;

@@ -1,7 +1,9 @@
-//! Clients of Consul's API, unmodified, in front of a real agent: what they say is compared with transcripts, and
-//! py-consul passes its own tests but for those that are listed with a reason.
+//! Runs unmodified Consul API clients against a real agent.
 //!
-//! `.ci/run` installs them below `target/clients`, by the names that they have in their registries.
+//! Their output is compared with transcripts. py-consul must pass its own test suite, except for
+//! the tests that are listed with a reason.
+//!
+//! `.ci/run` installs the clients in `target/clients`, under their registry names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -53,7 +55,8 @@ fn py_consul_passes_its_own_tests() {
             .unwrap();
     let output = run_py_consul_tests(&[]);
     let first = parse_pytest_outcomes(&output);
-    // The suite synchronizes with sleeps of 20 to 100 ms, which a busy machine misses. Such a test gets a second run.
+    // The suite synchronizes with sleeps of 20 to 100 ms, which are too short on a busy machine, so
+    // retry failed tests once.
     let failed = first.iter().filter(|(id, outcome)| {
         **outcome == "FAILED" && !known_failures.contains(&format!("{id}  "))
     });
@@ -69,7 +72,9 @@ fn py_consul_passes_its_own_tests() {
     assert!(page.contains(&score), "the manual does not say that {score} pass");
 }
 
-/// The output of pytest for these tests, or for all. The tests have a network of their own, where the usual ports are free.
+/// Runs the given py-consul tests, or all of them if `tests` is empty, and returns pytest's output.
+///
+/// The tests run in their own network namespace, so the default ports are free.
 fn run_py_consul_tests(tests: &[&str]) -> String {
     let suite = installed_client_path("py-consul/suite");
     let fixtures = repository_root().join("tests/compat/py-consul");
@@ -78,7 +83,8 @@ fn run_py_consul_tests(tests: &[&str]) -> String {
         .args(&argv[1..])
         .arg(installed_client_path("py-consul/bin/python"))
         .args(["-m", "pytest", "-v", "--tb=short", "--noconftest", "-p", "no:cacheprovider"])
-        // In the place of both conftest.py: the one that starts containers is not read.
+        // These plugins replace the two conftest.py files, so that the one that starts containers
+        // is not loaded.
         .args(["-p", "agents", "-p", "tests.conftest"])
         .args(["-o", "addopts=", "-o", "console_output_style=classic"])
         .args(tests)
@@ -91,14 +97,14 @@ fn run_py_consul_tests(tests: &[&str]) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// What came of each test, by its id.
+/// Returns the outcome of each test, keyed by test ID.
 fn parse_pytest_outcomes(output: &str) -> BTreeMap<&str, &str> {
     let tests = output.lines().filter_map(|line| line.split_once(' '));
     let tests = tests.filter(|(id, _)| id.starts_with("tests/") && id.contains("::"));
     tests.map(|(id, rest)| (id, rest.split(' ').next().unwrap_or_default())).collect()
 }
 
-/// Where the list of tests that do not pass is not what came.
+/// Returns one line for each mismatch between `outcomes` and the list of known failures.
 fn unexpected_outcomes(outcomes: &BTreeMap<&str, &str>, known_failures: &str) -> String {
     let lines = known_failures.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let listed: BTreeMap<&str, &str> = lines.filter_map(|line| line.split_once("  ")).collect();
@@ -118,14 +124,14 @@ fn unexpected_outcomes(outcomes: &BTreeMap<&str, &str>, known_failures: &str) ->
     mismatches.join("\n")
 }
 
-/// A path below `target/clients`; panics with what to do where nothing is there.
+/// Resolves `path` in `target/clients`. Panics with an installation hint if it does not exist.
 fn installed_client_path(path: &str) -> String {
     let path: PathBuf = repository_root().join("target/clients").join(path);
     assert!(path.exists(), "{} is not here: .ci/run installs it", path.display());
     path.display().to_string()
 }
 
-/// The program beside a transcript.
+/// Returns the path of the client script that belongs to the transcript `case`.
 fn scenario_path(case: &Path, extension: &str) -> String {
     case.with_extension(extension).display().to_string()
 }

@@ -1,4 +1,4 @@
-//! The programs of `tests/cluster`, which torment clusters of real servers.
+//! Runs the Python programs in `tests/cluster`, which stress clusters of real servers.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,12 +11,13 @@ fn history_checker_detects_violations() {
     run_python("tests/cluster", &["test_history.py"]);
 }
 
-/// Runs Python in a folder of the repository, which has to succeed.
+/// Runs Python in `dir`, relative to the repository root, and asserts that it succeeds.
 pub(crate) fn run_python(dir: &str, args: &[&str]) {
     run_python_with(require_program("python3", "python3"), dir, args);
 }
 
-/// The same with another Python than that of the PATH.
+/// Runs the interpreter `python` in `dir`, relative to the repository root, and asserts that it
+/// succeeds.
 pub(crate) fn run_python_with(python: PathBuf, dir: &str, args: &[&str]) {
     let mut command = Command::new(python);
     command.current_dir(repository_root().join(dir)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));

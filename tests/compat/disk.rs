@@ -1,4 +1,4 @@
-//! A server on a disk that fills up or fails. These tests need `unshare`, `mount` and `prlimit`.
+//! Tests a server whose disk fills up or fails. Requires `unshare`, `mount` and `prlimit`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use crate::harness::{HttpConnection, TestAgent, wait_until};
 use crate::sample_data::{assert_sample_data_readable, store_sample_data};
 
-/// Takes all the room of a disk but so many bytes.
+/// Writes the file `filler` until only `free_bytes` remain free on its disk.
 fn fill_disk(filler: &Path, free_bytes: u64) {
     let mut file = fs::File::create(filler).unwrap();
     while file.write_all(&vec![1; 1 << 20]).is_ok() {}
@@ -20,7 +20,8 @@ fn fill_disk(filler: &Path, free_bytes: u64) {
     file.set_len(length.saturating_sub(free_bytes)).unwrap();
 }
 
-/// What fails depends on how much room is left: a write to the journal, or a thread of the database some time later.
+/// Depending on the free space, either a journal write fails, or a database background thread fails
+/// later.
 #[test]
 fn disk_filled_under_writes_recovers_once_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
@@ -30,7 +31,7 @@ fn disk_filled_under_writes_recovers_once_space_is_freed() {
     let agent = TestAgent::server(&dir.path().join("data"))
         .with_wrapper(["unshare", unshare_flags, "sh", "-c", mount, disk])
         .start();
-    // Only the agent sees the disk; its root leads there.
+    // The mount is only visible in the agent's namespace, so access it through `/proc/PID/root`.
     let filler = PathBuf::from(format!("/proc/{}/root{disk}/filler", agent.pid()));
     let is_full = || {
         let (_, health) = agent.http("GET", "/v1/operator/autopilot/health", b"");
@@ -68,7 +69,8 @@ fn disk_filled_under_writes_recovers_once_space_is_freed() {
     }
 }
 
-/// Limits how long a file of a process may get: writes beyond fail as those to a broken disk do.
+/// Limits the agent's file size, so that writes beyond the limit fail as they would on a broken
+/// disk.
 fn limit_file_size(agent: &TestAgent, bytes: &str) {
     let (pid, limit) = (agent.pid().to_string(), format!("--fsize={bytes}:"));
     let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
@@ -86,11 +88,11 @@ fn write_error_stops_writes_but_not_reads() {
     let unconfirmed =
         format!("this write may have been made or not, read before you repeat it: {refused}");
     let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
-    // The agent itself may have met the disk first.
+    // One of the agent's own writes may have hit the disk error first.
     let body = String::from_utf8_lossy(&body);
     assert!(status == 500 && (body == unconfirmed || body == refused), "{status} {body}");
     for size_limit in ["1024", "unlimited"] {
-        // A disk that has come back is not trusted: nobody knows what is on it.
+        // Writes are still rejected after the disk recovers, because its contents are unknown.
         limit_file_size(&agent, size_limit);
         for _ in 0..3 {
             let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
@@ -116,14 +118,14 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         .with_wrapper(["unshare", unshare_flags, "sh", "-c", mount, disk])
         .start();
     store_sample_data(&agent);
-    // Only the agent sees the disk; its root leads there.
+    // The mount is only visible in the agent's namespace, so access it through `/proc/PID/root`.
     let filler = format!("/proc/{}/root{disk}/filler", agent.pid());
     fs::write(&filler, vec![1; 180 * 1024 * 1024]).unwrap();
     let write = || {
         let (status, body) = agent.http("PUT", "/v1/kv/more", b"x");
         (status, String::from_utf8(body).unwrap())
     };
-    // The room is counted four times a second.
+    // The server checks the free disk space four times a second.
     wait_until("writes are refused", || write().0 == 500);
     let (_, text) = write();
     assert!(text.starts_with("this server does not accept writes: disk is full: "), "{text}");

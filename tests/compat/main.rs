@@ -1,37 +1,46 @@
-//! Unmodified programs, as Debian has them, in front of a real agent.
+//! Tests a real agent with unmodified third-party programs, as packaged by Debian.
 //!
 //! ```text
-//! tests/compat/unbound/program.conf    how the program is run, the same for all of its transcripts
-//! tests/compat/unbound/stub.conf       how it is told about the agent: what the manual quotes
-//! tests/compat/unbound/stub.hcl        what the agent is configured with beside zones/example, if anything
-//! tests/compat/unbound/stub.txt        what is asked, and what comes: a transcript (`transcript`)
+//! tests/compat/unbound/program.conf    base configuration, shared by the program's transcripts
+//! tests/compat/unbound/stub.conf       points the program at the agent; quoted in the manual
+//! tests/compat/unbound/stub.hcl        optional agent configuration, added to zones/example
+//! tests/compat/unbound/stub.txt        commands and their expected output (see `transcript`)
 //! ```
-//! Each transcript has an agent and a program of its own, on ports that nobody uses. `{port}`, `{folder}` and
-//! `{case}` stand in `program.conf` for the program's port, its empty folder and the transcript's `.conf`, where `{data}`
-//! stands for this folder; `{port}` does in the agent's `.hcl`. 8600, an agent's usual port, is replaced in a `.conf` by
-//! the one that it has. `tests/compat/dig` has no program between; in `tests/compat/libc` and `tests/compat/resolved` the
-//! agent has a network of its own, with a resolv.conf that points at port 53 of it, or at systemd-resolved.
 //!
-//! Commands find in their environment: `LICTOR_DNS_ADDR`, the program's address; `server`, the same as words for
-//! `dig`; `agent`, the agent's; `CONSUL_HTTP_ADDR`, its API; `log`, the file of what the program says; `stats`, the
-//! socket of HAProxy's; `inside`, what a command is put behind to run in the agent's network. `tests/compat/tools` is in
-//! the PATH.
+//! Each transcript gets its own agent and its own instance of the program, on unused ports. These
+//! placeholders are substituted:
+//! - In `program.conf`: `{port}` is the program's port, `{folder}` its empty working directory, and
+//!   `{case}` the transcript's `.conf` file.
+//! - In the transcript's `.conf`: `{data}` is the directory that contains the file.
+//! - In the agent's `.hcl`: `{port}` is the program's port.
+//! - In any `.conf`: 8600, the default DNS port, becomes the agent's actual port.
 //!
-//! In `node`, `python3-consul`, `crates` and `py-consul` it is clients of Consul's API that speak to the agent (`clients`).
+//! `tests/compat/dig` queries the agent directly. In `tests/compat/libc` and
+//! `tests/compat/resolved`, the agent runs in its own network namespace, where resolv.conf points
+//! at its port 53 or at systemd-resolved.
 //!
-//! `resolver` has `lictor resolver` set up, check and mend the resolvers of a machine.
+//! Commands run with `tests/compat/tools` in `PATH` and with these environment variables:
+//! - `LICTOR_DNS_ADDR`: the program's address.
+//! - `server`, `agent`: the addresses of the program and of the agent, as `dig` arguments.
+//! - `CONSUL_HTTP_ADDR`: the agent's HTTP API.
+//! - `log`: the program's log file.
+//! - `stats`: HAProxy's stats socket.
+//! - `inside`: a prefix that runs a command in the agent's network namespace.
 //!
-//! `names` has secondaries, clients of dynamic updates and of encrypted DNS follow the manual.
+//! The other modules test the following:
+//! - `clients`: the Consul API clients in `node`, `python3-consul`, `crates` and `py-consul`.
+//! - `resolver`: how `lictor resolver` sets up, checks and repairs a host's resolvers.
+//! - `names`: secondaries, dynamic update clients and encrypted DNS clients, configured as in the
+//!   manual.
+//! - `lookups`: real DNS clients, directly and behind resolvers, against every shape of service.
+//! - `cluster`: the programs in `tests/cluster`.
+//! - `page`: the web UI in a browser.
+//! - `prometheus`: that the alerts in the manual fire.
+//! - `disk`, `power`, `open_files`, `operations` and `tests/compat/files`: the agent alone. They
+//!   are here because they need a mount namespace, or programs other than `sh` and coreutils.
 //!
-//! `lookups` runs real DNS clients, directly and behind resolvers, against every shape of service.
-//!
-//! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
-//! `prometheus` has the alerts of the manual fire.
-//!
-//! `disk`, `power`, `open_files`, `operations` and `tests/compat/files` test the agent alone. They are here because they
-//! need a mount namespace, or programs other than `sh` and coreutils.
-//!
-//! A program that is not there fails its test: `.ci/run` installs them all. `UPDATE_EXPECT=1` rewrites transcripts.
+//! A test fails if its program is missing; `.ci/run` installs them all. `UPDATE_EXPECT=1` rewrites
+//! the transcripts.
 
 #![allow(
     clippy::unwrap_used,
@@ -166,11 +175,11 @@ fn systemd_resolved_forwards_consul_domain() {
     });
 }
 
-/// Runs all transcripts of a program.
+/// Runs each of `program`'s transcripts with a fresh agent and a fresh instance of the program.
 fn check_resolver_transcripts(program: &ExternalProgram) {
     require_program(program.name, program.package);
     check_transcripts(program.name, |case| {
-        // Chosen first, so that the agent may ask the program too.
+        // Choose the program's address first, so that the agent can be configured to query it.
         let dns = free_address();
         let agent = agent_for_case(case, dns).start();
         let running = RunningProgram::start(program, case, dns, agent.dns);
@@ -180,7 +189,8 @@ fn check_resolver_transcripts(program: &ExternalProgram) {
     });
 }
 
-/// Runs all transcripts of a folder; panics with all that differs.
+/// Calls `run` for each transcript in `tests/compat/{dir}`, then panics with all mismatches, if
+/// any.
 fn check_transcripts(dir: &str, run: impl Fn(&Path) -> Result<(), String>) {
     require_program("dig", "bind9-dnsutils");
     require_program("curl", "curl");
@@ -194,7 +204,7 @@ fn check_transcripts(dir: &str, run: impl Fn(&Path) -> Result<(), String>) {
     assert!(errors.is_empty(), "\n{}\n(UPDATE_EXPECT=1 rewrites them)", errors.join("\n"));
 }
 
-/// An agent with the example services and the case's configuration.
+/// Configures an agent with the example services and the transcript's `.hcl` file, if it has one.
 fn agent_for_case(case: &Path, program: SocketAddr) -> AgentBuilder {
     let agent = TestAgent::dev().args(["-config-dir", "zones/example"]);
     let config = case.with_extension("hcl");
@@ -205,7 +215,7 @@ fn agent_for_case(case: &Path, program: SocketAddr) -> AgentBuilder {
     agent.args(["-hcl", &text.replace("{port}", &program.port().to_string())])
 }
 
-/// Runs a transcript with an agent and what else it finds in its environment.
+/// Runs the transcript `case` against `agent`, with `env` as additional environment variables.
 fn run_case(case: &Path, agent: &TestAgent, env: &[(&str, &str)]) -> Result<(), String> {
     let path = search_path();
     let (http, dns) = (agent.http.to_string(), dig_server_args(agent.dns));
@@ -213,7 +223,7 @@ fn run_case(case: &Path, agent: &TestAgent, env: &[(&str, &str)]) -> Result<(), 
     run_transcript_file(case, &[&common, env].concat())
 }
 
-/// Where commands are looked for: our own ones, then the machine's.
+/// Returns a `PATH` in which the test tools and the lictor binary precede the system directories.
 fn search_path() -> String {
     let binary = Path::new(env!("CARGO_BIN_EXE_lictor")).parent().unwrap().display();
     let tools = repository_root().join("tests/compat/tools");
@@ -221,32 +231,33 @@ fn search_path() -> String {
     format!("{}:{binary}:{path}:/usr/sbin", tools.display())
 }
 
-/// An address as `dig` wants it.
 fn dig_server_args(address: SocketAddr) -> String {
     format!("@{} -p {}", address.ip(), address.port())
 }
 
-/// What starts a program in a network and mounts of its own, by a script that becomes its arguments.
+/// Returns a command prefix that runs `script` in new network and mount namespaces. The script
+/// receives the wrapped command as its arguments.
 fn unshare_command(script: &str) -> Vec<String> {
     let map: &[&str] = if is_root() { &[] } else { &["--map-root-user"] };
     let args = [&["unshare"][..], map, &["--net", "--mount", "sh", "-c", script]].concat();
     args.into_iter().map(str::to_owned).collect()
 }
 
-/// What runs a command in an agent's network.
+/// Returns a command prefix that runs a command in the agent's namespaces.
 fn nsenter_command(agent: &TestAgent) -> String {
     let pid = agent.pid().to_string();
     [&["nsenter", "--target", &pid][..], nsenter_flags()].concat().join(" ")
 }
 
-/// Below which folder systemd-resolved stands: installed, or unpacked.
+/// Returns the root directory under which systemd-resolved is installed or unpacked.
 fn systemd_resolved_root() -> PathBuf {
     let roots = [PathBuf::from("/"), repository_root().join("target/resolved")];
     let found = roots.into_iter().find(|root| root.join("lib/systemd/systemd-resolved").is_file());
     found.expect("`systemd-resolved` is not here: .ci/run unpacks Debian's package of that name")
 }
 
-/// The namespaces of [`unshare_command`], as `nsenter` calls them. Without root, there is a user's namespace too.
+/// Returns the `nsenter` flags for the namespaces that [`unshare_command`] creates, including the
+/// user namespace when not running as root.
 fn nsenter_flags() -> &'static [&'static str] {
     if is_root() {
         &["--net", "--mount"]
@@ -259,7 +270,7 @@ fn is_root() -> bool {
     nix::unistd::Uid::effective().is_root()
 }
 
-/// Where no program is: nothing listens on port 1 (tcpmux).
+/// A placeholder for tests without an external program. Nothing listens on port 1 (tcpmux).
 const UNUSED_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 #[test]

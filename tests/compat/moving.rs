@@ -1,4 +1,4 @@
-//! The tests of `tests/moving`, which move from a real Consul and back.
+//! Runs the Python tests in `tests/moving`, which migrate from a real Consul and back.
 
 use crate::cluster::run_python;
 

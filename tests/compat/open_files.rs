@@ -1,4 +1,4 @@
-//! DNS over TCP at an agent that has run out of file descriptors. The test needs `prlimit`.
+//! Tests DNS over TCP when the agent has run out of file descriptors. Requires `prlimit`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use crate::sample_data::{sample_answer_count, store_sample_data};
 fn fd_exhaustion_delays_only_new_connections() {
     let agent = TestAgent::dev().start();
     store_sample_data(&agent);
-    // The files that are open stay so; none is added to them.
+    // Lowering the limit prevents new file descriptors but does not close existing ones.
     let limit_open_files = |count: &str| {
         let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
         let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();

@@ -1,4 +1,4 @@
-//! The page `operations`, command by command, at a cluster whose DNS is asked all the time.
+//! Runs the commands of the manual page `operations` against a cluster under continuous DNS load.
 
 use std::path::Path;
 use std::process::Command;
@@ -68,7 +68,7 @@ fn documented_operations_keep_cluster_available() {
     assert!(0 < query_count.into_inner());
 }
 
-/// A `systemctl` that starts and stops the server whose machine this is.
+/// Writes a fake `systemctl` to `dir` that starts and stops the dev cluster's server `$NAME`.
 fn write_fake_systemctl(cluster: &DevCluster, dir: &Path) {
     let cluster_dir = cluster.dir.path().display();
     let script = format!(

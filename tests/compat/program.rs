@@ -1,4 +1,4 @@
-//! A program's configuration and an agent's address → the program, running.
+//! Configures and starts third-party programs that query an agent.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use tempfile::TempDir;
 
 use crate::ports::free_address;
 
-/// A program that asks agents.
+/// A third-party program that sends DNS queries to an agent.
 pub(crate) struct ExternalProgram {
-    /// What it is called, and its folder in `tests/compat`.
+    /// The name of the executable, and of its directory in `tests/compat`.
     pub(crate) name: &'static str,
-    /// The Debian package that has it.
+    /// The Debian package that provides the executable.
     pub(crate) package: &'static str,
-    /// What makes it stay in the foreground; `program.conf` in its folder follows.
+    /// Arguments that keep the program in the foreground. The path of `program.conf` is appended.
     arguments: &'static [&'static str],
 }
 
@@ -32,15 +32,15 @@ pub(crate) const DNSMASQ: ExternalProgram = ExternalProgram {
 pub(crate) const NAMED: ExternalProgram =
     ExternalProgram { name: "named", package: "bind9", arguments: &["-g", "-n", "1", "-c"] };
 
-/// A running program; dropping it kills it.
+/// A running third-party program, which is killed on drop.
 pub(crate) struct RunningProgram {
     child: Child,
     dir: TempDir,
-    /// Where it answers, UDP and TCP.
+    /// The program's DNS address, for both UDP and TCP.
     pub(crate) dns: SocketAddr,
 }
 
-/// It takes servers from SRV records, and answers nobody.
+/// HAProxy discovers backends from SRV records; it does not serve DNS.
 pub(crate) const HAPROXY: ExternalProgram = ExternalProgram {
     name: "haproxy",
     package: "haproxy",
@@ -48,7 +48,8 @@ pub(crate) const HAPROXY: ExternalProgram = ExternalProgram {
 };
 
 impl RunningProgram {
-    /// Starts it with a transcript's configuration, and waits until it answers at `dns`.
+    /// Starts `program` with the configuration of the transcript `case`, and waits until it answers
+    /// on `dns`.
     pub(crate) fn start(
         program: &ExternalProgram,
         case: &Path,
@@ -60,7 +61,7 @@ impl RunningProgram {
         running
     }
 
-    /// Starts it with a transcript's configuration.
+    /// Starts `program` with the configuration of the transcript `case`, without waiting for it.
     pub(crate) fn spawn(
         program: &ExternalProgram,
         case: &Path,
@@ -81,22 +82,22 @@ impl RunningProgram {
         Self { child, dir, dns }
     }
 
-    /// The file of what it says.
     pub(crate) fn log_path(&self) -> PathBuf {
         self.file_path(LOG_FILE)
     }
 
-    /// A file of its folder.
+    /// Returns the path of a file in the program's working directory.
     pub(crate) fn file_path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Asks for the name that every name server has (RFC 4892), so that nothing else is asked, or kept, before a
-    /// transcript begins.
+    /// Polls until the program answers. Queries `version.bind` (RFC 4892), so that no other name is
+    /// resolved or cached before the transcript starts.
     fn wait_until_ready(&mut self, name: &str) {
         let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
         let question = build_query("version.bind", "TXT", &options, 1).unwrap();
-        // Not connected: a port where nobody listens yet is to be silent, not to refuse at once.
+        // Leave the socket unconnected, so that a closed port causes a timeout instead of an
+        // immediate error.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.set_read_timeout(Some(RETRY_INTERVAL)).unwrap();
         let output = || fs_err::read_to_string(self.dir.path().join(LOG_FILE)).unwrap();
@@ -120,7 +121,7 @@ impl Drop for RunningProgram {
     }
 }
 
-/// Where a program is; panics with what to do where it is not.
+/// Returns the path of an executable. Panics with an installation hint if it is missing.
 pub(crate) fn require_program(name: &str, package: &str) -> PathBuf {
     find_program(name).unwrap_or_else(|| {
         panic!(
@@ -129,14 +130,15 @@ pub(crate) fn require_program(name: &str, package: &str) -> PathBuf {
     })
 }
 
-/// Looks where a shell would, and where an administrator's would.
+/// Searches `PATH` and `/usr/sbin` for an executable.
 fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
     dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
 }
 
-/// Writes the program's configuration and the case's into its folder; says where the first one is.
+/// Writes `program.conf` and `case.conf` to `dir`, with placeholders substituted. Returns the path
+/// of `program.conf`.
 fn write_config(dir: &Path, case: &Path, dns: SocketAddr, agent: SocketAddr) -> PathBuf {
     let case_config = dir.join("case.conf");
     let text = fs_err::read_to_string(case.with_extension("conf")).unwrap();
@@ -153,19 +155,18 @@ fn write_config(dir: &Path, case: &Path, dns: SocketAddr, agent: SocketAddr) -> 
     config
 }
 
-/// An agent's usual port, as the configurations have it.
+/// The default DNS port. In configuration files it is replaced with the agent's actual port.
 const AGENT_PORT: &str = "8600";
 
-/// What the program says is in this file of its folder.
+/// The file in the program's working directory that captures its stdout and stderr.
 const LOG_FILE: &str = "log";
 
-/// The class of names that speak of the server itself (RFC 1035 §3.2.4).
+/// The DNS class used to query a server about itself (RFC 1035 §3.2.4).
 const CLASS_CHAOS: u16 = 3;
 
-/// How soon a program is asked again that has not answered.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often it is asked: 30 seconds, which only a test that fails waits for.
+/// Limits the wait for a program to start to 30 seconds, which only a failing test reaches.
 const ATTEMPTS_MAX: u32 = 600;
 
 #[test]

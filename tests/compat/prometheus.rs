@@ -1,5 +1,5 @@
-//! The page `monitoring` × Prometheus' own checker: its settings are valid, its alerts fire, and agents have the numbers
-//! that they ask for.
+//! Checks the manual page `monitoring` with `promtool`: its configuration is valid, its alerts
+//! fire, and agents export the metrics that the alerts use.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -54,7 +54,8 @@ fn agent_exports_metrics_used_by_alerts() {
     let mut child = child.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    // 3 stands for names that Prometheus would have chosen otherwise: they are Consul's.
+    // Exit code 3 reports metric names that break Prometheus conventions; those names come from
+    // Consul.
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(matches!(output.status.code(), Some(0 | 3)), "{stderr}");
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
@@ -69,14 +70,15 @@ fn agent_exports_metrics_used_by_alerts() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// The settings that the page shows.
+/// Returns the YAML code blocks of the manual page `monitoring`.
 fn documented_yaml_blocks() -> Vec<String> {
     let page = fs::read_to_string(repository_root().join("src/manual/monitoring.md")).unwrap();
     let blocks = page.split("```yaml\n").skip(1).map(|block| block.split("```").next().unwrap());
     blocks.map(str::to_owned).collect()
 }
 
-/// Prometheus' checker, installed or unpacked.
+/// Returns a command that runs `promtool` in `dir`, using the system's copy or the one unpacked in
+/// `target`.
 fn promtool_command(dir: &Path) -> Command {
     let prefixes = [PathBuf::from("/usr"), repository_root().join("target/prometheus/usr")];
     let found =

@@ -1,4 +1,4 @@
-//! The configurations in the manual are quotes from the files that the tests run with.
+//! Checks that the resolver configurations in the manual are quoted from files that the tests use.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ fn untested_config_snippet_is_reported() {
     assert_eq!(untested_snippets(&snippets, &["x\na\nb\n".to_owned(), "e\n".to_owned()]), ["d\n"]);
 }
 
-/// What stands in the fences of configurations.
+/// Returns the contents of the page's `conf` code blocks.
 fn config_snippets(page: &str) -> Vec<String> {
     let fences = page.split("```conf\n").skip(1);
     fences
@@ -32,14 +32,14 @@ fn config_snippets(page: &str) -> Vec<String> {
         .collect()
 }
 
-/// The quotes that are in no file.
+/// Returns the snippets that occur in none of `configs`.
 fn untested_snippets(snippets: &[String], configs: &[String]) -> Vec<String> {
     let is_tested =
         |snippet: &String| configs.iter().any(|config| config.contains(snippet.as_str()));
     snippets.iter().filter(|snippet| !is_tested(snippet)).cloned().collect()
 }
 
-/// Every configuration below `tests/compat`.
+/// Returns the paths of the third-party programs' `.conf` files in `tests/compat`.
 fn config_paths() -> Vec<PathBuf> {
     let dirs = ["unbound", "dnsmasq", "named", "libc", "resolved", "haproxy"];
     let files = dirs.iter().flat_map(|dir| {

@@ -1,8 +1,10 @@
-//! Transcripts of the command line.
+//! Runs the CLI transcripts.
 //!
-//! `tests/cli/*.txt` need no agent; `tests/cli/agent/*.txt` do, and are given its address in the environment. The agent of
-//! `tests/cli/acl/*.txt` has ACLs, and the environment a token that may do everything.
-//! Every transcript has an empty folder of its own, and an agent of its own.
+//! - `tests/cli/*.txt` need no agent.
+//! - `tests/cli/agent/*.txt` get the address of an agent in their environment.
+//! - `tests/cli/acl/*.txt` get an agent with ACLs enabled, and a management token.
+//!
+//! Each transcript has its own empty directory and its own agent.
 
 use std::path::Path;
 use std::process::Command;
@@ -63,7 +65,6 @@ fn leave_command_stops_the_agent() {
     assert_eq!((leave.status.code(), status.code()), (Some(0), Some(0)), "{output}");
 }
 
-/// A token that may do everything.
 const MANAGEMENT_TOKEN: &str = "11111111-1111-1111-1111-111111111111";
 
 /// Nothing listens on port 1 (tcpmux).

@@ -1,4 +1,5 @@
-//! Several real agents on this machine: servers of which one is killed while clients write, and two datacenters.
+//! Tests clusters of real agents on this host, including server failures during writes and multiple
+//! datacenters.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use crate::dev_cluster::{DevAgent, DevCluster};
 use crate::harness::{HttpConnection, SetOnDrop, http_exchange, wait_until};
 
-/// The keys that a server shows by itself; none while it cannot.
+/// Lists the KV keys with a stale read on `server`. Returns an empty set if the read fails.
 pub(crate) fn stale_keys(server: &DevAgent) -> BTreeSet<String> {
     let (status, _, body) = http_exchange(server.http, "GET", "/v1/kv/?keys&stale", b"");
     if status == 200 { serde_json::from_slice(&body).unwrap() } else { BTreeSet::new() }
@@ -38,7 +39,8 @@ fn leader_kill_loses_no_acknowledged_write() {
                 }
                 let key = format!("k{number}");
                 let answer = connection.exchange("PUT", &format!("/v1/kv/{key}"), "x").unwrap();
-                // The write that was under way may have been made or not, and its client hears so.
+                // A write in flight when the leader is killed returns an error, and may or may not
+                // have been applied.
                 if answer.status == 200 {
                     acknowledged.insert(key);
                     count.fetch_add(1, Ordering::Release);
@@ -56,7 +58,7 @@ fn leader_kill_loses_no_acknowledged_write() {
         writer.join().unwrap()
     });
     for server in &servers {
-        // The one that was killed copies what it missed.
+        // The restarted server needs time to catch up.
         wait_until(&format!("{} has every acknowledged key", server.name), || {
             acknowledged.is_subset(&stale_keys(server))
         });
@@ -74,7 +76,7 @@ fn garbage_on_rpc_port_is_harmless() {
     for peer in peers["Servers"].as_array().unwrap() {
         for message in [b"GET / HTTP/1.1\r\n\r\n".as_slice(), &[0x5A; 4096], &announces_4_gib] {
             let mut stream = TcpStream::connect(peer["Address"].as_str().unwrap()).unwrap();
-            // The server may hang up in the middle.
+            // Ignore errors: the server may close the connection at any point.
             let _ = stream.write_all(message);
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());
@@ -150,7 +152,7 @@ fn every_agent_answers_for_every_datacenter() {
         assert_eq!(status, 200, "{method} {path}: {head}");
         String::from_utf8(body).unwrap()
     };
-    // They find each other within moments.
+    // The datacenters discover each other shortly after startup.
     wait_until("both datacenters are known", || {
         http_ok(first, "GET", "/v1/catalog/datacenters", "") == r#"["dc1","dc2"]"#
     });
@@ -177,7 +179,7 @@ fn every_agent_answers_for_every_datacenter() {
         let (status, _, body) = http_exchange(agent.http, "GET", "/v1/kv/from?dc=dc3", b"");
         assert_eq!((status, &*body), (500, b"No path to datacenter".as_slice()));
     }
-    // Its name is known, and nobody says that a service of it does not exist.
+    // A known but unreachable datacenter must yield SERVFAIL, not NXDOMAIN.
     cluster.run_dev(&["stop", "-kill", &other.name]);
     let unreachable = dig(first, "web.service.dc2.consul");
     assert!(unreachable.contains("status SERVFAIL"), "{unreachable}");
@@ -219,7 +221,8 @@ fn global_token_is_valid_in_all_datacenters() {
     for agent in [other, client] {
         assert_eq!(request(agent, "PUT", "/v1/kv/a", &global, "x").0, 200, "{}", agent.name);
         assert_eq!(request(agent, "PUT", "/v1/kv/b", &global, "x").0, 403, "{}", agent.name);
-        // Each agent answers these by itself; who shows no token may do what the default lets him.
+        // Each agent authorizes these endpoints locally. A request without a token gets the default
+        // policy.
         let (status, _, _) = http_exchange(agent.http, "GET", "/v1/agent/self", b"");
         assert_eq!(status, 200, "{}", agent.name);
         assert_eq!(request(agent, "GET", "/v1/agent/self", &global, "").0, 200, "{}", agent.name);
@@ -277,7 +280,7 @@ fn service_syncs_with_its_token_without_agent_token() {
     });
 }
 
-/// The answer of an agent to a question for addresses.
+/// Runs `lictor dig` for `name` against the agent and returns its output.
 fn dig(server: &DevAgent, name: &str) -> String {
     let address = format!("-dns-addr={}", server.dns);
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));

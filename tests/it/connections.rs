@@ -1,4 +1,5 @@
-//! Clients that wait, vanish, dawdle or never end, seen from outside: they cost themselves, and nobody else.
+//! Tests that clients that block, disconnect, stall or send without end do not affect other
+//! clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,19 +10,18 @@ use serde_json::Value;
 
 use crate::harness::{HttpConnection, TestAgent, wait_until};
 
-/// How many wait for the catalog: blocking queries, and the agent itself.
+/// Returns the number of catalog waiters: blocking queries plus the agent's internal tasks.
 fn blocked_query_count(agent: &TestAgent) -> usize {
     let agent_self: Value =
         serde_json::from_str(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
     agent_self["Stats"]["catalog"]["blocking_queries"].as_str().unwrap().parse().unwrap()
 }
 
-/// Asks until so many wait.
 fn wait_for_blocked_queries(agent: &TestAgent, count: usize) {
     wait_until(&format!("{count} queries are blocked"), || blocked_query_count(agent) == count);
 }
 
-/// Sends a request and leaves the answer for later.
+/// Sends a raw HTTP request and returns the stream without reading the response.
 fn send_request(agent: &TestAgent, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(agent.http).unwrap();
     stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
@@ -29,7 +29,7 @@ fn send_request(agent: &TestAgent, request: &str) -> TcpStream {
     stream
 }
 
-/// Blocking queries about as many keys.
+/// Starts `count` blocking queries, each on its own key and connection.
 fn start_blocking_queries(agent: &TestAgent, count: usize) -> Vec<TcpStream> {
     let block = |n| {
         send_request(agent, &format!("GET /v1/kv/k{n}?index=1000&wait=10m HTTP/1.1\nHost: x\n\n"))
@@ -37,7 +37,6 @@ fn start_blocking_queries(agent: &TestAgent, count: usize) -> Vec<TcpStream> {
     (0..count).map(block).collect()
 }
 
-/// Everything until the connection ends.
 fn read_until_closed(mut stream: TcpStream) -> String {
     let mut response = Vec::new();
     stream.read_to_end(&mut response).unwrap();
@@ -82,7 +81,8 @@ fn rpc_max_conns_per_client_is_enforced() {
 fn refused_rpc_uses_bind_address_and_both_sides_log_it() {
     let server = TestAgent::dev().args(["-hcl", "limits { rpc_max_conns_per_client = 1 }"]).start();
     let client = server.client_agent("c1").args(["-bind", "127.0.0.7"]).start();
-    // The client agent follows the catalog on one connection, and needs another one for this request.
+    // The client agent's catalog subscription uses one connection, so this request needs a second
+    // one.
     let mut connection = HttpConnection::open(client.http).unwrap();
     connection.send("GET", "/v1/kv/a", "").unwrap();
     let line = server.wait_for_line("refused an RPC connection");
@@ -100,7 +100,7 @@ fn disconnect_cancels_blocking_query() {
     wait_for_blocked_queries(&agent, INTERNAL_WAITERS);
 }
 
-/// How many requests for keys were answered, or given up.
+/// Returns the number of KV GET requests that have completed or been cancelled.
 fn kv_request_count(agent: &TestAgent) -> usize {
     let text = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     let count = text.lines().find_map(|line| line.strip_prefix("consul_http_GET_v1_kv___count "));
@@ -119,7 +119,8 @@ fn identical_blocking_queries_get_same_response() {
         one.send("GET", &path(index), "").unwrap();
     }
     wait_for_blocked_queries(&agent, 300 + INTERNAL_WAITERS);
-    // Whoever looked for all of them may be the one that goes, twice.
+    // Identical queries share one lookup. Disconnect clients twice, since either batch may include
+    // the one that performs it.
     drop(clients.drain(..50));
     wait_for_blocked_queries(&agent, 250 + INTERNAL_WAITERS);
     drop(clients.drain(..50));
@@ -129,11 +130,13 @@ fn identical_blocking_queries_get_same_response() {
     assert_eq!((responses[0].status, &*responses[0].body), (200, &b"2"[..]));
     let newer = responses[0].index.unwrap();
     assert!(index < newer, "{index} {newer}");
-    // They go on as they are, and each of the requests counts, whoever answered it.
+    // Reuse the connections. Every request is counted in the metrics, even if its response was
+    // shared.
     for one in &mut clients {
         one.send("GET", &path(newer), "").unwrap();
     }
-    // Those who were told still wait for a moment, and count when they do not.
+    // Answered queries stay registered as waiters briefly, and are only counted after that, so
+    // poll.
     let counts = || (blocked_query_count(&agent), kv_request_count(&agent));
     wait_until("200 queries are blocked and 301 counted", || {
         counts() == (200 + INTERNAL_WAITERS, 1 + 300)
@@ -166,7 +169,7 @@ fn endless_body_is_rejected_at_the_limit() {
     let mut stream =
         send_request(&agent, "PUT /v1/kv/big HTTP/1.1\nHost: x\nTransfer-Encoding: chunked\n\n");
     let chunk = [b"10000\r\n".as_slice(), &vec![b'x'; 0x1_0000], b"\r\n"].concat();
-    // The server hangs up while this goes on; how far it came does not matter.
+    // The server closes the connection mid-body; how much was sent does not matter.
     wait_until("the server closes the connection", || {
         (0..1_000).any(|_| stream.write_all(&chunk).is_err())
     });
@@ -231,14 +234,15 @@ fn expect_100_continue_is_answered() {
     stream.write_all(b"abc").unwrap();
     let response = read_until_closed(stream);
     assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("true\n"), "{response}");
-    // Refused before a byte of it was sent.
+    // An oversized body is rejected before the client sends any of it.
     let response = read_until_closed(send_request(&agent, &head(3_000_000)));
     assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 }
 
-/// How long an answer may take. No test depends on it but a hanging one.
+/// Only a hanging test reaches this timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The agent's own tasks wait five times for the catalog too, soon after its start: what a leader does about nodes and
-/// about sessions, who tells where this node is, who states its services anew after a restore, and who shows zones.
+/// The number of agent tasks that wait on the catalog from shortly after startup: the leader's node
+/// and session tasks, and the tasks that publish this node's coordinate, re-register services after
+/// a restore, and publish zones.
 const INTERNAL_WAITERS: usize = 5;

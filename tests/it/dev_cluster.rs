@@ -6,12 +6,12 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// A cluster of `lictor dev`, which ends with the test.
+/// A cluster started with `lictor dev`, which is stopped on drop.
 pub(crate) struct DevCluster {
     pub(crate) dir: tempfile::TempDir,
 }
 
-/// One of its servers.
+/// A server or client agent of a `DevCluster`.
 pub(crate) struct DevAgent {
     pub(crate) name: String,
     pub(crate) http: SocketAddr,
@@ -20,14 +20,14 @@ pub(crate) struct DevAgent {
 }
 
 impl DevCluster {
-    /// Starts as many agents as these flags say.
+    /// Runs `lictor dev -detach` with `flags` in a temporary directory.
     pub(crate) fn start(flags: &[&str]) -> Self {
         let cluster = Self { dir: tempfile::tempdir().unwrap() };
         cluster.run_dev(&[&["-detach"], flags].concat());
         cluster
     }
 
-    /// Runs `lictor dev` with these words, which has to succeed.
+    /// Runs `lictor dev` with `args`, asserts that it succeeds, and returns its stdout.
     pub(crate) fn run_dev(&self, args: &[&str]) -> String {
         let output = run_dev_command(self.dir.path(), args);
         assert!(output.status.success(), "{args:?}: {output:?}");

@@ -1,4 +1,4 @@
-//! A wildcard address accepts IPv4 and IPv6 on every listener.
+//! Tests that every listener on a wildcard address accepts both IPv4 and IPv6.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -101,7 +101,7 @@ fn agent_listening_on(wildcard: &str) -> AgentBuilder {
     TestAgent::dev().args(["-client", wildcard, "-bind", wildcard, "-advertise", "127.0.0.1"])
 }
 
-/// The loopback addresses that this machine has.
+/// Returns the loopback addresses that are available on this host.
 fn loopback_addresses() -> Vec<IpAddr> {
     [IPV4, IPV6].into_iter().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok()).collect()
 }
@@ -122,7 +122,7 @@ fn logged_port(agent: &TestAgent, text: &str) -> u16 {
     address.unwrap().parse::<SocketAddr>().unwrap().port()
 }
 
-/// The response codes of one query over UDP and one over TCP.
+/// Sends one query over UDP and one over TCP, and returns their response codes.
 fn udp_and_tcp_rcodes(server: SocketAddr) -> [String; 2] {
     let query = build_query("consul", "SOA", &QueryOptions::default(), 1).unwrap();
     let socket = UdpSocket::bind((server.ip(), 0)).unwrap();

@@ -1,5 +1,5 @@
-//! What was acknowledged is there, whatever happens to the process, its disk and its files: with the real
-//! program.
+//! Tests that a real server preserves acknowledged writes across kills, disk errors and file
+//! corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,22 +19,23 @@ use serde_json::Value;
 use crate::harness::{HttpConnection, TestAgent};
 use crate::sample_data::{assert_sample_data_readable, sample_answer_count, store_sample_data};
 
-/// What a writer knows of a key: its value, and the ModifyIndex if it was told.
+/// The expected value of a key, and its `ModifyIndex` if that has been read.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct KeyState {
     value: Option<String>,
     index: Option<u64>,
 }
 
-/// Writes at random below a prefix of its own, and remembers what it was told.
+/// A client that writes random keys under its own prefix and records which writes were
+/// acknowledged.
 struct KvWriter {
     prefix: String,
     rng: fastrand::Rng,
-    /// Every key that was written or deleted.
+    /// The expected state of every key that was written or deleted.
     keys: BTreeMap<String, KeyState>,
-    /// The write whose answer did not come.
+    /// The unacknowledged write, which may or may not have been applied.
     in_doubt: Option<(String, KeyState)>,
-    /// The highest `X-Consul-Index` of each key.
+    /// The highest `X-Consul-Index` seen for each key.
     highest_indexes: BTreeMap<String, u64>,
     count: u32,
 }
@@ -53,7 +54,8 @@ impl KvWriter {
         }
     }
 
-    /// Writes until the server is gone or does not want more; a word for each acknowledgement.
+    /// Writes until the server disconnects or starts shutting down. Signals `acknowledged` after
+    /// each write.
     fn run(&mut self, address: SocketAddr, acknowledged: &Sender<()>) {
         let Ok(mut connection) = HttpConnection::open(address) else { return };
         while let Ok(true) = self.write_and_verify(&mut connection) {
@@ -61,7 +63,7 @@ impl KvWriter {
         }
     }
 
-    /// One write and one read. Whether the server takes writes.
+    /// Performs one random write and reads it back. Returns `false` if the server is shutting down.
     fn write_and_verify(&mut self, connection: &mut HttpConnection) -> io::Result<bool> {
         let key = format!("{}/k{}", self.prefix, self.rng.u8(0..12));
         let before = self.keys.get(&key).cloned().unwrap_or_default();
@@ -99,7 +101,8 @@ impl KvWriter {
         Ok(true)
     }
 
-    /// Reads a key, which has to be what is known of it, or what was in doubt.
+    /// Reads `key` and asserts that it matches either the last acknowledged write or the
+    /// unacknowledged one.
     fn verify_key(&mut self, connection: &mut HttpConnection, key: &str) -> io::Result<()> {
         let response = connection.exchange("GET", &format!("/v1/kv/{key}"), "")?;
         if response.status == 500 {
@@ -132,7 +135,7 @@ impl KvWriter {
         Ok(())
     }
 
-    /// Reads everything after a restart.
+    /// Verifies all keys after a restart.
     fn verify(&mut self, address: SocketAddr) {
         let mut connection = HttpConnection::open(address).unwrap();
         let in_doubt = self.in_doubt.iter().map(|(key, _)| key.clone());
@@ -144,12 +147,12 @@ impl KvWriter {
     }
 }
 
-/// Registers services with a TTL check each and speaks for these.
+/// A client that registers services with a TTL check each, and updates those checks.
 #[derive(Default)]
 struct ServiceRegistrar {
-    /// What each check may say: what was acknowledged, and what may have been heard.
+    /// The valid statuses of each check: the last acknowledged one, and any unacknowledged update.
     possible_statuses: BTreeMap<String, Vec<&'static str>>,
-    /// Services that may be there: all that were ever asked for.
+    /// All services whose registration was sent, whether or not it was acknowledged.
     requested: BTreeSet<String>,
     count: u32,
 }
@@ -268,24 +271,25 @@ fn startup_write_error_names_the_path() {
     assert!(is_named && output.contains("File too large"), "{output}");
 }
 
-/// What a start on a damaged data dir comes to.
+/// The expected result of starting a server on a corrupted data directory.
 #[derive(Clone, Copy, Debug)]
 enum ExpectedStartup {
     Intact,
-    /// It does not start and says this.
+    /// The server refuses to start, with an error that contains this string.
     Refused(&'static str),
-    /// One of the two.
+    /// The server may either start with its data intact or refuse to start.
     Either,
 }
 
-/// A way to damage a data dir.
+/// Corrupts the data directory at the given path.
 type CorruptFn = fn(&Path);
 
 fn remove_path(path: PathBuf) {
     if path.is_dir() { fs::remove_dir_all(path).unwrap() } else { fs::remove_file(path).unwrap() }
 }
 
-/// Changes the journal of a database: what is written in it, without the zeros behind.
+/// Applies `edit` to the newest journal file of `database`, excluding the file's trailing zero
+/// padding.
 fn edit_journal(database: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
     let names = fs::read_dir(database).unwrap().map(|entry| entry.unwrap().path());
     let path = names.filter(|path| path.extension().is_some_and(|e| e == "jnl")).max().unwrap();
@@ -302,7 +306,7 @@ fn corrupt_byte(bytes: &mut [u8], quarter: usize) {
     bytes[at] ^= 0x55;
 }
 
-/// What can be wrong, what is done to a whole data dir, and what has to come of it.
+/// The name of each case, the function that corrupts the data directory, and the expected result.
 const CORRUPTION_CASES: &[(&str, CorruptFn, ExpectedStartup)] = {
     use ExpectedStartup::{Either, Intact, Refused};
     &[
@@ -357,7 +361,7 @@ fn corrupt_data_dir_is_recovered_or_refused() {
                 assert_eq!(keys.len(), 50, "{case}");
                 assert_eq!(sample_answer_count(&agent), 1, "{case}");
                 assert_sample_data_readable(&agent);
-                // The catalog still takes what this agent states.
+                // The agent's local registrations must still sync to the catalog.
                 agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name":"new","Port":1}"#);
                 let new = agent.http_ok("GET", "/v1/catalog/service/new", "");
                 assert!(new.contains("\"n1\""), "{case}: {new}");
@@ -391,7 +395,7 @@ fn suspended_server_resumes() {
     let mut other = HttpConnection::open(agent.http).unwrap();
     agent.suspend();
     other.send("PUT", "/v1/kv/other", "sent meanwhile").unwrap();
-    // Longer than a lease and an election timeout.
+    // Keep the server suspended for longer than a lease and an election timeout.
     assert!(other.is_silent_for(Duration::from_millis(1_500)));
     agent.signal(Signal::SIGCONT);
     let response = other.read_response().unwrap();
@@ -407,7 +411,7 @@ fn unusable_data_dir_is_named_in_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "x").unwrap();
-    // /proc takes no files, whoever asks.
+    // Not even root can create files in /proc.
     for path in [file.clone(), file.join("below"), PathBuf::from("/proc/lictor")] {
         let (status, output) = TestAgent::server(&path).expect_start_failure();
         assert_eq!(status.code(), Some(1), "{output}");
@@ -445,7 +449,7 @@ fn second_signal_aborts_graceful_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::server(dir.path()).start();
     store_sample_data(&agent);
-    // A request that is half here keeps the stop waiting.
+    // A pending request delays the graceful shutdown.
     let mut open = HttpConnection::open(agent.http).unwrap();
     let index = open.exchange("GET", "/v1/kv/kept", "").unwrap().index.unwrap();
     open.send("GET", &format!("/v1/kv/kept?wait=60s&index={index}"), "").unwrap();

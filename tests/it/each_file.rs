@@ -1,7 +1,8 @@
-//! Files with cases → a test for each, so that a failure names its file, the others go on, and one runs by its name.
+//! Generates one test per data file, so that each file fails independently, is named in the
+//! failure, and can be run on its own.
 
-/// Defines tests that call a function with the path of each file of a folder, and one that compares the names with what
-/// is there.
+/// Defines a test for each listed file in `$dir`, which calls `$check` with the file's path. A
+/// further test checks that the list matches the directory.
 macro_rules! each_file {
     ($dir:literal, $extension:literal, $check:expr, $($name:ident)+) => {
         fn dir() -> std::path::PathBuf {

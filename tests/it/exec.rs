@@ -1,4 +1,5 @@
-//! `exec` on real agents: a server, an agent that is none, and one that does not allow it.
+//! Tests `lictor exec` with a server, a client agent, and a client agent that has remote exec
+//! disabled.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -11,7 +12,7 @@ use crate::harness::{TestAgent, wait_until};
 
 const ENABLE_EXEC_ARGS: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
 
-/// `lictor exec` through an agent.
+/// Returns a `lictor exec` command that connects to `agent`.
 fn exec_command(agent: &TestAgent, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     command.args(["exec", "-http-addr", &agent.http.to_string()]).args(args);

@@ -1,5 +1,8 @@
-//! What earlier versions wrote, opened by this one. Each folder in `tests/formats` is named after a format, and has a data dir
-//! with the end of its log not yet in the state, snapshots, and what the version that wrote them answered.
+//! Tests that this version reads the data written by earlier versions.
+//!
+//! Each directory in `tests/formats` is named after a format version. It contains a data directory
+//! whose last log entries are not yet in the persisted state, snapshots, and the responses of the
+//! version that wrote them.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +12,7 @@ use serde_json::Value;
 
 use crate::harness::{TestAgent, http_exchange};
 
-/// Paths and answers of a version.
+/// Loads the request paths and JSON responses recorded in `answers.txt`.
 fn recorded_responses(dir: &Path) -> Vec<(String, Value)> {
     let text = fs::read_to_string(dir.join("answers.txt")).unwrap();
     let mut lines = text.lines();
@@ -44,7 +47,7 @@ fn data_dirs_of_earlier_versions_open_intact() {
 
 #[test]
 fn snapshots_of_earlier_versions_are_restored() {
-    // The second has the same content in Consul's format.
+    // `records.snap` has the same content as `state.snap`, in Consul's format.
     let format = Path::new("tests/formats/1");
     for file in ["state.snap", "records.snap"] {
         let agent = TestAgent::dev().start();

@@ -1,5 +1,5 @@
-//! Replays the corpora of the fuzz targets (`tests/fuzz`): inputs that once led to code that no other did, or to
-//! something that was wrong.
+//! Replays the corpora of the fuzz targets in `tests/fuzz`. Each input either added coverage or
+//! triggered a bug.
 
 use std::path::{Path, PathBuf};
 
@@ -82,7 +82,7 @@ fn the_corpora_stay_small() {
     assert!(bytes < CORPORA_BYTES_MAX, "{bytes} bytes: `cargo fuzz cmin` makes them smaller");
 }
 
-/// Runs a target on every file of its corpus, and on damaged copies of them, which are the same ones each time.
+/// Runs a fuzz target on every file in its corpus, and on deterministic mutations of those files.
 fn replay_corpus(name: &str, target: fn(&[u8])) {
     let dir = corpus_root().join(name);
     let paths = sorted_entries(&dir);
@@ -121,7 +121,6 @@ fn corpus_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/corpus")
 }
 
-/// What is in a folder, by name.
 fn sorted_entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -129,11 +128,10 @@ fn sorted_entries(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Damaged copies that a target is run on.
 const MUTATIONS_PER_TARGET: usize = 2_000;
 
-/// Inputs that stay of one target.
+/// The maximum number of inputs in one target's corpus.
 const INPUTS_MAX: usize = 30;
 
-/// Bytes of all corpora.
+/// The size limit for all corpora combined.
 const CORPORA_BYTES_MAX: u64 = 1024 * 1024;

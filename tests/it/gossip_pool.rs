@@ -1,4 +1,4 @@
-//! Several servers on one machine: what happens on one of them, as the others see it.
+//! Tests that user events and network coordinates propagate between servers on one host.
 
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ fn user_event_reaches_other_servers() {
     second.http_ok("PUT", "/v1/event/fire/all", "");
     let seen = [&first, &second, &third].map(|agent| list(agent, "all").matches("ID").count());
     assert_eq!(seen, [1, 1, 1]);
-    // In base64.
+    // `bm93` is "now" in base64.
     assert!(list(&third, "deploy").contains(r#""Payload":"bm93""#));
     for agent in [&first, &second] {
         assert_eq!(agent.http_ok("GET", "/v1/event/list?name=deploy", ""), "[]");
@@ -35,7 +35,8 @@ fn servers_publish_network_coordinates() {
     let mut connection = HttpConnection::open(first.http).unwrap();
     for node in ["n1", "n2"] {
         let mut index = 1;
-        // Who has measured is surer of its place than at first.
+        // A coordinate's error drops below its initial value of 1.5 once the node has measured a
+        // round trip.
         wait_until(&format!("`{node}` has measured a distance"), || {
             let path = format!("/v1/coordinate/node/{node}?index={index}&wait=60s");
             let response = connection.exchange("GET", &path, "").unwrap();

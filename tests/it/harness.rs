@@ -1,8 +1,9 @@
-//! Starts the real program on ports that nobody uses, waits for its `ready` line, and ends it with the test.
+//! Starts real agents on unused ports, waits for their `ready` line, and kills them when the test
+//! ends.
 //!
 //! ```text
-//! let agent = Agent::dev().start();          // in memory
-//! let agent = Agent::server(&dir).start();   // on disk; `agent.kill()` is kill -9
+//! let agent = TestAgent::dev().start();          // in memory
+//! let agent = TestAgent::server(&dir).start();   // on disk; `agent.kill()` is kill -9
 //! ```
 
 use std::collections::VecDeque;
@@ -19,25 +20,23 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-/// An agent that is about to be started.
 #[must_use]
 pub(crate) struct AgentBuilder {
-    /// What starts the program, with its arguments; nothing where it is started directly.
+    /// The command and arguments that launch the agent, or empty if it is started directly.
     wrapper: Vec<OsString>,
     arguments: Vec<OsString>,
 }
 
-/// A running agent; dropping it kills it.
+/// A running agent, which is killed on drop.
 pub(crate) struct TestAgent {
     child: Child,
     log: Arc<CapturedLog>,
-    /// Where its API is.
     pub(crate) http: SocketAddr,
-    /// Where its DNS is, UDP and TCP.
+    /// The DNS address, for both UDP and TCP.
     pub(crate) dns: SocketAddr,
 }
 
-/// What it printed, with a signal for every further line.
+/// An agent's stdout and stderr, with a condition variable that is notified for each new line.
 #[derive(Default)]
 struct CapturedLog {
     state: Mutex<CapturedLogState>,
@@ -52,14 +51,14 @@ struct CapturedLogState {
 }
 
 impl TestAgent {
-    /// An agent that keeps nothing.
+    /// Configures an in-memory dev agent.
     pub(crate) fn dev() -> AgentBuilder {
         AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
             .args(["-node", "n1"])
             .with_ephemeral_ports()
     }
 
-    /// A single server that keeps its state in `dir`.
+    /// Configures a single server that persists its state in `dir`.
     pub(crate) fn server(dir: &Path) -> AgentBuilder {
         AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
             .args(["-bootstrap-expect", "1", "-node", "n1", "-bind", "127.0.0.1"])
@@ -68,7 +67,7 @@ impl TestAgent {
             .with_ephemeral_ports()
     }
 
-    /// Another server that keeps its state in `dir`, and belongs to the cluster of this one.
+    /// Configures a server that joins this agent's cluster and persists its state in `dir`.
     pub(crate) fn peer_server(&self, node: &str, dir: &Path) -> AgentBuilder {
         let members = self.http_ok("GET", "/v1/agent/members", "");
         let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
@@ -79,7 +78,7 @@ impl TestAgent {
             .with_ephemeral_ports()
     }
 
-    /// An agent that is no server, and uses this one.
+    /// Configures a client agent that joins this agent's cluster.
     pub(crate) fn client_agent(&self, node: &str) -> AgentBuilder {
         let members = self.http_ok("GET", "/v1/agent/members", "");
         let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
@@ -89,7 +88,7 @@ impl TestAgent {
             .with_ephemeral_ports()
     }
 
-    /// Waits for a line of its output that holds `text`, and returns it.
+    /// Waits for a line of the agent's output that contains `text`, and returns it.
     pub(crate) fn wait_for_line(&self, text: &str) -> String {
         match self.log.wait_for(|line| line.contains(text)) {
             Ok(line) => line,
@@ -97,7 +96,7 @@ impl TestAgent {
         }
     }
 
-    /// Reads no more of what it prints.
+    /// Stops reading the agent's output, so that its pipes fill up.
     pub(crate) fn stop_reading_log(&self) {
         self.log.state.lock().expect("no reader panics").is_paused = true;
     }
@@ -106,13 +105,12 @@ impl TestAgent {
         self.child.id()
     }
 
-    /// Sends it a signal.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("process ids are small"));
         kill(pid, signal).expect("our own child takes signals");
     }
 
-    /// Suspends it; when this returns, no thread of it runs any more.
+    /// Suspends the agent with SIGSTOP and waits until all its threads have stopped.
     pub(crate) fn suspend(&self) {
         self.signal(Signal::SIGSTOP);
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("process ids are small"));
@@ -120,24 +118,24 @@ impl TestAgent {
         assert_eq!(status, WaitStatus::Stopped(pid, Signal::SIGSTOP));
     }
 
-    /// Ends it as a power cut would, as far as the program can tell.
+    /// Kills the agent with SIGKILL, so that it cannot shut down cleanly.
     pub(crate) fn kill(mut self) {
         self.child.kill().expect("our own child can be killed");
         self.child.wait().expect("our own child can be waited for");
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the agent to exit, and returns its exit status and output.
     pub(crate) fn wait(mut self) -> (ExitStatus, String) {
         let status = self.child.wait().expect("our own child can be waited for");
         (status, self.log.wait_for_full_output())
     }
 
-    /// One HTTP exchange: status and body.
+    /// Sends an HTTP request and returns the response's status and body.
     pub(crate) fn http(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
         http_request(self.http, method, path, body)
     }
 
-    /// One HTTP exchange that has to succeed.
+    /// Sends an HTTP request, asserts that the status is 200, and returns the body.
     pub(crate) fn http_ok(&self, method: &str, path: &str, body: &str) -> String {
         let (status, response) = self.http(method, path, body.as_bytes());
         let response = String::from_utf8_lossy(&response).into_owned();
@@ -170,7 +168,7 @@ impl AgentBuilder {
         self
     }
 
-    /// Has another program start it, which must become it in the end (`exec`).
+    /// Launches the agent through a wrapper command, which must `exec` it.
     pub(crate) fn with_wrapper<S: AsRef<OsStr>>(
         mut self,
         wrapper: impl IntoIterator<Item = S>,
@@ -179,7 +177,7 @@ impl AgentBuilder {
         self
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the agent and waits until it is ready.
     pub(crate) fn start(self) -> TestAgent {
         match self.try_start() {
             Ok(agent) => agent,
@@ -189,7 +187,8 @@ impl AgentBuilder {
         }
     }
 
-    /// Starts it and waits until it is ready, or has refused: how it ended, and what it printed.
+    /// Starts the agent and waits until it is ready. If it exits instead, returns its exit status
+    /// and output.
     pub(crate) fn try_start(self) -> Result<TestAgent, (ExitStatus, String)> {
         let (mut child, log) = self.spawn();
         let line = match log.wait_for(|line| line.contains(READY_PREFIX)) {
@@ -206,7 +205,7 @@ impl AgentBuilder {
         Ok(TestAgent { http: address("http="), dns: address("dns="), child, log })
     }
 
-    /// Starts it where it has to refuse: what it printed, and how it ended.
+    /// Starts an agent that must fail to start, and returns its exit status and output.
     pub(crate) fn expect_start_failure(self) -> (ExitStatus, String) {
         let (mut child, log) = self.spawn();
         let full_output = match log.wait_for(|line| line.contains(READY_PREFIX)) {
@@ -235,7 +234,8 @@ impl AgentBuilder {
         let log = Arc::new(CapturedLog::default());
         let stdout = child.stdout.take().expect("it is piped");
         let stderr = child.stderr.take().expect("it is piped");
-        // Both streams must end before the log has: the last error may come on either.
+        // Mark the log as finished only after both streams have closed, since the final error may
+        // be on either.
         let copy = Arc::clone(&log);
         std::thread::spawn(move || {
             let errors = {
@@ -256,7 +256,7 @@ impl CapturedLog {
             let mut state = self.state.lock().expect("no reader panics");
             state.lines.push_back(line);
             self.changed.notify_all();
-            // The stream stays open until the program that prints has ended, and this one with it.
+            // While paused, keep the pipe open without reading from it.
             while state.is_paused {
                 state = self.changed.wait(state).expect("no reader panics");
             }
@@ -268,7 +268,8 @@ impl CapturedLog {
         self.changed.notify_all();
     }
 
-    /// The first line that fits, or all of them once the program has ended without it.
+    /// Waits for the first line that matches `predicate`. If the agent exits without one, returns
+    /// the full output as the error.
     fn wait_for(&self, predicate: impl Fn(&str) -> bool) -> Result<String, String> {
         let mut state = self.state.lock().expect("no reader panics");
         loop {
@@ -285,7 +286,7 @@ impl CapturedLog {
         }
     }
 
-    /// Everything, once the program has ended.
+    /// Waits for the agent to exit and returns everything that it printed.
     fn wait_for_full_output(&self) -> String {
         self.wait_for(|_| false).unwrap_or_else(|full_output| full_output)
     }
@@ -297,7 +298,7 @@ impl CapturedLogState {
     }
 }
 
-/// A connection to the API that stays open: many exchanges take less time than many connections.
+/// A keep-alive connection to the HTTP API, which is faster than one connection per request.
 pub(crate) struct HttpConnection {
     stream: BufReader<TcpStream>,
 }
@@ -305,7 +306,7 @@ pub(crate) struct HttpConnection {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HttpResponse {
     pub(crate) status: u16,
-    /// `X-Consul-Index`.
+    /// The value of the `X-Consul-Index` header.
     pub(crate) index: Option<u64>,
     pub(crate) body: Vec<u8>,
 }
@@ -317,7 +318,7 @@ impl HttpConnection {
         Ok(Self { stream: BufReader::new(stream) })
     }
 
-    /// One exchange; an error where the server is gone.
+    /// Sends a request and reads its response. Returns an error if the server has disconnected.
     pub(crate) fn exchange(
         &mut self,
         method: &str,
@@ -328,7 +329,7 @@ impl HttpConnection {
         self.read_response()
     }
 
-    /// Asks, and leaves it to [`HttpConnection::read_response`] to wait.
+    /// Sends a request without waiting; read the response with [`HttpConnection::read_response`].
     pub(crate) fn send(&mut self, method: &str, path: &str, body: &str) -> io::Result<()> {
         let length = body.len();
         let text = format!(
@@ -337,7 +338,7 @@ impl HttpConnection {
         self.stream.get_mut().write_all(text.as_bytes())
     }
 
-    /// The same with a body of any bytes.
+    /// Sends a request with a binary body, without waiting for the response.
     pub(crate) fn send_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<()> {
         let length = body.len();
         let head =
@@ -347,7 +348,8 @@ impl HttpConnection {
         stream.write_all(body)
     }
 
-    /// Asks with a body of which the last byte is missing, and says that no more will come.
+    /// Sends a request whose body is one byte shorter than its `Content-Length`, then closes the
+    /// write side and discards the response.
     pub(crate) fn send_truncated(
         &mut self,
         method: &str,
@@ -364,7 +366,6 @@ impl HttpConnection {
         io::copy(&mut self.stream, &mut io::sink()).map(|_| ())
     }
 
-    /// Waits for what was asked for.
     pub(crate) fn read_response(&mut self) -> io::Result<HttpResponse> {
         let mut line = self.read_line()?;
         let status = line.split(' ').nth(1).and_then(|code| code.parse().ok());
@@ -384,7 +385,8 @@ impl HttpConnection {
         Ok(HttpResponse { status, index, body })
     }
 
-    /// Whether nothing comes within some time, which is what a suspended server sends.
+    /// Returns whether the server sends nothing within `timeout`, as is the case while it is
+    /// suspended.
     pub(crate) fn is_silent_for(&mut self, timeout: Duration) -> bool {
         self.stream.get_ref().set_read_timeout(Some(timeout)).expect("a time is set");
         let is_silent = self.stream.fill_buf().is_err();
@@ -401,7 +403,7 @@ impl HttpConnection {
     }
 }
 
-/// One HTTP/1.1 exchange on a connection of its own: status and body.
+/// Sends an HTTP/1.1 request on a new connection and returns the response's status and body.
 pub(crate) fn http_request(
     address: SocketAddr,
     method: &str,
@@ -412,7 +414,7 @@ pub(crate) fn http_request(
     (status, body)
 }
 
-/// One HTTP/1.1 exchange on a connection of its own: status, head and body.
+/// Sends an HTTP/1.1 request on a new connection and returns the response's status, head and body.
 pub(crate) fn http_exchange(
     address: SocketAddr,
     method: &str,
@@ -425,7 +427,8 @@ pub(crate) fn http_exchange(
         body.len()
     );
     stream.write_all(head.as_bytes()).expect("the API reads");
-    // The server may answer and hang up before it has read all of a body that it refuses.
+    // Ignore errors: the server may reject the body and close the connection before reading all of
+    // it.
     let _ = stream.write_all(body);
     let mut response = Vec::new();
     let _ = stream.read_to_end(&mut response);
@@ -450,7 +453,8 @@ fn decode_chunked(mut chunks: &[u8]) -> Vec<u8> {
     body
 }
 
-/// Polls `condition` until it holds. After [`WAIT_TIMEOUT`] it panics with `what`, which completes "waiting until …".
+/// Polls `condition` until it is true. After [`WAIT_TIMEOUT`], panics with a message that ends in
+/// "waiting until {what}".
 #[track_caller]
 pub(crate) fn wait_until(what: &str, condition: impl FnMut() -> bool) {
     wait_at_most(WAIT_TIMEOUT, what, condition);
@@ -466,7 +470,8 @@ fn wait_at_most(timeout: Duration, what: &str, mut condition: impl FnMut() -> bo
     }
 }
 
-/// Sets a flag when it is dropped, so that a failing test stops the threads that its scope would wait for.
+/// Sets a flag on drop, so that a panicking test stops the scoped threads that it would otherwise
+/// wait for.
 pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -475,10 +480,10 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// What the line begins with that names every bound address.
+/// The prefix of the startup line that lists the agent's bound addresses.
 const READY_PREFIX: &str = "==> ready:";
 
-/// How long an agent may say nothing before the test is given up. No test depends on it but a hanging one.
+/// How long to wait for the agent's next line of output. Only a hanging test reaches this timeout.
 const LOG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Deadline of [`wait_until`]. Only a failing test reaches it, even on a busy machine.

@@ -1,4 +1,4 @@
-//! How HTTP is served: `http_config`, compression, sockets of the file system, and caps that a reload changes.
+//! Tests the HTTP server's `http_config` settings, compression, Unix sockets and reloadable limits.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,7 +12,8 @@ use tempfile::TempDir;
 
 use crate::harness::{TestAgent, http_exchange, http_request, wait_until};
 
-/// An agent with a configuration file, and the folder of that.
+/// Starts an agent with `settings` in a JSON configuration file. `FOLDER` is replaced with the
+/// file's directory, which is also returned.
 fn start_with_config(settings: &str) -> (TempDir, TestAgent) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("settings.json");
@@ -21,10 +22,10 @@ fn start_with_config(settings: &str) -> (TempDir, TestAgent) {
     (dir, agent)
 }
 
-/// Sends a request over a stream and reads all that comes back.
+/// Sends a request with the method and path in `line`, and reads the response until EOF.
 fn raw_exchange(mut stream: impl Read + Write, line: &str) -> String {
     let head = format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    // Who is turned away may be so before it has asked.
+    // Ignore errors: the server may reject the connection before the request is sent.
     let _ = stream.write_all(head.as_bytes());
     let mut response = String::new();
     let _ = stream.read_to_string(&mut response);
@@ -57,7 +58,7 @@ fn blocked_endpoints_and_disallowed_writes_are_refused() {
         assert_eq!((found, &*String::from_utf8_lossy(&text)), (status, body), "{method} {path}");
         assert!(head.contains("X-Operator: me"), "{method} {path}: {head}");
     }
-    // What is no endpoint is nobody's to forbid or to label.
+    // Unknown paths are not subject to blocking and do not get the configured headers.
     let (status, head, _) = http_exchange(agent.http, "PUT", "/nowhere", b"");
     assert_eq!(status, 404);
     assert!(!head.contains("X-Operator"), "{head}");
@@ -135,14 +136,14 @@ fn unix_socket_is_served_and_removed_on_exit() {
     let mode = fs_err::metadata(&path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let open = || UnixStream::connect(&path).unwrap();
-    // All who come this way are one client, and another than those of an address.
+    // All Unix socket connections count as one client, separate from the TCP clients.
     let held = hold_connection(open);
     assert!(raw_exchange(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
     assert_eq!(http_request(agent.http, "GET", "/v1/status/leader", b"").0, 200);
     drop(held);
     drop(hold_connection(open));
     for arguments in [&["kv", "put", "greeting", "salve"][..], &["kv", "get", "greeting"]] {
-        // The connection before may still count.
+        // Retry, because the previous connection may still count towards the limit.
         let mut output = String::new();
         wait_until("the command is not refused with 429", || {
             output = run_cli(&path, arguments);
@@ -155,7 +156,8 @@ fn unix_socket_is_served_and_removed_on_exit() {
     assert!(!path.exists());
 }
 
-/// A connection that was answered and stays open. One that was closed before may still count, so this tries again.
+/// Opens a connection that has been answered and stays open. Retries, because a recently closed
+/// connection may still count towards the limit.
 fn hold_connection(open: impl Fn() -> UnixStream) -> UnixStream {
     let mut accepted = None;
     wait_until("a connection is accepted", || {
@@ -170,7 +172,7 @@ fn hold_connection(open: impl Fn() -> UnixStream) -> UnixStream {
     accepted.unwrap()
 }
 
-/// What the command line says, told by its environment where the agent is.
+/// Runs the CLI with `CONSUL_HTTP_ADDR` set to the Unix socket, and returns its stdout and stderr.
 fn run_cli(socket: &Path, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_lictor"))
         .args(arguments)

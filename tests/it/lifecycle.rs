@@ -1,4 +1,4 @@
-//! Start, reload, stop, and the ways to lose a process: with the real program.
+//! Tests startup, reload, shutdown and crashes of a real agent.
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -13,13 +13,12 @@ use serde_json::Value;
 
 use crate::harness::{TestAgent, http_request, wait_until};
 
-/// What `/v1/kv/KEY?raw` answers.
+/// Returns the raw value of `key`, or `None` if the request does not return 200.
 fn kv_value(agent: &TestAgent, key: &str) -> Option<String> {
     let (status, body) = agent.http("GET", &format!("/v1/kv/{key}?raw"), b"");
     (status == 200).then(|| String::from_utf8_lossy(&body).into_owned())
 }
 
-/// The ids of this agent's services.
 fn service_ids(agent: &TestAgent) -> Vec<String> {
     let services: Value =
         serde_json::from_str(&agent.http_ok("GET", "/v1/agent/services", "")).unwrap();
@@ -45,7 +44,7 @@ fn killed_server_recovers_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::server(dir.path()).start();
     let address = agent.http;
-    // Eight writers until the process dies under them; each counts what was acknowledged.
+    // Run eight writers until the agent is killed. Each counts its acknowledged writes.
     let writers: Vec<_> = (0..8)
         .map(|writer| {
             std::thread::spawn(move || {
@@ -69,7 +68,7 @@ fn killed_server_recovers_acknowledged_writes() {
             serde_json::from_str(&agent.http_ok("GET", &format!("/v1/kv/w{writer}/?keys"), ""))
                 .unwrap();
         let found = keys.as_array().unwrap().len();
-        // The last write may have been stored without its answer having arrived.
+        // The last write may have been applied without being acknowledged.
         assert!(
             *count as usize <= found && found <= *count as usize + 1,
             "{writer}: {found} of {count}"
@@ -78,7 +77,7 @@ fn killed_server_recovers_acknowledged_writes() {
     assert_eq!(service_ids(&agent), ["kept"]);
 }
 
-/// One write: whether it was acknowledged, or nothing where the server is gone.
+/// Writes a key and returns whether the write was acknowledged, or `None` if the connection failed.
 fn try_kv_put(address: std::net::SocketAddr, key: &str, value: &str) -> Option<bool> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(
@@ -145,7 +144,7 @@ fn failed_api_reload_changes_nothing_and_returns_cause() {
     let dir = tempfile::tempdir().unwrap();
     write_file(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    // Opening a pipe that nobody writes to would never return.
+    // Opening a FIFO without a writer would block forever, so the reload must reject it.
     let pipe = dir.path().join("b.json");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
     let (status, body) = agent.http("PUT", "/v1/agent/reload", b"");
@@ -164,7 +163,8 @@ fn every_flag_is_accepted_in_both_syntaxes() {
     let (dir, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     write_file(dir.path(), "a.json", "{}");
     let own = |name: &str| own.path().join(name).display().to_string();
-    // A stated format makes every file of a folder one that is read: what is written goes elsewhere.
+    // With `-config-format` set, every file in the config directory is loaded, so put the output
+    // files in another directory.
     let (log_file, pid_file, zones) = (own("log"), own("pid"), own(""));
     let folder = dir.path().display().to_string();
     let file = dir.path().join("a.json").display().to_string();
@@ -200,7 +200,7 @@ fn every_flag_is_accepted_in_both_syntaxes() {
             .contains(&name)
     };
     let joined = flags.map(|(name, value)| vec![format!("--{name}={value}")]);
-    // A switch takes its value only with `=`, as in Go.
+    // As in Go, a boolean flag only accepts a value after `=`.
     let separate = flags.map(|(name, value)| {
         if is_switch(name) {
             vec![format!("-{name}={value}")]
@@ -223,7 +223,7 @@ fn every_flag_is_accepted_in_both_syntaxes() {
     }
 }
 
-/// The results are Consul's.
+/// The expected values are those that Consul returns.
 #[test]
 fn advertise_addresses_set_tagged_addresses() {
     let cases = [
@@ -300,7 +300,7 @@ fn data_dir_with_newer_format_is_refused() {
     assert!(output.contains("999") && output.contains("newer"), "{output}");
 }
 
-/// The file of that name somewhere below a folder.
+/// Searches `dir` recursively for a file called `name`.
 fn find_file(dir: &Path, name: &str) -> std::path::PathBuf {
     let mut dirs = vec![dir.to_owned()];
     while let Some(folder) = dirs.pop() {
@@ -362,7 +362,7 @@ fn systemd_is_notified_of_start_reload_and_stop() {
         let (timestamps, fields): (Vec<&str>, Vec<&str>) =
             text.lines().partition(|line| line.starts_with("MONOTONIC_USEC="));
         assert_eq!(fields.join(" "), expected);
-        // systemd takes a reload without its moment for none.
+        // systemd ignores a `RELOADING=1` notification without a `MONOTONIC_USEC` timestamp.
         assert_eq!(timestamps.len(), usize::from(expected.contains("RELOADING=1")), "{text}");
     };
     let config = dir.path().join("config.json");
@@ -412,7 +412,8 @@ fn malformed_requests_do_not_affect_other_clients() {
 #[test]
 fn agent_is_ready_with_coordinates_disabled() {
     let agent = TestAgent::dev().args(["-hcl", "disable_coordinates = true"]).start();
-    // Told as often as other things change, were it told at all.
+    // Make a catalog change, which would also cause the coordinate to be published if it were
+    // enabled.
     agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
     let own = serde_json::from_str::<Value>(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
     assert_eq!(own["Coord"], Value::Null);
@@ -443,7 +444,7 @@ fn translate_wan_addrs_sets_response_header() {
 
 #[test]
 fn panic_logs_one_line_and_exits_with_error() {
-    // Tokio panics at this value, which is none of the program's own settings.
+    // Tokio panics on this value, which triggers a panic without involving lictor's own settings.
     let (status, output) =
         TestAgent::dev().with_wrapper(["env", "TOKIO_WORKER_THREADS=0"]).expect_start_failure();
     assert_eq!(status.code(), Some(101), "{output}");

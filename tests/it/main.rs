@@ -1,8 +1,9 @@
-//! Everything that is tested from outside: one crate, since each further one links the program again.
+//! Contains lictor's integration tests. They form a single crate, because each additional test
+//! crate would link the whole program again.
 //!
-//! Suggested reading: `harness` (starts agents), then a runner and any of its data files: `dns`
-//! (`tests/dns/*.dns`), `http` (`tests/http/*.http`), `cli` (`tests/cli/*.txt`, run by
-//! `transcript`); `tidy` is what may stand where.
+//! Start with `harness`, which starts agents. Then read one of the runners with its data files:
+//! `dns` (`tests/dns/*.dns`), `http` (`tests/http/*.http`) or `cli` (`tests/cli/*.txt`, run by
+//! `transcript`). `tidy` enforces the rules for the source layout.
 
 #![allow(
     clippy::unwrap_used,

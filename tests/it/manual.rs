@@ -1,4 +1,4 @@
-//! README.md and the pages of the manual: what they show is what happens.
+//! Checks that the commands, configurations and links in README.md and the manual are correct.
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
@@ -38,7 +38,8 @@ fn documented_commands_print_documented_output() {
 #[test]
 fn documented_configs_are_valid() {
     let dir = tempfile::tempdir().unwrap();
-    // The certificates that the pages speak of, made as the pages say.
+    // Create the certificates that the example configurations refer to, using the documented
+    // commands.
     for args in ["tls ca create", "tls cert create -server -dc dc1"] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
         let created = command.args(args.split(' ')).current_dir(dir.path()).output().unwrap();
@@ -51,7 +52,7 @@ fn documented_configs_are_valid() {
             let (config, _) = block.split_once("```").expect("a fence ends");
             let file = dir.path().join(format!("{count}.hcl"));
             fs::write(&file, config.replace("/etc/lictor/", &certificates)).unwrap();
-            // Some have secrets.
+            // Restrict the permissions, because some examples contain secrets.
             fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
             let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
             let output = command.arg("validate").arg(file).output().unwrap();
@@ -93,7 +94,7 @@ fn help_uses_pager_on_a_terminal() {
     }
 }
 
-/// What a terminal of a hundred columns is given by `lictor help connection`.
+/// Runs `lictor help connection` on a 100-column pseudoterminal and returns its output.
 fn help_on_terminal(pager: &str, terminal: &str) -> String {
     let size = Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
     let pty = openpty(Some(&size), None).unwrap();
@@ -101,16 +102,16 @@ fn help_on_terminal(pager: &str, terminal: &str) -> String {
     command.args(["help", "connection"]).env_remove("COLUMNS");
     command.env("PAGER", pager).env("TERM", terminal).stdin(Stdio::null()).stdout(pty.slave);
     let mut child = command.spawn().unwrap();
-    // Its copy of the terminal's end has to be closed, or the other end never hears that all is said.
+    // Close the `Command`'s copy of the pty slave, or reading the master would never end.
     drop(command);
     let mut printed = Vec::new();
-    // EIO is how a terminal says so (Linux, pty(7)).
+    // Ignore the error: on Linux, a pty master reports end of output as EIO (pty(7)).
     let _ = File::from(pty.master).read_to_end(&mut printed);
     assert!(child.wait().unwrap().success());
     String::from_utf8(printed).unwrap()
 }
 
-/// README.md and every page, with their texts.
+/// Returns the path and contents of README.md and of every manual page.
 fn manual_pages() -> Vec<(PathBuf, String)> {
     let manual = repository_root().join("src/manual");
     let entries = fs::read_dir(manual).unwrap().map(|entry| entry.unwrap().path());
@@ -139,7 +140,8 @@ fn api_page_lists_every_path() {
     };
     let paths: BTreeSet<&str> = source.split('"').filter(is_path).collect();
     assert!(100 < paths.len(), "{paths:?}");
-    // `/v1/kv/KEY` is the path `/v1/kv/`, and `/v1/acl/…` all paths below it.
+    // In the manual, `/v1/kv/KEY` means the route `/v1/kv/`, and `/v1/acl/…` means all routes with
+    // that prefix.
     let base_path = |documented: &str| {
         let end = documented
             .find(|c: char| c.is_ascii_uppercase() || c == '?')
@@ -162,7 +164,7 @@ fn api_page_lists_every_path() {
     assert!(missing.is_empty() && obsolete.is_empty(), "missing: {missing:?}\ngone: {obsolete:?}");
 }
 
-/// Adds the text of every source below a folder, tests left out.
+/// Appends the contents of all files under `dir`, except tests, to `text`.
 fn append_sources(dir: &Path, text: &mut String) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

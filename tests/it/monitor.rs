@@ -1,4 +1,5 @@
-//! What `lictor monitor` shows of an operator's day: each step is a line that says what happened, and who did it.
+//! Tests that `lictor monitor` shows a log line for each operator action, with what changed and the
+//! source of the change.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,14 +10,14 @@ use fs_err as fs;
 
 use crate::harness::{TestAgent, wait_until};
 
-/// A client that watches an agent's log.
+/// A running `lictor monitor` process and its output lines.
 struct LogMonitor {
     child: Child,
     lines: Receiver<String>,
 }
 
 impl LogMonitor {
-    /// Returns once it watches.
+    /// Starts `lictor monitor` and waits until it is streaming the log.
     fn start(agent: &TestAgent) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_lictor"))
             .args(["monitor", "-http-addr", &agent.http.to_string()])
@@ -30,7 +31,7 @@ impl LogMonitor {
                 let _ = sender.send(line);
             }
         });
-        // Whatever it shows first, it has begun.
+        // Trigger reloads until any line appears, which shows that the stream has started.
         wait_until("the monitor prints a line", || {
             let has_line = lines.try_recv().is_ok();
             if !has_line {
@@ -41,7 +42,7 @@ impl LogMonitor {
         Self { child, lines }
     }
 
-    /// Waits for a line that is this one behind its time.
+    /// Waits for a log line that equals `expected` after its timestamp.
     fn expect_line(&self, expected: &str) {
         let mut skipped = Vec::new();
         while let Ok(line) = self.lines.recv_timeout(LINE_TIMEOUT) {
@@ -77,7 +78,7 @@ fn monitor_logs_each_operator_action() {
         "[INFO]  agent: Registered service: service=web-1 name=web port=80 checks=1 by=api",
     );
     log.expect_line("[INFO]  agent: Synced service: service=web-1");
-    // What a check says cannot look like a line of its own.
+    // A newline in a check's output must not be able to forge a log line.
     put("/v1/agent/check/fail/alive?note=%22no%22%20room%0A2026-01-01T00:00:00Z%20[INFO]", "");
     log.expect_line(
         r#"[WARN]  agent: Check is now critical: check=alive service=web-1 status=critical output="\"no\" room""#,
@@ -117,5 +118,5 @@ fn monitor_logs_each_operator_action() {
     log.expect_line("[INFO]  agent: Deregistered service: service=web-1");
 }
 
-/// How long nothing new may come before the test is given up. No test depends on it but a hanging one.
+/// How long to wait for the next log line. Only a hanging test reaches this timeout.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! Files that Consul 1.8.7 wrote, read without a Consul. The scripts in `tests/moving` move from one that runs.
+//! Tests importing files written by Consul 1.8.7, without running Consul. The scripts in
+//! `tests/moving` test migration from a running Consul.
 
 use std::path::Path;
 
@@ -12,13 +13,14 @@ fn get_json(agent: &TestAgent, path: &str) -> Value {
     serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap()
 }
 
-/// A server that takes over from `consul` in the folder.
+/// Configures a server that imports the Consul data directory `dir/consul`.
 fn importing_server(dir: &Path) -> AgentBuilder {
     let key = format!("import_dir = \"{}/consul\"", dir.display());
     TestAgent::server(&dir.join("lictor")).args(["-enable-script-checks", "-hcl", &key])
 }
 
-/// The data dir has `web1` with a TTL check, `db` in maintenance, and the script check `mem`.
+/// Unpacks a Consul data directory to `dir/consul`. It contains `web1` with a TTL check, `db` in
+/// maintenance mode, and the script check `mem`.
 fn unpack_consul_data_dir(dir: &Path) {
     let packed = fs::File::open("tests/moving/agent.tar.gz").unwrap();
     tar::Archive::new(GzDecoder::new(packed)).unpack(dir.join("consul")).unwrap();

@@ -1,4 +1,5 @@
-//! Clients that take all connections they can get: the databases still open the files that writes need.
+//! Tests that a flood of client connections leaves the databases enough file descriptors to accept
+//! writes.
 
 use std::net::TcpStream;
 
@@ -15,7 +16,7 @@ fn writes_continue_during_connection_flood() {
         let mut writer = HttpConnection::open(agent.http).unwrap();
         let flood = |address, count| (0..count).map(move |_| TcpStream::connect(address).unwrap());
         let _flood: Vec<TcpStream> = flood(agent.http, 450).chain(flood(agent.dns, 200)).collect();
-        // Enough for the databases to begin new files, many times.
+        // Write enough data that the databases have to open new files many times.
         let value = "x".repeat(500_000);
         for number in 0..100 {
             let response = writer.exchange("PUT", &format!("/v1/kv/k{number}"), &value).unwrap();

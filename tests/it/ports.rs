@@ -1,14 +1,17 @@
-//! Ports for programs that have to be told theirs before they run.
+//! Allocates ports for programs whose port must be configured before they start.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// An address of this machine whose port nobody uses, neither for UDP nor for TCP. It is told once, and is below those
-/// that the kernel chooses by itself, so that nobody takes it before a program does.
+/// Returns a loopback address whose port is free for both UDP and TCP.
+///
+/// Each port is returned only once, and lies below the kernel's ephemeral range, so that no other
+/// socket takes it before the program binds it.
 pub(crate) fn free_address() -> SocketAddr {
     loop {
         let tried = PORTS_TRIED.fetch_add(1, Ordering::Relaxed);
-        // Each process begins elsewhere.
+        // Start at an offset derived from the PID, so that concurrent test processes use different
+        // ports.
         let offset =
             std::process::id().wrapping_mul(PORTS_TRIED_MAX).wrapping_add(tried) % PORT_RANGE_SIZE;
         let port = u16::try_from(PORT_MIN + offset).unwrap();
@@ -20,13 +23,12 @@ pub(crate) fn free_address() -> SocketAddr {
     }
 }
 
-/// How many ports have been looked at.
 static PORTS_TRIED: AtomicU32 = AtomicU32::new(0);
 
-/// How many ports a process looks at.
+/// The maximum number of ports that one test process may try.
 const PORTS_TRIED_MAX: u32 = 100;
 
 const PORT_MIN: u32 = 20_000;
 
-/// How many ports there are; Linux chooses from 32768 on.
+/// Keeps the range below Linux's ephemeral ports, which start at 32768.
 const PORT_RANGE_SIZE: u32 = 12_000;

@@ -1,4 +1,5 @@
-//! DNS over QUIC, by clients that break its rules or stall. `tests/compat/names` has kdig ask.
+//! Tests DNS over QUIC with clients that violate the protocol or stall. `tests/compat/names` tests
+//! it with kdig.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ async fn connect(endpoint: &Endpoint, server: SocketAddr) -> Connection {
     endpoint.connect(server, "localhost").unwrap().await.unwrap()
 }
 
-/// A query behind its length; its OPT record has these options.
+/// Builds a length-prefixed query whose OPT record contains `options`.
 fn framed_query(id: u16, options: &[u8]) -> Vec<u8> {
     let mut bytes =
         build_query("consul.service.consul", "A", &QueryOptions::default(), id).unwrap();
@@ -75,7 +76,8 @@ async fn protocol_violation_closes_connection() {
 #[tokio::test]
 async fn stalled_handshakes_and_reset_streams_do_not_block() {
     let (agent, server, endpoint) = start_agent_and_endpoint();
-    // One after the other, these would take longer than a client waits for its connection.
+    // If the server handled handshakes serially, these would outlast the next client's connection
+    // timeout.
     let mut stalled = Vec::new();
     for _ in 0..20 {
         stalled.push(stall_handshake(&endpoint, server).await);
@@ -90,7 +92,8 @@ async fn stalled_handshakes_and_reset_streams_do_not_block() {
     agent.wait_for_line("the handshake did not end in time");
 }
 
-/// Passes packets on until the server has answered a client that returned its Retry, and then none.
+/// Starts a handshake through a relay that stops forwarding packets once the client has passed the
+/// Retry and the server has responded.
 async fn stall_handshake(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let _connecting = endpoint.connect(relay.local_addr().unwrap(), "localhost").unwrap();
@@ -98,7 +101,7 @@ async fn stall_handshake(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
     loop {
         let received = tokio::time::timeout(Duration::from_secs(60), relay.recv_from(&mut packet));
         let (length, from) = received.await.expect("the handshake continues").unwrap();
-        // RFC 9000 §17.2.5; the second bit may be greased.
+        // Detect a Retry packet (RFC 9000 §17.2.5), ignoring the second bit, which may be greased.
         let is_retry = packet[0] & 0xB0 == 0xB0;
         if from == server && !is_retry {
             assert!(has_retried, "the server believed an address");

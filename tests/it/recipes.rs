@@ -1,4 +1,5 @@
-//! The recipes on the page `development` name exactly the files that their examples stand in.
+//! Checks that each recipe on the manual page `development` lists exactly the source files that its
+//! example occurs in.
 
 use std::collections::BTreeSet;
 
@@ -25,5 +26,6 @@ fn recipes_name_the_files_of_their_examples() {
     }
 }
 
-/// Folders that show a table as Consul does. A table that Consul does not have needs nothing there.
+/// Directories that convert tables to Consul's formats. A table that Consul does not have needs no
+/// changes there.
 const CONSUL_FORMAT_DIRS: [&str; 2] = ["/api/json/", "/archive/records/"];

@@ -1,4 +1,5 @@
-//! Every setting with a new value × reload → whether a running agent takes it over, as the manual says.
+//! Changes each setting in turn and checks that a reload applies it exactly if the manual documents
+//! it as reloadable.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,7 +17,7 @@ fn reload_applies_settings_documented_as_reloadable() {
     assert!(90 < rows.len(), "{rows:?}");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.hcl");
-    // Each configuration has a service of its own, whose line in the log says where the next reload begins.
+    // Each configuration registers a unique service, whose log line marks the start of that reload.
     let write = |text: &str, marker: &str| {
         fs::write(&file, format!("service {{ name = \"{marker}\" }}\n{text}\n")).unwrap();
     };
@@ -51,7 +52,8 @@ fn reload_applies_settings_documented_as_reloadable() {
     assert!(errors.is_empty(), "\n{errors}");
 }
 
-/// The key, type, default and reload of a row.
+/// Parses a row of the manual's settings table into the key and its type, default and reload
+/// columns.
 fn parse_settings_row(line: &str) -> Option<(&str, [&str; 3])> {
     let cells: Vec<&str> = line.strip_prefix("| `")?.split(" | ").collect();
     let [key, value_type, default, reload, _] = cells[..] else { return None };
@@ -59,7 +61,7 @@ fn parse_settings_row(line: &str) -> Option<(&str, [&str; 3])> {
         .then(|| (key.trim_end_matches('`'), [value_type, default, reload]))
 }
 
-/// A key with a value, in the objects that it stands in.
+/// Formats a dotted `key` and its value as nested HCL blocks.
 fn format_hcl_setting(key: &str, value: &str) -> String {
     let mut parts: Vec<&str> = key.split('.').collect();
     let last = parts.pop().unwrap();
@@ -68,13 +70,13 @@ fn format_hcl_setting(key: &str, value: &str) -> String {
     format!("{open}{last} = {value}{close}")
 }
 
-/// A value that is not the default.
+/// Returns an HCL value for the setting that differs from its default.
 fn sample_value(key: &str, value_type: &str, default: &str) -> String {
     if let Some((_, value)) = SAMPLE_VALUES.iter().find(|(name, _)| *name == key) {
         return (*value).to_owned();
     }
     match value_type {
-        // What holds for servers is the opposite of what holds with `-dev`.
+        // A default that applies "on servers" is the opposite of the default with `-dev`.
         "boolean" if default == "`false`" || default.ends_with("on servers") => "true".to_owned(),
         "boolean" => "false".to_owned(),
         "number" => {
@@ -88,7 +90,8 @@ fn sample_value(key: &str, value_type: &str, default: &str) -> String {
     }
 }
 
-/// Settings that another test agent states by flags, without which it does not run, or which mean nothing alone.
+/// Settings that the test agent sets with flags, that it needs in order to run, or that have no
+/// effect on their own.
 const SKIPPED_SETTINGS: &[&str] = &[
     "addresses.https",
     "bootstrap",
@@ -109,14 +112,14 @@ const SKIPPED_SETTINGS: &[&str] = &[
     "services",
 ];
 
-/// A file of `tests/tls`.
+/// Expands to the quoted path of a file in `tests/tls`.
 macro_rules! pem {
     ($name:literal) => {
         concat!("\"", env!("CARGO_MANIFEST_DIR"), "/tests/tls/", $name, "\"")
     };
 }
 
-/// A flag that needs certificates, with them.
+/// Expands to `true` followed by the certificate settings that a `verify_*` setting requires.
 macro_rules! with_tls {
     () => {
         concat!(
@@ -130,7 +133,7 @@ macro_rules! with_tls {
     };
 }
 
-/// Values that have a form of their own.
+/// Sample values for the settings that need a specific format.
 const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("ca_file", pem!("consul-agent-ca.pem")),
     ("ca_path", "\"\""),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::harness::TestAgent;
 
-/// Whether DNS says that a service is there: the reply's count of answers.
+/// Queries DNS for the sample service and returns the number of answer records.
 pub(crate) fn sample_answer_count(agent: &TestAgent) -> u8 {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -17,7 +17,8 @@ pub(crate) fn sample_answer_count(agent: &TestAgent) -> u8 {
     reply[7]
 }
 
-/// Refused writes are said to be so, and everything else goes on.
+/// Asserts that the sample data can be read through DNS, the catalog, and the KV API in every
+/// consistency mode.
 pub(crate) fn assert_sample_data_readable(agent: &TestAgent) {
     assert_eq!(sample_answer_count(agent), 1);
     for mode in ["", "&stale", "&consistent"] {
@@ -26,7 +27,7 @@ pub(crate) fn assert_sample_data_readable(agent: &TestAgent) {
     assert!(agent.http_ok("GET", "/v1/catalog/services", "").contains("web"));
 }
 
-/// Gives it something to keep and to answer.
+/// Stores the key `kept` and registers the service `web`.
 pub(crate) fn store_sample_data(agent: &TestAgent) {
     agent.http_ok("PUT", "/v1/kv/kept", "before");
     agent.http_ok("PUT", "/v1/agent/service/register", r#"{"Name":"web","Port":1}"#);

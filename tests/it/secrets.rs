@@ -1,4 +1,5 @@
-//! Credentials that operators and clients supply reach neither the log, the metrics, a debug bundle nor an error.
+//! Tests that credentials supplied by operators and clients never appear in logs, metrics, debug
+//! bundles or errors.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
@@ -8,7 +9,8 @@ use lictor_base::model::terminal::is_terminal_control;
 
 use crate::harness::TestAgent;
 
-/// `AGENT` is the address of an API that answers these requests with errors.
+/// A configuration with the secret `HUNTER` in many places. `AGENT` is replaced with the address of
+/// an API that fails these requests.
 const CONFIG: &str = r#"
     node_meta { db_password = "HUNTER" proxy = "http://u:HUNTER@proxy:3128" }
     http_config { response_headers { X-Any = "HUNTER" } }

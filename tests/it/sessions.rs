@@ -1,4 +1,4 @@
-//! Sessions and locks of the real program: by the clock, and after a restart.
+//! Tests sessions and locks in a real agent, including TTL expiry and restarts.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -14,12 +14,12 @@ fn create_session(agent: &TestAgent, body: &str) -> String {
     created["ID"].as_str().unwrap().to_owned()
 }
 
-/// Takes or gives back a lock; whether that was granted.
+/// Acquires or releases the lock, depending on `action`. Returns whether that succeeded.
 fn try_lock_action(agent: &TestAgent, action: &str, session: &str) -> bool {
     agent.http_ok("PUT", &format!("/v1/kv/lock?{action}={session}"), "x").trim() == "true"
 }
 
-/// Who holds the lock.
+/// Returns the ID of the session that holds the lock, if any.
 fn lock_holder(agent: &TestAgent) -> Option<String> {
     let entries: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/kv/lock", "")).unwrap();
     entries[0]["Session"].as_str().map(str::to_owned)
@@ -94,7 +94,7 @@ fn sessions_and_locks_survive_a_kill() {
 fn lock_command_waits_for_held_lock() {
     let agent = TestAgent::dev().start();
     let other = create_session(&agent, "{}");
-    // How Consul's clients mark the key of a lock.
+    // Consul clients mark a lock key with this `flags` value.
     let path =
         |action: &str| format!("/v1/kv/deploy/.lock?{action}={other}&flags=3304740253564472344");
     assert_eq!(agent.http_ok("PUT", &path("acquire"), "").trim(), "true");
@@ -108,7 +108,8 @@ fn lock_command_waits_for_held_lock() {
     wait_until("the program has created its session", || {
         agent.http_ok("GET", "/v1/session/list", "").contains("\"ours\"")
     });
-    // What the program prints is there before the lock is free, and not before the program waits.
+    // Write the key while the command waits for the lock, so that the child's output proves that it
+    // did not run earlier.
     agent.http_ok("PUT", "/v1/kv/version", "v7");
     assert_eq!(agent.http_ok("PUT", &path("release"), "").trim(), "true");
     let output = program.wait_with_output().unwrap();

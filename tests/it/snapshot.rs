@@ -1,4 +1,5 @@
-//! The state saved and put back, with the real program: what comes back, what readers are told, what a crash leaves.
+//! Tests saving and restoring snapshots in a real agent: the restored state, the effect on blocking
+//! queries, and crashes during a restore.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -12,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::harness::{HttpConnection, TestAgent, http_exchange, wait_until};
 
-/// What people read, with the catalog's own numbers in it.
+/// Endpoints whose responses, including their catalog indexes, must be the same after a restore.
 const READ_PATHS: [&str; 8] = [
     "/v1/kv/?recurse",
     "/v1/catalog/service/web",
@@ -24,7 +25,7 @@ const READ_PATHS: [&str; 8] = [
     "/v1/query/near-web/explain",
 ];
 
-/// What people wait for.
+/// Endpoints whose blocking queries must be woken by a restore.
 const WATCH_PATHS: [&str; 8] = [
     "/v1/kv/k0007",
     "/v1/kv/never",
@@ -43,7 +44,7 @@ fn read_all(agent: &TestAgent) -> Vec<Value> {
         .collect()
 }
 
-/// The index of everything that somebody may wait for.
+/// Returns the current `X-Consul-Index` of each of `WATCH_PATHS`.
 fn watch_indexes(agent: &TestAgent) -> BTreeMap<&'static str, u64> {
     let mut connection = HttpConnection::open(agent.http).unwrap();
     WATCH_PATHS
@@ -120,7 +121,7 @@ fn restore_recovers_state_with_higher_indexes() {
     for (path, index) in &before {
         assert!(index < &after[path], "{path}: {index}, then {}", after[path]);
     }
-    // This machine knows better than the file what runs on it.
+    // The agent re-registers its local service, which the snapshot does not contain.
     let index = wait_for_service(&agent, "late");
     assert!(before.values().all(|before| *before < index));
 
@@ -136,7 +137,7 @@ fn restore_recovers_state_with_higher_indexes() {
     assert!(last.values().all(|last| *last < written[0]["ModifyIndex"].as_u64().unwrap()));
 }
 
-/// Waits until the catalog has a service; its index.
+/// Waits until the catalog contains the service `name`, and returns the response's index.
 fn wait_for_service(agent: &TestAgent, name: &str) -> u64 {
     let mut connection = HttpConnection::open(agent.http).unwrap();
     let mut index = 0;
@@ -149,7 +150,8 @@ fn wait_for_service(agent: &TestAgent, name: &str) -> u64 {
     index
 }
 
-/// A cluster of its own, with a shorter log, takes a snapshot over: its indexes go on from those in it.
+/// After a restore on a new cluster with a shorter log, indexes continue from those in the
+/// snapshot.
 #[test]
 fn snapshot_restores_on_another_server() {
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -170,7 +172,7 @@ fn snapshot_restores_on_another_server() {
     assert!(watch_indexes(&agent).values().all(|index| last < *index));
 }
 
-/// Values that do not shrink when they are packed, so that a restore takes many parts.
+/// Stores incompressible values, so that a restore consists of many chunks.
 fn put_large_values(agent: &TestAgent, name: &str, seed: u64) {
     let mut rng = fastrand::Rng::with_seed(seed);
     for number in 0..12 {
@@ -209,7 +211,8 @@ fn kill_during_restore_leaves_old_or_new_state() {
             connection.read_response()
         });
         agent.wait_for_line("restoring a snapshot");
-        // Time passes in reads: so many later is somewhere in the middle, or behind it.
+        // Use reads as a delay, so that the kill lands at various points during or after the
+        // restore.
         let mut connection = HttpConnection::open(address).unwrap();
         for _ in 0..reads {
             let index = connection.exchange("GET", "/v1/kv/?keys", "").unwrap().index.unwrap();
@@ -230,7 +233,7 @@ fn kill_during_restore_leaves_old_or_new_state() {
             agent.http_ok("DELETE", "/v1/kv/?recurse", "");
             put_large_values(&agent, "current", 2);
         }
-        // What a restore left behind does not keep the next one from being done.
+        // Leftovers of an interrupted restore must not prevent the next one.
         drop(agent);
     }
     let agent = TestAgent::server(dir.path()).start();
@@ -257,7 +260,7 @@ fn rejected_restore_changes_nothing() {
         let (status, text) = agent.http("PUT", "/v1/snapshot", &damaged);
         assert_eq!(status, 500, "{at}: {}", String::from_utf8_lossy(&text));
     }
-    // A body that ends before it said it would.
+    // Send a body that is shorter than its `Content-Length`.
     let mut connection = HttpConnection::open(agent.http).unwrap();
     connection.send_truncated("PUT", "/v1/snapshot", &snapshot).unwrap();
     assert_eq!(agent.http_ok("GET", "/v1/kv/?recurse", ""), before);
@@ -265,7 +268,7 @@ fn rejected_restore_changes_nothing() {
     assert_eq!(agent.http_ok("GET", "/v1/kv/a?raw", ""), "old");
 }
 
-/// Many at a time, and slow clients, keep nobody from reading and writing.
+/// Concurrent snapshot downloads by slow clients must not block reads or writes.
 #[test]
 fn stalled_snapshot_downloads_block_nothing() {
     let agent = TestAgent::dev().start();
@@ -282,7 +285,8 @@ fn stalled_snapshot_downloads_block_nothing() {
     assert!(1_000 < save_snapshot(&agent).len());
 }
 
-/// Gzip, tar and sums are right, and the state is nobody's.
+/// The archive and its checksums are valid, but the state is in neither Consul's nor lictor's
+/// format.
 #[test]
 fn foreign_snapshot_format_is_reported() {
     let meta = r#"{"Version":1,"ID":"2-12-1","Index":12,"Term":2,"Size":9}"#;

@@ -1,4 +1,4 @@
-//! A real client agent whose only server is replaced by one with another name and no data.
+//! Tests a client agent whose only server is replaced by one with a different name and no data.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::harness::{TestAgent, wait_until};
 
-/// Runs a command at an agent. Returns whether it succeeded, and all its output.
+/// Runs a CLI command against `agent`. Returns whether it succeeded, and its stdout and stderr.
 fn run_cli(agent: &TestAgent, args: &[&str]) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     command.args(args).env_clear().env("CONSUL_HTTP_ADDR", agent.http.to_string());
@@ -23,7 +23,8 @@ fn local_member(agent: &TestAgent) -> Value {
 #[test]
 fn client_agent_waits_for_old_cluster_until_start_over() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    // Agents of other tests may get the port of the killed server. The datacenter keeps them out of this pool.
+    // Agents of other tests may reuse the killed server's port. A unique datacenter name keeps them
+    // out of this gossip pool.
     let datacenter = ["-datacenter", "start-over"];
     let old = TestAgent::server(dirs[0].path()).args(datacenter).start();
     let client = old.client_agent("c1").args(datacenter).start();

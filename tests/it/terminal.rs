@@ -1,5 +1,7 @@
-//! What users and servers wrote, as every command shows it: on a terminal nothing that it would obey and no line that
-//! another text forged, in a pipe just what was written.
+//! Tests how CLI commands print untrusted text from users and servers.
+//!
+//! On a terminal, control characters must be escaped and the text must not forge a line. In a pipe,
+//! the text must be printed verbatim.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -13,30 +15,32 @@ use serde_json::Value;
 
 use crate::harness::{TestAgent, http_exchange};
 
-/// A line that looks like one of ours, colours, and the other kinds of characters that a terminal obeys.
+/// Contains a forged output line, a color code, and the other kinds of characters that terminals
+/// interpret.
 const HOSTILE_TEXT: &str = "x\nFORGED\r\u{1b}[31m\u{7f}\u{9b}2J\u{202e}\u{2028}";
 
-/// The part of it by which it is found.
+/// The substring of `HOSTILE_TEXT` that the tests search for in the output.
 const RAW_MARKER: &str = "\u{1b}[31m";
 
-/// The same as a terminal is shown it: by us and in JSON, in quotes, and as DNS writes it.
+/// `RAW_MARKER` in its escaped forms: on a terminal or in JSON, in a quoted string, and in DNS
+/// presentation format.
 const ESCAPED_MARKERS: [&str; 3] = ["\\u001b[31m", "\\u{1b}[31m", "\\027[31m"];
 
-/// Commands that show a text of several lines as it is.
+/// Commands that preserve line breaks in the text that they print.
 const MULTILINE_COMMANDS: [&str; 2] = ["kv get a/key", "monitor"];
 
-/// Whom a command asks.
+/// The behavior of the fake server that a command connects to.
 #[derive(Clone, Copy)]
 enum HostileServerMode {
-    /// An agent whose every text ends in [`HOSTILE_TEXT`].
+    /// Proxies a real agent and appends [`HOSTILE_TEXT`] to every string in its responses.
     TaintedProxy,
-    /// Something that refuses everything with [`HOSTILE_TEXT`].
+    /// Responds to every request with status 500 and [`HOSTILE_TEXT`].
     AlwaysError,
-    /// Something that says [`HOSTILE_TEXT`] to everything.
+    /// Responds to every request with status 200 and [`HOSTILE_TEXT`].
     AlwaysOk,
 }
 
-/// Runs a command, and returns what it printed to stdout and stderr.
+/// Runs a CLI command on a pseudoterminal or with pipes, and returns its stdout and stderr.
 fn run_cli(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: bool) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     command.args(arguments).stdin(Stdio::null());
@@ -46,9 +50,9 @@ fn run_cli(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: b
         let pty = openpty(None, None).unwrap();
         let copy: OwnedFd = pty.slave.try_clone().unwrap();
         let mut child = command.stdout(pty.slave).stderr(copy).spawn().unwrap();
-        // Its copies of the terminal's end have to go, or the other end never hears that all is said.
+        // Close the `Command`'s copies of the pty slave, or reading the master would never end.
         drop(command);
-        // EIO is how a terminal says so (Linux, pty(7)).
+        // Ignore the error: on Linux, a pty master reports end of output as EIO (pty(7)).
         let _ = File::from(pty.master).read_to_end(&mut printed);
         child.wait().unwrap();
     } else {
@@ -58,9 +62,10 @@ fn run_cli(arguments: &[&str], http: SocketAddr, dns: SocketAddr, on_terminal: b
     String::from_utf8(printed).unwrap()
 }
 
-/// What is wrong with what a terminal was given, if anything is.
+/// Returns an error if terminal output has a control character or a forged line, or lacks the
+/// escaped marker.
 fn terminal_output_error(command: &str, output: &str) -> Option<String> {
-    // A terminal's end makes `\r\n` of a line end.
+    // The pty translates `\n` to `\r\n`.
     for line in output.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
         let is_control_char =
             |c: char| c.is_control() && c != '\t' || "\u{202e}\u{2028}".contains(c);
@@ -73,10 +78,11 @@ fn terminal_output_error(command: &str, output: &str) -> Option<String> {
     (!has_marker).then(|| format!("nothing hostile in {output:?}"))
 }
 
-/// What is wrong with what a pipe was given, if anything is.
+/// Returns an error if piped output does not contain the marker verbatim, or JSON-escaped if the
+/// output is JSON.
 fn piped_output_error(piped: &str) -> Option<String> {
     let is_json = piped.starts_with(['{', '[']);
-    // Quotes and DNS have an escape of their own, also there.
+    // Quoted strings and DNS data are escaped even in a pipe.
     let [json_marker, others @ ..] = ESCAPED_MARKERS;
     let is_verbatim =
         piped.contains(RAW_MARKER) || others.iter().any(|marker| piped.contains(marker));
@@ -84,13 +90,14 @@ fn piped_output_error(piped: &str) -> Option<String> {
         .then(|| format!("{piped:?}"))
 }
 
-/// Answers one request after another until the test ends.
+/// Starts a fake server that handles requests one at a time until the test ends, and returns its
+/// address.
 fn start_hostile_server(server: HostileServerMode, agent: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            // A client that goes away early is no concern of ours.
+            // Ignore errors from clients that disconnect early.
             let _ = handle_request(stream, server, agent);
         }
     });
@@ -125,7 +132,7 @@ fn handle_request(
         HostileServerMode::AlwaysOk => (200, HOSTILE_TEXT.as_bytes().to_vec()),
         HostileServerMode::TaintedProxy => {
             let (status, _, body) = http_exchange(agent, method, path, &body);
-            // Its fields are in small letters, and none of them is anybody's choice.
+            // This endpoint's field names are lowercase, but none of them is user-defined.
             let has_user_keys = !path.starts_with("/v1/dns/explain");
             match serde_json::from_slice(&body) {
                 Ok(value) => {
@@ -141,10 +148,11 @@ fn handle_request(
     reader.get_mut().write_all(&[head.into_bytes(), body].concat())
 }
 
-/// Adds [`HOSTILE_TEXT`] to all that somebody may have written: texts, and keys that are no fields of the API.
+/// Appends [`HOSTILE_TEXT`] to everything that a user could have written: strings, and object keys
+/// that are not API field names.
 fn taint_json(field: &str, value: Value, has_user_keys: bool) -> Value {
     match value {
-        // Base64; a value of a key is a matter of its own.
+        // Skip KV values, which are base64-encoded and tested separately.
         Value::String(text) if field != "Value" => Value::String(text + HOSTILE_TEXT),
         Value::Array(items) => {
             items.into_iter().map(|item| taint_json(field, item, has_user_keys)).collect()
@@ -152,7 +160,7 @@ fn taint_json(field: &str, value: Value, has_user_keys: bool) -> Value {
         Value::Object(fields) => {
             let tainted = fields.into_iter().map(|(name, value)| {
                 let value = taint_json(&name, value, has_user_keys);
-                // Fields begin with a capital letter.
+                // API field names start with an uppercase letter.
                 let is_user_key =
                     has_user_keys && name.starts_with(|first: char| first.is_ascii_lowercase());
                 (if is_user_key { name + HOSTILE_TEXT } else { name }, value)
@@ -242,7 +250,7 @@ fn unescaped_output_is_detected() {
     }
 }
 
-/// Commands that show what an agent has.
+/// Commands that print data from the agent.
 const LISTING_COMMANDS: &[&str] = &[
     "catalog datacenters",
     "catalog nodes",
@@ -273,8 +281,8 @@ const LISTING_COMMANDS: &[&str] = &[
     "watch -type services",
 ];
 
-/// Commands that say why they were refused, and what they were asked for. None may look a hostile name up: the machine's
-/// name server is no part of this test.
+/// Commands whose error message includes the server's response or their own arguments. None may
+/// resolve a hostile host name, so that the test never queries the system's resolver.
 const FAILING_COMMANDS: &[&str] = &[
     "catalog nodes",
     "event -name EVIL",
@@ -307,5 +315,5 @@ const FAILING_COMMANDS: &[&str] = &[
     "help EVIL",
 ];
 
-/// Commands to which an answer makes no sense, or which pass it on.
+/// Commands that ignore the response body or print it unparsed.
 const PASSTHROUGH_COMMANDS: &[&str] = &["monitor", "kv delete EVIL", "maint -enable -service EVIL"];

@@ -1,18 +1,22 @@
-//! What may stand where: modules, lengths, words. Each rule collects all that it finds, and has a test that
-//! shows it finding something.
+//! Enforces rules on the source tree: imports between modules, file and function lengths, and
+//! unfinished work.
+//!
+//! Each rule reports all of its violations, and has a test that shows that it detects one.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 
-/// The crates below `src` that have several modules. The compiler keeps each from importing the floors above it.
+/// The crates in `src` that contain several top-level modules. The compiler already prevents each
+/// from importing the crates above it.
 const MULTI_MODULE_CRATES: &[&str] = &["base", "state", "dns", "cluster"];
 
-/// The crates that count as one module.
+/// The crates that the import rules treat as a single module.
 const SINGLE_MODULE_CRATES: &[&str] = &["config", "agent", "api"];
 
-/// Each module, and the modules that it may import from, besides itself: the borders that are finer than the floors.
+/// Each module and the other modules that it may import. These boundaries are finer than those
+/// between crates.
 const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("supervise", &["model"]),
@@ -84,14 +88,14 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("cli", &["model", "catalog", "responder", "forward", "tls", "config", "server"]),
 ];
 
-/// Rooms of which another module may know one part only.
+/// Pairs of a module and the only submodule that it may import from another module.
 const RESTRICTED_IMPORTS: &[(&str, &str)] = &[
     ("forward", "responder::upstream"),
     ("cli", "catalog::archive"),
     ("cli", "forward::name_servers"),
 ];
 
-/// Crates that a module may not use, so that it stays what it is.
+/// The crates and paths that each module must not use.
 const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
     ("model", &["tokio", "hickory_proto", "hickory_server", "openraft", "fjall", "axum"]),
     ("supervise", &["tokio::net", "hickory_proto", "axum", "openraft", "fjall"]),
@@ -117,23 +121,23 @@ const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
     ("cli", &["openraft", "fjall", "axum"]),
 ];
 
-/// Tables that may be longer than [`FILE_LINES_MAX`]: split, they would be several lists for one thing.
+/// Files exempt from [`FILE_LINES_MAX`], because each is a single table that should not be split.
 const LONG_FILES: &[&str] = &["src/config/settings/rows.rs"];
 
-/// Upper limit for a file. About 400 lines are a signal to look for a second job; the limit is higher, so that it never forces one type to be spread over several files.
+/// The line limit for a source file. About 400 lines suggest that a file has a second job; the
+/// limit is higher so that it never forces one type to be spread over several files.
 const FILE_LINES_MAX: usize = 600;
 
-/// Lines of a file of tests: those are tables of cases, and read one at a time.
+/// The line limit for a test file. It is higher because test cases are read one at a time.
 const TEST_LINES_MAX: usize = 800;
 
-/// Lines of a function that is no table of cases.
+/// The line limit for a function outside test files.
 const FUNCTION_LINES_MAX: usize = 90;
 
-/// Marks of unfinished work.
 const UNFINISHED_MARKS: &[&str] =
     &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore", "#[should_panic"];
 
-/// A source file: its path from the root, and its text.
+/// A source file, with its path relative to the repository root.
 pub(crate) struct Source {
     pub(crate) path: String,
     pub(crate) text: String,
@@ -289,7 +293,7 @@ fn dependency_without_a_reason_is_reported() {
     assert_eq!(unexplained_dependencies(manifest), ["Cargo.toml:5: `c` has no reason above it"]);
 }
 
-/// Every import of something that the file's module may not import.
+/// Returns a message for each import in `source` that its module is not allowed to use.
 fn forbidden_imports(source: &Source) -> Vec<String> {
     let Some(module) = module_of(&source.path) else { return Vec::new() };
     let allowed = ALLOWED_IMPORTS
@@ -329,7 +333,7 @@ fn forbidden_imports(source: &Source) -> Vec<String> {
         .collect()
 }
 
-/// The module that a file is in; nothing for the root of a crate_name.
+/// Returns the module that the file at `path` belongs to, or `None` for a crate root.
 fn module_of(path: &str) -> Option<&str> {
     let mut parts = path.strip_prefix("src/")?.split('/');
     let first = parts.next()?;
@@ -338,7 +342,8 @@ fn module_of(path: &str) -> Option<&str> {
     (!["lib", "main"].contains(&module)).then_some(module)
 }
 
-/// The text of a module's file, with `crate::ROOM` as the path of every module.
+/// Rewrites the paths in `text` as if the workspace were one crate, so that every module is
+/// `crate::MODULE`.
 fn as_one_crate(module: &str, text: &str) -> String {
     let text = if SINGLE_MODULE_CRATES.contains(&module) {
         text.replace("crate::", &format!("crate::{module}::"))
@@ -353,7 +358,8 @@ fn as_one_crate(module: &str, text: &str) -> String {
         .fold(text, |text, crate_name| text.replace(&format!("lictor_{crate_name}::"), "crate::"))
 }
 
-/// The paths that code names below `crate::`, with their lines; each item of `crate::{…}` is one.
+/// Returns each path that follows `crate::` outside comments, with its line number. Each item of
+/// `crate::{…}` is a separate path.
 fn crate_paths(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     for (at, root) in text.match_indices("crate::") {
@@ -386,7 +392,7 @@ fn crate_paths(text: &str) -> Vec<(usize, &str)> {
     found.into_iter().map(|(at, path)| (text[..at].matches('\n').count() + 1, path)).collect()
 }
 
-/// The identifier that a text begins with.
+/// Returns the identifier at the start of `text`.
 fn identifier(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     &text[..end.unwrap_or(text.len())]
@@ -396,7 +402,7 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// The paths below `src` that a table of the map names and that do not exist.
+/// Returns a message for each path in the tables of `src/lib.rs` that does not exist under `src`.
 fn missing_paths(map: &str) -> Vec<String> {
     let rows = map.lines().filter(|line| line.starts_with("//! |"));
     let paths = rows.flat_map(quoted).filter(|text| text.contains('/'));
@@ -404,7 +410,8 @@ fn missing_paths(map: &str) -> Vec<String> {
     missing.map(|path| format!("src/lib.rs: `{path}` is not there")).collect()
 }
 
-/// The types in a table of words that are not exactly one within the workspace.
+/// Returns a message for each type in the glossary of `src/lib.rs` that is not defined exactly once
+/// in the workspace.
 fn ambiguous_terms(map: &str, sources: &[Source]) -> Vec<String> {
     let mut types: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_test(source)) {
@@ -430,14 +437,15 @@ fn ambiguous_terms(map: &str, sources: &[Source]) -> Vec<String> {
     violations
 }
 
-/// What stands between backticks.
+/// Returns the substrings of `line` that are enclosed in backticks.
 pub(crate) fn quoted(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2)
 }
 
-/// The type that a line defines, if it does. What is indented belongs to a trait or a function.
+/// Returns the name of the type that `line` defines, if any. Ignores indented definitions, which
+/// belong to a trait or a function.
 fn defined_type(line: &str) -> Option<&str> {
-    // A macro may define a public one.
+    // Allow indentation before `pub`, because a macro may define a public type.
     let line = Some(line.trim_start()).filter(|line| line.starts_with("pub ")).unwrap_or(line);
     let line = if line.starts_with("pub(") {
         line.split_once(") ")?.1
@@ -448,14 +456,14 @@ fn defined_type(line: &str) -> Option<&str> {
     kinds.iter().find_map(|kind| line.strip_prefix(kind)).map(identifier)
 }
 
-/// Whether a file holds nothing but tests.
+/// Returns whether the file contains only tests or fixtures.
 pub(crate) fn is_test(source: &Source) -> bool {
     let path = &source.path;
     let parts = ["/tests/", "tests.rs", "/fixture/", "/fixture.rs"];
     path.starts_with("tests/") || parts.iter().any(|part| path.contains(part))
 }
 
-/// Whether a line of code uses a crate or one of its paths.
+/// Returns whether a line of code uses the crate or path `path`.
 fn mentions(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
         let before = line[..at].chars().next_back();
@@ -466,7 +474,7 @@ fn mentions(line: &str, path: &str) -> bool {
     })
 }
 
-/// What is longer than it should be.
+/// Returns a message for each length limit that the file or one of its functions exceeds.
 fn length_violations(source: &Source) -> Vec<String> {
     let mut violations = Vec::new();
     let lines = source.text.lines().count();
@@ -475,7 +483,8 @@ fn length_violations(source: &Source) -> Vec<String> {
     if lines_max < lines && !LONG_FILES.contains(&source.path.as_str()) {
         violations.push(format!("{}: {lines} lines", source.path));
     }
-    // A function ends at the first closing brace that is indented as its head is: rustfmt sees to it.
+    // In rustfmt's output, a function ends at the first closing brace with the same indentation as
+    // its signature.
     let mut open: Option<(usize, usize)> = None;
     for (number, line) in numbered(&source.text) {
         let indent = line.len() - line.trim_start().len();
@@ -489,7 +498,7 @@ fn length_violations(source: &Source) -> Vec<String> {
                     open = Some((number, indent));
                 }
             }
-            // One that a trait only names has no body.
+            // A trait method declaration has no body.
             Some((_, head)) if indent == head && line.ends_with(';') => open = None,
             Some((start, head)) => {
                 if indent == head && line.trim_start().starts_with('}') {
@@ -516,7 +525,8 @@ fn unfinished_marks(source: &Source) -> Vec<String> {
     violations
 }
 
-/// Dependencies without a comment above them. One comment may speak of a family: `hyper` and `hyper-util`.
+/// Returns a message for each dependency without a comment above it. One comment may cover a
+/// family, such as `hyper` and `hyper-util`.
 fn unexplained_dependencies(manifest: &str) -> Vec<String> {
     let mut violations = Vec::new();
     let (mut is_inside, mut is_explained) = (false, false);

@@ -1,4 +1,4 @@
-//! Certificates as `lictor tls` makes them → agents that speak TLS with each other and with clients.
+//! Tests TLS between agents and with API clients, using certificates created by `lictor tls`.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -13,7 +13,7 @@ use crate::cluster::stale_keys;
 use crate::dev_cluster::{DevAgent, DevCluster};
 use crate::harness::{HttpConnection, TestAgent, wait_until};
 
-/// Runs a command in a folder.
+/// Runs lictor in `dir` with an empty environment.
 fn run_lictor(dir: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_lictor"))
         .args(args)
@@ -68,8 +68,8 @@ fn verify_incoming_requires_client_certificates() {
     assert!(checked.status.success(), "{checked:?}");
 }
 
-/// The steps of the manual, with a client that writes and one that asks DNS all the time. A client goes to the next server
-/// where one is away.
+/// Follows the manual's procedure while one client writes and another queries DNS continuously.
+/// Both fail over to the next server if one is down.
 #[test]
 fn tls_rollout_and_ca_rotation_cause_no_outage() {
     let dir = tempfile::tempdir().unwrap();
@@ -139,7 +139,7 @@ fn tls_rollout_and_ca_rotation_cause_no_outage() {
             reload();
             write_ca_bundle(&new);
             reload();
-            // Connections from before would hide that new ones cannot be opened.
+            // Restart, because existing connections would hide a failure to open new ones.
             restart();
         }));
         is_done.store(true, Ordering::Release);
@@ -153,14 +153,15 @@ fn tls_rollout_and_ca_rotation_cause_no_outage() {
         "clients were at work"
     );
     for server in &servers {
-        // A server that was away copies what it missed.
+        // A restarted server needs time to catch up.
         wait_until(&format!("{} has every written key", server.name), || {
             written.is_subset(&stale_keys(server))
         });
     }
 }
 
-/// Writes keys; each of them has to be taken by one of the servers at the first try of all.
+/// Writes keys until `is_done` is set, and returns them. Each write tries every server once, and
+/// one of them must accept it.
 fn write_until_stopped(is_done: &AtomicBool, servers: &[DevAgent]) -> BTreeSet<String> {
     let mut written = BTreeSet::new();
     while !is_done.load(Ordering::Acquire) {
@@ -176,10 +177,11 @@ fn write_until_stopped(is_done: &AtomicBool, servers: &[DevAgent]) -> BTreeSet<S
     written
 }
 
-/// Asks DNS for the servers; each question has to be answered by one of them.
+/// Resolves the `consul` service until `is_done` is set. Each query must be answered by one of the
+/// servers.
 fn query_until_stopped(is_done: &AtomicBool, servers: &[DevAgent], query_count: &AtomicUsize) {
     while !is_done.load(Ordering::Acquire) {
-        // A server that stops may have taken a question that it does not answer any more.
+        // Try each server twice, because a stopping server may drop a query that it has received.
         let mut tries = servers.iter().chain(servers);
         let is_answered =
             tries.any(|server| can_resolve_consul_service(server.dns).unwrap_or(false));
@@ -188,7 +190,7 @@ fn query_until_stopped(is_done: &AtomicBool, servers: &[DevAgent], query_count: 
     }
 }
 
-/// Whether DNS has an address for `consul.service.consul`.
+/// Returns whether the DNS server at `dns` has an address for `consul.service.consul`.
 pub(crate) fn can_resolve_consul_service(dns: SocketAddr) -> std::io::Result<bool> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.connect(dns)?;
@@ -197,6 +199,6 @@ pub(crate) fn can_resolve_consul_service(dns: SocketAddr) -> std::io::Result<boo
     socket.send(&[&head[..], b"\x06consul\x07service\x06consul\0\0\x01\0\x01"].concat())?;
     let mut response = [0; 512];
     let length = socket.recv(&mut response)?;
-    // NOERROR, with at least one record.
+    // Check for NOERROR and at least one answer record.
     Ok(12 <= length && response[3].trailing_zeros() >= 4 && response[7] != 0)
 }

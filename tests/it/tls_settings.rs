@@ -1,5 +1,5 @@
-//! Tests every combination of the `verify_*` settings, from the configuration text to the handshake, and each kind of
-//! certificate that all agents of a cluster may share.
+//! Tests every combination of the `verify_*` settings, from the configuration text to the
+//! handshake, and each kind of certificate that all agents of a cluster may share.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
 const CERTIFICATE_CASES: [CertificateCase; 9] = [
-    // The default of `openssl req -x509`.
+    // This is what `openssl req -x509` creates by default.
     CertificateCase { kind: CertificateKind::SelfSignedCa, name: None },
     CertificateCase { kind: CertificateKind::SelfSignedCa, name: Some(SERVER_NAME) },
     CertificateCase { kind: CertificateKind::SelfSignedCa, name: Some("other.example") },
@@ -112,15 +112,15 @@ struct CertificateCase {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum CertificateKind {
-    /// Its own `ca_file`, with `CA:TRUE`.
+    /// Self-signed with `CA:TRUE`, and used as its own `ca_file`.
     SelfSignedCa,
-    /// Its own `ca_file`, without basic constraints.
+    /// Self-signed without basic constraints, and used as its own `ca_file`.
     SelfSignedLeaf,
     /// Issued by the authority in `ca_file`.
     Issued,
-    /// `SelfSignedCa`, but expired.
+    /// Like `SelfSignedCa`, but expired.
     Expired,
-    /// `SelfSignedCa`, but `ca_file` contains another certificate with the same subject.
+    /// Like `SelfSignedCa`, but `ca_file` contains a different certificate with the same subject.
     Unlisted,
 }
 
@@ -129,8 +129,9 @@ impl CertificateCase {
         !matches!(self.kind, CertificateKind::Expired | CertificateKind::Unlisted)
     }
 
-    /// The settings to vary at the server. Handshakes are slow in a debug build, so only one certificate gets all of
-    /// them, and the others get the two that examine a caller's certificate.
+    /// Returns the settings to vary on the server. Handshakes are slow in a debug build, so only
+    /// one certificate is tested with all of them; the others use the two that verify a caller's
+    /// certificate.
     fn server_settings(self) -> &'static [&'static str] {
         let is_openssl_default = self.kind == CertificateKind::SelfSignedCa && self.name.is_none();
         if is_openssl_default { &VERIFY_SETTINGS } else { &[VERIFY_INCOMING, VERIFY_HOSTNAME] }
@@ -180,7 +181,7 @@ impl CertificateCase {
     }
 }
 
-/// All subsets of `settings`.
+/// Returns all subsets of `settings`.
 fn combinations(settings: &[&'static str]) -> impl Iterator<Item = Vec<&'static str>> {
     (0..1_usize << settings.len()).map(move |bits| {
         let chosen = settings.iter().enumerate().filter(|(bit, _)| (bits >> bit) & 1 == 1);
@@ -188,7 +189,8 @@ fn combinations(settings: &[&'static str]) -> impl Iterator<Item = Vec<&'static 
     })
 }
 
-/// Loads a configuration in which `enabled` are true and the other `verify_*` settings are false.
+/// Loads a configuration in which the settings in `enabled` are true and the other `verify_*`
+/// settings are false.
 fn load_tls_config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
     let path = directory.path().display();
     let files = ["ca", "cert", "key"].map(|name| format!("{name}_file = \"{path}/{name}.pem\""));
@@ -207,7 +209,7 @@ fn build_agent_tls(directory: &TempDir, enabled: &[&str]) -> AgentTls {
     AgentTls::new(&load_tls_config(directory, enabled), names).unwrap()
 }
 
-/// The connecting and the accepting end of a TCP connection.
+/// Returns the client and server ends of a loopback TCP connection.
 async fn tcp_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let client_stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -235,7 +237,8 @@ async fn attempt_rpc(caller: &AgentTls, server: &AgentTls) -> RpcOutcome {
     }
 }
 
-/// Whether the server accepts a client that presents the certificate in `directory`, or none.
+/// Returns whether the server accepts a client that presents the certificate in `directory`, or no
+/// certificate if that is `None`.
 async fn accepts_https(server: &AgentTls, directory: Option<&TempDir>) -> bool {
     let identity = directory
         .map(TempDir::path)

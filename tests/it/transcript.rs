@@ -1,24 +1,29 @@
-//! Transcripts: commands, run and compared with what is written below them.
+//! Runs transcripts: shell commands, each followed by its expected output.
 //!
-//! A transcript is made of
 //! ```text
 //! # a comment: at the top, or after a blank line
-//! $ lictor kv get nope        a command line for sh; `\` at its end goes on in the next line
-//! Error! No key exists at: nope        what it prints, stdout and stderr as they come
-//! ? 1                         its exit code, when that is not 0
+//! $ lictor kv get nope             a command for sh; a trailing `\` continues the line
+//! Error! No key exists at: nope    its stdout and stderr, interleaved
+//! ? 1                              its exit code, if not 0
 //! ```
-//! Blank lines between a step and the next one do not matter. Every step runs in a folder that its caller says,
-//! with `lictor` in the PATH and nothing of ours in the environment but what the caller adds. The transcripts of
-//! `cargo test` use only `sh`, coreutils and the scripts in `tests/cli/tools`, which is in the PATH too.
 //!
-//! What differs from run to run is written as a placeholder, and blanks after it, which pad a column, match any
-//! number of blanks:
-//! `<uuid>` · `<id>` (8 hex digits) · `<n>` (digits) · `<version>` · `<address>` (`ip:port`) ·
-//! `<time>` (`2026-11-23T16:12:50Z`) · `<_>` (blanks) ·
-//! `<...>` (anything, to the next word); a line that is only `<...>` matches any number of lines.
+//! Blank lines between steps are ignored. Every step runs in the directory that the caller
+//! provides, with `lictor` in `PATH`. `CONSUL_*` and `LICTOR_*` variables are removed from the
+//! environment, except for those that the caller sets. The transcripts of `cargo test` use only
+//! `sh`, coreutils and the scripts in `tests/cli/tools`, which is also in `PATH`.
 //!
-//! `UPDATE_EXPECT=1` (`cargo golden`) writes what was printed into the file; lines with placeholders stay as long
-//! as they match, and new UUIDs become `<uuid>`.
+//! Placeholders match output that differs between runs. Spaces after a placeholder match any number
+//! of spaces, to allow for column padding.
+//! - `<uuid>`, `<version>`
+//! - `<id>`: 8 hex digits
+//! - `<n>`: decimal digits
+//! - `<address>`: `ip:port`
+//! - `<time>`: a timestamp such as `2026-11-23T16:12:50Z`
+//! - `<_>`: spaces
+//! - `<...>`: any text; on a line by itself, any number of lines
+//!
+//! `UPDATE_EXPECT=1` (`cargo golden`) writes the actual output to the file. Lines with placeholders
+//! are preserved if they still match, and new UUIDs become `<uuid>`.
 
 use std::fmt::Write;
 use std::io::Read;
@@ -33,7 +38,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use regex::Regex;
 
-/// Runs a transcript and compares; with `UPDATE_EXPECT`, rewrites it instead.
+/// Runs the transcript at `path` and returns its mismatches as an error. With `UPDATE_EXPECT` set,
+/// rewrites the file instead.
 pub(crate) fn run_transcript_file(path: &Path, env: &[(&str, &str)]) -> Result<(), String> {
     let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
     let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
@@ -45,8 +51,8 @@ pub(crate) fn run_transcript_file(path: &Path, env: &[(&str, &str)]) -> Result<(
     if errors.is_empty() { Ok(()) } else { Err(format!("{}\n{errors}", path.display())) }
 }
 
-/// The transcripts in a text's console fences, one each. A fence with a second word (```` ```console show ````) is
-/// only for the reader.
+/// Parses each `console` code block in the Markdown `text` as a transcript. Skips blocks whose
+/// fence has a second word, such as `console show`.
 pub(crate) fn console_blocks(text: &str) -> Vec<Transcript> {
     let mut blocks = Vec::new();
     let mut block: Option<String> = None;
@@ -64,29 +70,29 @@ pub(crate) fn console_blocks(text: &str) -> Vec<Transcript> {
     blocks
 }
 
-/// Commands with what they print.
+/// A sequence of shell commands with their expected output.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Transcript {
-    /// Lines before the first step.
+    /// The lines before the first step.
     head: Vec<String>,
-    /// In their order.
     steps: Vec<TranscriptStep>,
 }
 
-/// A command with what it prints.
+/// One shell command with its expected output and exit code.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct TranscriptStep {
-    /// As it is written, continuation lines too.
+    /// The command's lines as written, including continuation lines.
     command: Vec<String>,
-    /// Expected lines, without comments and without blank lines at the end.
+    /// The expected output, without comments or trailing blank lines.
     expected_lines: Vec<String>,
     exit_code: i32,
-    /// Blank lines and comments before the next step.
+    /// The blank lines and comments before the next step.
     tail: Vec<String>,
 }
 
 impl Transcript {
-    /// Runs every step in `folder`. Returns the transcript as it should be, and what differs, empty when nothing does.
+    /// Runs every step in `dir`. Returns the transcript with the actual output, and a report of the
+    /// mismatches, which is empty if there are none.
     pub(crate) fn run(&self, dir: &Path, env: &[(&str, &str)]) -> (String, String) {
         let mut text: String = self.head.iter().map(|line| format!("{line}\n")).collect();
         let mut errors = String::new();
@@ -113,7 +119,7 @@ impl Transcript {
 }
 
 impl TranscriptStep {
-    /// Runs it; what it printed, and its exit code as a shell shows it.
+    /// Runs the command and returns its output and exit code, or -1 if it was killed by a signal.
     fn run(&self, dir: &Path, env: &[(&str, &str)]) -> (String, i32) {
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_lictor"));
         let binaries = binary.parent().expect("a binary is in a folder").display();
@@ -139,7 +145,7 @@ impl TranscriptStep {
         let reader = std::thread::spawn(move || {
             let mut bytes = Vec::new();
             let _ = stdout.read_to_end(&mut bytes);
-            // Nobody listens any more once the time is over.
+            // Ignore the error: the receiver stops waiting after the timeout.
             let _ = sender.send(());
             bytes
         });
@@ -156,7 +162,8 @@ impl TranscriptStep {
         (printed, status.code().unwrap_or(-1))
     }
 
-    /// Writes it with what it printed. Expected lines that match stay, for their placeholders.
+    /// Appends the step to `text` with its actual output. Expected lines that still match are
+    /// preserved, to keep their placeholders.
     fn render(&self, printed: &[String], code: i32, text: &mut String) {
         let first = self.command.first().map(String::as_str).unwrap_or_default();
         let mut lines = vec![format!("$ {first}")];
@@ -181,7 +188,7 @@ impl TranscriptStep {
     }
 }
 
-/// Lines under a heading.
+/// Joins `lines` with the indentation used in mismatch reports.
 fn format_lines(lines: &[String]) -> String {
     if lines.is_empty() { "(nothing)".to_owned() } else { lines.join("\n    ") }
 }
@@ -211,7 +218,7 @@ fn parse_transcript(text: &str) -> Transcript {
         } else if line.is_empty() || (line.starts_with('#') && !step.tail.is_empty()) {
             step.tail.push(line.to_owned());
         } else {
-            // A blank line that something follows was printed.
+            // Blank lines followed by more output are part of the expected output.
             step.expected_lines.append(&mut step.tail);
             step.expected_lines.push(line.to_owned());
         }
@@ -225,7 +232,7 @@ impl TranscriptStep {
     }
 }
 
-/// Whether lines are what was expected.
+/// Returns whether `printed` matches `expected`, which may contain placeholders.
 fn matches_expected(expected: &[String], printed: &[String]) -> bool {
     match expected.split_first() {
         None => printed.is_empty(),
@@ -238,7 +245,7 @@ fn matches_expected(expected: &[String], printed: &[String]) -> bool {
     }
 }
 
-/// The pattern that a line with placeholders is.
+/// Compiles an expected line with placeholders into a regular expression.
 fn placeholder_regex(line: &str) -> Regex {
     let mut text = regex::escape(line);
     for (placeholder, pattern) in PLACEHOLDERS {
@@ -252,7 +259,7 @@ fn placeholder_regex(line: &str) -> Regex {
     Regex::new(&format!("^{text}$")).expect("an escaped line with known patterns is a pattern")
 }
 
-/// UUIDs never come twice.
+/// Replaces UUIDs with `<uuid>`, because they differ in every run.
 fn redact_uuids(line: &str) -> String {
     let uuid = Regex::new(UUID_PATTERN).expect("it is a pattern");
     uuid.replace_all(line, "<uuid>").into_owned()
@@ -337,7 +344,7 @@ fn only_plain_console_fences_are_run() {
     }
 }
 
-/// Runs a transcript and compares what differs.
+/// Runs the transcript `text` and asserts that its mismatch report equals `errors`.
 fn check(text: &str, errors: &Expect) {
     let dir = tempfile::tempdir().expect("a folder");
     let (actual, differences) = parse_transcript(text).run(dir.path(), &[]);
@@ -347,13 +354,12 @@ fn check(text: &str, errors: &Expect) {
     errors.assert_eq(&differences);
 }
 
-/// Longer than any command takes, retries of `dig` included.
+/// The time limit for one command, which allows for the retries of `dig`.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A UUID.
 const UUID_PATTERN: &str = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
 
-/// What stands for what.
+/// Each placeholder with the regular expression that it matches.
 const PLACEHOLDERS: &[(&str, &str)] = &[
     ("<uuid>", UUID_PATTERN),
     ("<id>", "[0-9a-f]{8}"),

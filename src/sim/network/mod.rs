@@ -1,7 +1,8 @@
-//! A simulated network: machines with addresses, between which datagrams and streams travel on virtual time.
+//! Simulates a network that carries datagrams and streams between hosts on virtual time.
 //!
-//! All that is sent takes a time. While its way is cut, a datagram is lost, and a stream repeats what it sends after ever
-//! longer pauses, as TCP does. Ways are cut in each direction by itself.
+//! Every packet has a random latency. While a link is cut, datagrams are lost and streams
+//! retransmit with exponential backoff, as in TCP. Each direction of a link can be cut
+//! independently.
 
 mod stream;
 
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::sim::network::stream::{SimConnection, SimStream};
 
-/// The network; clones are the same one.
+/// A handle to the simulated network. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct SimNetwork {
     shared: Arc<SharedNetwork>,
@@ -30,39 +31,39 @@ pub(crate) struct SimNetwork {
 
 struct SharedNetwork {
     state: Mutex<NetworkState>,
-    /// Wakes the carrier: something is to arrive earlier than all else.
+    /// Wakes the delivery task when a new packet is due before all others.
     reschedule: Notify,
 }
 
 struct NetworkState {
-    /// Who has an address: the number of the process that uses it, if one runs there.
+    /// The existing hosts, each with the ID of its running process, if any.
     hosts: BTreeMap<IpAddr, Option<u64>>,
-    /// What the DNS of the machines says.
+    /// The simulated DNS that hosts use to resolve host names.
     hostnames: BTreeMap<String, IpAddr>,
     inboxes: BTreeMap<SocketAddr, DatagramInbox>,
     listeners: BTreeMap<SocketAddr, AcceptBacklog>,
     connections: BTreeMap<u64, SimConnection>,
-    /// Ways on which everything is lost, by sender and receiver.
+    /// Links that drop all packets, as (sender, receiver) pairs.
     cut_links: BTreeSet<(IpAddr, IpAddr)>,
-    /// Machines whose firewall drops incoming datagrams.
+    /// Hosts whose firewall drops incoming datagrams.
     udp_blocked: BTreeSet<IpAddr>,
-    /// Everything is lost before this moment.
+    /// All packets are dropped until this time.
     outage_until: Option<Instant>,
-    /// The longest time that something takes.
+    /// Maximum one-way latency.
     delay_max: Duration,
-    /// What is on its way, by the moment of its arrival.
+    /// Packets in flight, ordered by arrival time.
     in_flight: BTreeMap<(Instant, u64), Packet>,
-    /// How many numbers were given to arrivals, connections and processes.
+    /// The last ID assigned to a packet, connection or process.
     last_id: u64,
     rng: Rng,
 }
 
-/// Where connections go that nobody has accepted yet, with the addresses that they are from.
+/// A listener's queue of connections waiting to be accepted, with their peer addresses.
 type AcceptBacklog = mpsc::UnboundedSender<(SimStream, SocketAddr)>;
 
-/// Datagrams that nobody has taken yet.
+/// The receive queue of a UDP socket.
 struct DatagramInbox {
-    /// The process that it belongs to.
+    /// The ID of the process that owns the socket.
     process: u64,
     datagrams: VecDeque<(Vec<u8>, SocketAddr)>,
     waker: Option<Waker>,
@@ -74,12 +75,12 @@ enum Packet {
         to: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// What one end of a connection has sent.
+    /// Stream data sent by side `end` of a connection.
     Bytes {
         connection: u64,
         end: usize,
     },
-    /// The other side knows nothing of the connection.
+    /// A TCP reset, delivered to side `end` because its peer has closed the connection.
     Reset {
         connection: u64,
         end: usize,
@@ -87,7 +88,7 @@ enum Packet {
 }
 
 impl SimNetwork {
-    /// Needs a Tokio runtime.
+    /// Creates a network. Must be called within a Tokio runtime.
     pub(crate) fn new(seed: u64) -> Self {
         let state = NetworkState {
             hosts: BTreeMap::new(),
@@ -110,7 +111,7 @@ impl SimNetwork {
         Self { shared, _delivery_task: Arc::new(delivery_task) }
     }
 
-    /// The network as a new process on the machine at `ip` uses it.
+    /// Attaches a new process to the host at `ip` and returns its handle to the network.
     pub(crate) fn attach_host(&self, ip: IpAddr) -> SimHost {
         let mut state = self.shared.lock();
         let process = state.next_id();
@@ -118,37 +119,36 @@ impl SimNetwork {
         SimHost { shared: Arc::clone(&self.shared), ip, process }
     }
 
-    /// Has a name stand for an address from now on.
+    /// Makes `name` resolve to `ip`.
     pub(crate) fn set_hostname(&self, name: String, ip: IpAddr) {
         self.shared.lock().hostnames.insert(name, ip);
     }
 
-    /// Has nobody be at an address any more.
+    /// Removes the host at `ip`, making the address unreachable.
     pub(crate) fn remove_host(&self, ip: IpAddr) {
         self.shared.lock().hosts.remove(&ip);
     }
 
-    /// Loses what one machine sends to another from now on.
+    /// Drops all packets from `from` to `to` until the link is restored.
     pub(crate) fn cut_link(&self, from: IpAddr, to: IpAddr) {
         self.shared.lock().cut_links.insert((from, to));
     }
 
-    /// Loses nothing of that any more.
     pub(crate) fn restore_link(&self, from: IpAddr, to: IpAddr) {
         self.shared.lock().cut_links.remove(&(from, to));
     }
 
-    /// Drops all datagrams to a machine from now on. Streams are not affected.
+    /// Drops all datagrams to a host. Streams are not affected.
     pub(crate) fn block_udp(&self, to: IpAddr) {
         self.shared.lock().udp_blocked.insert(to);
     }
 
-    /// Loses everything for a time.
+    /// Drops all packets for the given duration.
     pub(crate) fn start_outage(&self, time: Duration) {
         self.shared.lock().outage_until = Some(Instant::now() + time);
     }
 
-    /// Loses nothing any more.
+    /// Restores all links, unblocks UDP and ends any outage.
     pub(crate) fn heal(&self) {
         let mut state = self.shared.lock();
         state.cut_links.clear();
@@ -156,13 +156,13 @@ impl SimNetwork {
         state.outage_until = None;
     }
 
-    /// What is sent takes up to this time from now on.
+    /// Sets the maximum one-way latency.
     pub(crate) fn set_delay_max(&self, max: Duration) {
         self.shared.lock().delay_max = max;
     }
 }
 
-/// The network as one process uses it; clones are the same process.
+/// One process's handle to the network. Clones belong to the same process.
 #[derive(Clone)]
 pub(crate) struct SimHost {
     shared: Arc<SharedNetwork>,
@@ -171,7 +171,8 @@ pub(crate) struct SimHost {
 }
 
 impl SimHost {
-    /// Ends all connections of the process, and everything that listens, as the system does when a process is killed.
+    /// Closes all of the process's connections and sockets, as the OS does when a process is
+    /// killed.
     pub(crate) fn close(&self) {
         let mut state = self.shared.lock();
         if state.hosts.get(&self.ip) == Some(&Some(self.process)) {
@@ -190,7 +191,7 @@ impl SimHost {
         }
     }
 
-    /// Waits as long as a question to another machine takes, and the answer; whether both arrive.
+    /// Simulates one round trip to `peer`. Returns whether both packets arrived.
     async fn ping(&self, peer: IpAddr) -> bool {
         for (from, to) in [(self.ip, peer), (peer, self.ip)] {
             let time = self.shared.lock().random_latency();
@@ -226,7 +227,7 @@ impl NetworkState {
         !is_off && !self.cut_links.contains(&(from, to))
     }
 
-    /// Has something arrive at a moment.
+    /// Schedules `packet` to arrive at time `at`.
     fn schedule(&mut self, shared: &SharedNetwork, at: Instant, packet: Packet) {
         let is_first = self.in_flight.first_key_value().is_none_or(|((first, _), _)| at < *first);
         let number = self.next_id();
@@ -254,7 +255,7 @@ impl NetworkState {
     }
 }
 
-/// Has everything arrive when its time has come.
+/// Delivers each packet at its arrival time.
 async fn deliver_packets(shared: Arc<SharedNetwork>) {
     loop {
         let next = shared.lock().in_flight.first_key_value().map(|((at, _), _)| *at);
@@ -278,8 +279,8 @@ async fn deliver_packets(shared: Arc<SharedNetwork>) {
     }
 }
 
-/// The shortest time that something takes.
+/// Minimum one-way latency.
 const DELAY_MIN: Duration = Duration::from_micros(500);
 
-/// Datagrams that the system keeps for a process.
+/// Capacity of a UDP socket's receive queue.
 const DATAGRAMS_MAX: usize = 1_024;

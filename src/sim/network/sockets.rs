@@ -1,4 +1,4 @@
-//! The simulated network, as gossip and RPC use one.
+//! Implements the socket traits of gossip and RPC on top of the simulated network.
 
 use std::collections::VecDeque;
 use std::future::ready;
@@ -22,7 +22,7 @@ use crate::sim::network::stream::SimStream;
 use crate::sim::network::{DatagramInbox, SimHost};
 
 impl SimHost {
-    /// What the pool of agents needs, on one port.
+    /// Binds the gossip pool's UDP socket and TCP listener to `port`.
     pub(crate) fn pool_sockets(&self, port: u16) -> PoolSockets {
         let address = SocketAddr::new(self.ip, port);
         let inbox =
@@ -33,14 +33,13 @@ impl SimHost {
         PoolSockets::from_parts(Box::new(datagrams), listener, dialer, Some(port))
     }
 
-    /// Takes connections from now on.
     pub(crate) fn listen(&self, port: u16) -> SimListener {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.shared.lock().listeners.insert(SocketAddr::new(self.ip, port), sender);
         SimListener(Mutex::new(receiver))
     }
 
-    /// Opens a connection. A machine that does not answer is asked again and again.
+    /// Opens a connection, retrying with exponential backoff while the host is unreachable.
     async fn connect(&self, to: SocketAddr) -> io::Result<SimStream> {
         let mut backoff = SYN_RETRY_TIMEOUT;
         while !self.ping(to.ip()).await {
@@ -72,7 +71,7 @@ impl Accept for SimListener {
     async fn accept(&self) -> io::Result<(SimStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(accepted) => Ok(accepted),
-            // The process is about to end.
+            // The listener was removed, so the process is about to exit.
             None => std::future::pending().await,
         }
     }
@@ -139,7 +138,7 @@ impl StreamDialer for SimHost {
     }
 }
 
-/// Sends and takes datagrams.
+/// A simulated UDP socket.
 struct SimSocket {
     host: SimHost,
     address: SocketAddr,
@@ -185,8 +184,8 @@ impl Drop for SimSocket {
     }
 }
 
-/// The time after which the system asks a machine again for a connection. Each further time is twice as long.
+/// Initial timeout for retransmitting a SYN. It doubles on each retry.
 const SYN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait for the message that a port is closed.
+/// How long to wait for an ICMP port unreachable message.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);

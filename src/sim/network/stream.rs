@@ -1,4 +1,4 @@
-//! Streams of the simulated network: what one end writes, the other one reads after a while.
+//! Simulates TCP streams, with latency, retransmission and resets.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,27 +13,27 @@ use tokio::time::Instant;
 
 use crate::sim::network::{NetworkState, Packet, SharedNetwork};
 
-/// A connection, as the systems at its two ends know it.
+/// The state of both ends of a simulated TCP connection.
 pub(super) struct SimConnection {
     ends: [ConnectionSide; 2],
 }
 
 struct ConnectionSide {
     address: SocketAddr,
-    /// The process that uses it.
+    /// The ID of the process that owns this end.
     process: u64,
-    /// Whether the process has closed it.
+    /// Whether the owning process has closed this end.
     is_closed: bool,
-    /// Whether closing it takes back what has not arrived.
+    /// Whether closing this end discards data that has not been delivered.
     discards_on_close: bool,
-    /// What was written here and has not arrived, with its moments of arrival.
+    /// Segments written by this end and not yet delivered, with their arrival times.
     in_flight: VecDeque<(Instant, StreamSegment)>,
     in_flight_bytes: usize,
-    /// The pause after which the system repeats what did not arrive; nothing, while the way is whole.
+    /// The current retransmission timeout, or `None` while the link is up.
     retransmit_timeout: Option<Duration>,
-    /// What has arrived and was not read.
+    /// Bytes received but not yet read.
     received: VecDeque<u8>,
-    /// Whether the other end sends no more.
+    /// Whether the peer's FIN has arrived.
     is_eof: bool,
     is_reset: bool,
     reader: Option<Waker>,
@@ -42,7 +42,6 @@ struct ConnectionSide {
 
 enum StreamSegment {
     Bytes(Vec<u8>),
-    /// Nothing comes after it.
     Fin,
 }
 
@@ -78,7 +77,7 @@ impl SimConnection {
 }
 
 impl NetworkState {
-    /// Connects two processes; the stream of each.
+    /// Connects two processes and returns the stream of each.
     pub(super) fn open_connection(
         &mut self,
         shared: &Arc<SharedNetwork>,
@@ -89,7 +88,7 @@ impl NetworkState {
         [0, 1].map(|end| SimStream { shared: Arc::clone(shared), connection, end })
     }
 
-    /// Has a piece arrive after all that was sent before it.
+    /// Schedules a segment to arrive after all segments sent before it.
     fn send_segment(
         &mut self,
         shared: &SharedNetwork,
@@ -105,7 +104,8 @@ impl NetworkState {
         self.schedule(shared, at, Packet::Bytes { connection, end });
     }
 
-    /// Has what one end sent arrive at the other one, as far as its time has come.
+    /// Delivers the due segments from side `end` to its peer, or schedules a retransmission if the
+    /// link is down.
     pub(super) fn deliver_segments(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
         let now = Instant::now();
         let Some(SimConnection { ends: [one, two] }) = self.connections.get(&connection) else {
@@ -113,7 +113,7 @@ impl NetworkState {
         };
         let (from, to) = if end == 0 { (one, two) } else { (two, one) };
         let (from_ip, to_ip) = (from.address.ip(), to.address.ip());
-        // What came after the first loss waits for the repetition.
+        // Segments queued behind a lost one wait for its retransmission.
         let is_due = from.in_flight.front().is_some_and(|(at, _)| *at <= now);
         if !is_due {
             return;
@@ -127,7 +127,7 @@ impl NetworkState {
             let timeout =
                 ends[end].retransmit_timeout.map_or(RETRANSMIT_TIMEOUT, |timeout| timeout * 2);
             ends[end].retransmit_timeout = Some(timeout);
-            // Nothing of it is due before: an arrival that is under way finds nothing.
+            // Postpone all queued segments, so that deliveries already scheduled find nothing due.
             for (at, _) in &mut ends[end].in_flight {
                 *at = (*at).max(now + timeout);
             }
@@ -152,7 +152,7 @@ impl NetworkState {
         self.remove_if_closed(connection);
     }
 
-    /// One end hears that the other one is gone.
+    /// Handles a reset arriving at side `end`.
     pub(super) fn reset(&mut self, connection: u64, end: usize) {
         if let Some(SimConnection { ends }) = self.connections.get_mut(&connection) {
             ends[end].is_reset = true;
@@ -178,14 +178,15 @@ impl NetworkState {
         {
             ends[end].in_flight.clear();
         }
-        // The message that nothing will come is not repeated.
+        // A stream that discards on close does not retransmit its FIN, so the FIN is lost if the
+        // link is down.
         if is_link_up || !discards_on_close {
             self.send_segment(shared, connection, end, StreamSegment::Fin);
         }
         self.remove_if_closed(connection);
     }
 
-    /// Forgets a connection that is closed at both ends.
+    /// Removes a connection once both ends are closed.
     fn remove_if_closed(&mut self, connection: u64) {
         let is_closed =
             |SimConnection { ends }: &SimConnection| ends.iter().all(|end| end.is_closed);
@@ -195,7 +196,7 @@ impl NetworkState {
     }
 }
 
-/// One end of a connection. The other one hears when it is dropped.
+/// One end of a simulated connection. Dropping it closes the connection.
 pub(crate) struct SimStream {
     shared: Arc<SharedNetwork>,
     connection: u64,
@@ -203,7 +204,7 @@ pub(crate) struct SimStream {
 }
 
 impl SimStream {
-    /// Has what has not arrived when it is dropped never arrive.
+    /// Makes the stream discard undelivered data when it is dropped.
     pub(super) fn discard_on_close(self) -> Self {
         if let Some(SimConnection { ends }) =
             self.shared.lock().connections.get_mut(&self.connection)
@@ -232,7 +233,7 @@ impl AsyncRead for SimStream {
             buffer.put_slice(first);
             buffer.put_slice(&second[..count - first.len()]);
             local.received.drain(..count);
-            // There is room for more.
+            // Reading freed buffer space, so wake the peer's writer.
             ends[1 - self.end].writer.take().into_iter().for_each(Waker::wake);
             return Poll::Ready(Ok(()));
         }
@@ -299,8 +300,8 @@ impl Drop for SimStream {
     }
 }
 
-/// The time after which the system repeats what did not arrive. Each further time is twice as long.
+/// Initial retransmission timeout. It doubles on each retry.
 const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What one direction of a connection holds, in bytes.
+/// Buffer capacity for each direction of a connection.
 const BUFFER_BYTES: usize = 256 * 1024;

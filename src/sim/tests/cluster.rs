@@ -1,4 +1,4 @@
-//! Several servers on a network in memory: they agree, lose their leader, are wiped, and come back.
+//! Tests Raft replication, leader failover, membership changes and recovery on a simulated network.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
     let other = old % 3 + 1;
     servers.set_key(old, "before").await.unwrap();
     servers.isolate(old);
-    // Taken while the lease lasts, and never agreed on.
+    // The isolated leader accepts the first write while its lease lasts, but cannot commit it.
     assert_eq!(servers.set_key(old, "lost").await, Err(ProposeError::Unknown));
     assert_eq!(servers.set_key(old, "refused").await, Err(ProposeError::NoLeader));
     let contact = servers.node(old).leader_contact();
@@ -67,7 +67,7 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
     servers.stop().await;
 }
 
-/// Whoever repeats it could make it twice: the next leader may have got it.
+/// A retry could apply the write twice, because the next leader may already have it.
 #[tokio::test(start_paused = true)]
 async fn truncated_write_is_not_retried() {
     let servers = SimServers::start_cluster(3).await;
@@ -108,7 +108,7 @@ async fn leader_with_a_failed_state_write_is_replaced() {
     let leader = servers.wait_for_leader().await;
     let other = leader % 3 + 1;
     servers.set_key(leader, "before").await.unwrap();
-    // Its log is whole, and nothing is written to it.
+    // Only the state store fails. The Raft log is intact, and no write to it is pending.
     servers.node(leader).test_hooks().fail_disk("a write to the state failed");
     servers.set_key(other, "after").await.unwrap();
     assert_eq!(servers.keys(other), ["after", "before"]);
@@ -125,7 +125,7 @@ async fn write_during_leader_crash_is_applied_or_unknown() {
         let key = format!("k{number:02}");
         if number == 20 {
             let node = servers.node(other);
-            // Under way while its leader goes.
+            // Kill the leader while this write is in flight.
             let write = node.propose(&Principal::Agent, kv_set(&key, "x", None));
             let killed = async { servers.kill(leader) };
             let (written, ()) = tokio::join!(write, killed);
@@ -177,7 +177,7 @@ async fn cluster_recovers_after_all_addresses_change() {
     for number in 1..=3 {
         servers.start(number).await;
     }
-    // They have tried the old addresses for a while.
+    // Let the servers retry the old addresses for a while.
     tokio::time::sleep(Duration::from_secs(20)).await;
     let peers: Vec<_> = (1..=3).map(|number| servers.peer(number).unwrap()).collect();
     let located = Instant::now();
@@ -188,7 +188,7 @@ async fn cluster_recovers_after_all_addresses_change() {
     servers.stop().await;
 }
 
-/// A lease is a promise that the published catalog is fresh.
+/// Holding the lease guarantees that the leader's published catalog is up to date.
 #[tokio::test(start_paused = true)]
 async fn new_leader_is_up_to_date_once_it_has_a_lease() {
     let servers = SimServers::start_cluster(3).await;
@@ -216,7 +216,7 @@ async fn wiped_server_has_a_new_identity() {
     servers.kill(wiped);
     servers.wipe_disk(wiped);
     servers.start(wiped).await;
-    // What is meant for the old one is refused, so it does not vote in its place.
+    // The wiped server rejects messages for its old ID, so it cannot vote under that ID.
     servers.set_key(leader, "meanwhile").await.unwrap();
     assert!(!servers.reader(wiped).load().is_ready());
     change_peers(&servers, leader, PeerChange::Remove(old)).await;
@@ -248,7 +248,7 @@ async fn new_server_gets_a_snapshot_after_a_log_purge() {
     servers.stop().await;
 }
 
-/// A follower that is a little behind when the log is purged must not be sent the whole state for that.
+/// A follower that lags only slightly when the log is purged must not need a snapshot.
 #[tokio::test(start_paused = true)]
 async fn briefly_absent_server_catches_up_from_the_log() {
     let servers = SimServers::start_cluster(3).await;
@@ -297,7 +297,7 @@ async fn removed_server_does_not_disrupt_the_cluster() {
     let leader = servers.wait_for_leader().await;
     let removed = leader % 3 + 1;
     let term = servers.node(leader).cluster_status().term;
-    // So that it does not hear of its removal.
+    // Isolate the server so that it does not learn of its removal.
     servers.isolate(removed);
     change_peers(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
     servers.net.heal();
@@ -344,7 +344,7 @@ async fn overlapping_bootstraps_form_one_cluster() {
     let error = second.unwrap_err().to_string();
     assert!(error.starts_with("cannot found a cluster: "), "{error}");
     servers.wait_for_leader().await;
-    // It is refused again once there is a cluster, and joins that one instead.
+    // Bootstrapping still fails once a cluster exists, so the servers join that cluster instead.
     let error = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
     assert_eq!(error, "cannot found a cluster: n3 belongs to a cluster already");
     for number in [2, 4] {
@@ -354,7 +354,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
     servers.stop().await;
 }
 
-/// openraft#2080: the heartbeats that one server still gets must not keep it from voting.
+/// openraft#2080: heartbeats from the old leader must not stop the one server that receives them
+/// from voting.
 #[tokio::test(start_paused = true)]
 async fn leader_that_reaches_only_one_server_is_replaced() {
     let servers = SimServers::start_cluster(5).await;
@@ -363,7 +364,7 @@ async fn leader_that_reaches_only_one_server_is_replaced() {
     servers.isolate(leader);
     servers.reconnect(leader, bridge);
     let other = bridge % 5 + 1;
-    // What was sent to the old leader is lost.
+    // Retry, because writes forwarded to the old leader are lost.
     let written = async { while servers.set_key(other, "after").await.is_err() {} };
     timeout(Duration::from_secs(10), written).await.unwrap();
     assert_ne!(servers.node(other).cluster_status().leader, Some(servers.node(leader).id()));

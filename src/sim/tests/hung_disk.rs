@@ -1,4 +1,4 @@
-//! Client agents and the leadership while the disks of servers hang.
+//! Tests how client agents and Raft leadership react when a server's disk hangs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::sim::SimServers;
 use crate::sim::agents::{SimAgent, SimAgents};
 use crate::sim::servers::RPC_PORT;
 
-/// Three servers, their leader, and a client agent.
+/// Starts three servers and one client agent, and also returns the leader's number.
 async fn start_cluster() -> (SimServers, u8, SimAgents) {
     let servers = SimServers::new(1, 3);
     tokio::join!(servers.start(1), servers.start(2), servers.start(3));
@@ -25,7 +25,7 @@ async fn start_cluster() -> (SimServers, u8, SimAgents) {
     (servers, leader, agents)
 }
 
-/// Points the agent at a server, as its periodic rebalancing may.
+/// Routes the client agent to `server`, as periodic rebalancing might.
 fn route_to(agent: &SimAgent, server: SocketAddr) {
     for _ in 0..3 {
         let current = agent.route.current().unwrap();

@@ -1,4 +1,5 @@
-//! Empty servers start while those with the data are down, or after all have lost it.
+//! Tests empty servers that start while the original servers are down, or after all data has been
+//! lost.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio::time::{Instant, sleep};
 use crate::sim::agents::{SimAgent, SimAgents};
 use crate::sim::servers::SimServers;
 
-/// Three servers with the key `old` and the service `web`, and a client agent that has prefetched it.
+/// Starts three servers with the key `old` and the service `web`, and a client agent that has
+/// prefetched the service.
 async fn start_cluster() -> (SimServers, SimAgents) {
     let servers = SimServers::new(1, 3);
     start_servers(&servers, &[1, 2, 3]).await;
@@ -44,14 +46,15 @@ async fn register_web(servers: &SimServers) {
     leader.call(leader.node.propose(&Principal::Agent, command)).await.unwrap().unwrap();
 }
 
-/// Kills the first servers, and starts three with other names that join the client agent.
+/// Kills the original servers and starts three new ones with different names, which join the client
+/// agent.
 async fn start_replacement_servers(servers: &SimServers, agents: &SimAgents) {
     (1..=3).for_each(|number| servers.kill(number));
     servers.configure_replacements(4..=6, agents.ip(1));
     start_servers(servers, &[4, 5, 6]).await;
 }
 
-/// Checks for `time` that the client agent resolves `web`.
+/// Asserts that the client agent keeps resolving `web` for the given duration.
 async fn assert_web_resolves_for(agents: &SimAgents, time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {

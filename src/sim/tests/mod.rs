@@ -1,4 +1,5 @@
-//! The files of `tests/sim`, some seeds, and histories with what is wrong with them.
+//! Runs the scripts in `tests/sim` and some random seeds, and tests the script parser and the
+//! oracles.
 
 #[path = "../../../tests/it/each_file.rs"]
 #[macro_use]
@@ -36,7 +37,8 @@ use crate::sim::oracle::find_violations;
 use crate::sim::script::SimScript;
 use crate::sim::shrink::shrink;
 
-/// `cargo sim` runs this one alone, with its arguments behind the second `--`.
+/// The entry point of `cargo sim`, which runs only this test and passes its arguments after a
+/// second `--`.
 #[test]
 fn seeds() {
     let arguments: Vec<String> = std::env::args().skip_while(|word| word != "--").skip(1).collect();
@@ -105,8 +107,8 @@ fn failing_script_is_shrunk() {
     assert_eq!(shortest.steps.len(), 2);
 }
 
-/// Checks operations, each as `begun ended server what key`, and `version` or `=value version` of a write, or
-/// `value version index` of a read.
+/// Checks a history against the expected violations. Each line is `start end server kind key`,
+/// followed by `value result [expected_version]` for a write or `value version index` for a read.
 fn check_history(history: &[&str], expected: &[&str]) {
     let read = |line: &&str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -149,7 +151,7 @@ fn check_history(history: &[&str], expected: &[&str]) {
 
 #[test]
 fn oracle_detects_linearizability_violations() {
-    // Beside a write, reads see the old value or the new one.
+    // A read that is concurrent with a write may see the old value or the new one.
     let concurrent = ["10 11 1 set 0 7 5", "13 14 1 default 0 7 5 5", "15 16 2 consistent 0 8 6 6"];
     check_history(&[&concurrent[..], &["12 17 1 set 0 8 6"]].concat(), &[]);
     check_history(
@@ -158,7 +160,7 @@ fn oracle_detects_linearizability_violations() {
     );
     check_history(&["10 11 1 set 0 7 5", "12 13 2 consistent 0 0 0 9"], &["a read lacks a write"]);
     check_history(&["10 11 1 set 0 7 5", "12 13 1 set 1 8 4"], &["an operation missed another"]);
-    // Old, but true.
+    // A stale read may be outdated, but must be consistent with its index.
     check_history(&["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 5"], &[]);
     check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 6"],
@@ -174,7 +176,7 @@ fn oracle_detects_linearizability_violations() {
     );
     check_history(&["10 11 1 set 0 7 unknown", "12 13 1 stale 0 7 5 5"], &[]);
     check_history(&["10 11 1 stale 0 7 5 5"], &["nobody wrote what was read"]);
-    // Conditions.
+    // A CAS write must succeed if and only if its condition holds.
     check_history(&["10 11 1 set 0 7 5", "12 13 1 cas 0 8 6 5", "14 15 1 cas 0 9 mismatch 5"], &[]);
     check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 1 cas 0 9 7 5"],
@@ -186,7 +188,8 @@ fn oracle_detects_linearizability_violations() {
     );
 }
 
-/// Two machines with an instance of a service on each, whose checks have these numbers; zero for none.
+/// Builds a catalog with a `web` instance on each of two nodes. `numbers` names their checks; 0
+/// omits the node.
 fn catalog_with_checks(numbers: [u64; 2]) -> View {
     let mut catalog = Catalog::default();
     for (node, number) in ["m1", "m2"].into_iter().zip(numbers).filter(|(_, number)| 0 < *number) {
@@ -242,7 +245,7 @@ fn oracle_detects_lost_and_invisible_writes() {
     check(&[write(1, OperationResult::NotApplied, healthy)], 1, &["a write was lost"]);
     let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
     check(std::slice::from_ref(&hidden), 1, &["an agent does not show what it wrote"]);
-    // It waited for a server that could show it.
+    // An invisible write is allowed if the agent first waited for its timeout.
     check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
 }
 

@@ -1,4 +1,4 @@
-//! What `operator recover` reads from the data dirs of servers whose logs have forgotten entries.
+//! Tests how `operator recover` reads the data directories of servers with purged Raft logs.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::sim::SimServers;
 
-/// A majority had agreed on it.
+/// Purged entries were committed by a majority, so they are not reported as lost.
 #[tokio::test(start_paused = true)]
 async fn purged_entries_are_not_reported_as_lost() {
     let servers = SimServers::default();

@@ -1,4 +1,5 @@
-//! Servers that are far from each other, or have slow disks: they keep a leader, and replace a lost one.
+//! Tests that a cluster with high latency or slow disks keeps a stable leader and replaces a failed
+//! one.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use tokio::time::Instant;
 
 use crate::sim::SimServers;
 
-/// Writes through all servers for a minute. None may fail, and no leader may go.
+/// Writes through all servers for a minute, asserting that no write fails and the term does not
+/// change.
 async fn assert_steady_writes(servers: &SimServers) {
     let term = servers.node(1).cluster_status().term;
     let started = Instant::now();
@@ -20,7 +22,7 @@ async fn assert_steady_writes(servers: &SimServers) {
     assert_eq!(servers.node(1).cluster_status().term, term);
 }
 
-/// Lets the servers find out what the network is like, on which messages take any time up to the longest.
+/// Waits for the servers to adapt their timeouts to the network's random latency.
 async fn wait_for_timing_to_adapt() {
     tokio::time::sleep(Duration::from_secs(90)).await;
 }
@@ -47,13 +49,13 @@ async fn rising_latency_causes_at_most_one_election() {
     servers.net.set_delay_max(Duration::from_millis(300));
     wait_for_timing_to_adapt().await;
     assert_steady_writes(&servers).await;
-    // Some time later, a lost leader is replaced as fast as before.
+    // Once the latency is low again, a failed leader must be replaced as quickly as before.
     servers.net.set_delay_max(Duration::ZERO);
     wait_for_timing_to_adapt().await;
     let leader = servers.wait_for_leader().await;
     let killed = Instant::now();
     servers.kill(leader);
-    // One that was on its way to the lost leader may have been made.
+    // Retry, because a write forwarded to the killed leader fails with an unknown outcome.
     while servers.set_key(leader % 3 + 1, "after").await.is_err() {}
     assert!(killed.elapsed() < Duration::from_millis(700), "{:?}", killed.elapsed());
     servers.stop().await;
@@ -77,7 +79,8 @@ async fn slow_disks_cause_no_election() {
     servers.stop().await;
 }
 
-/// openraft prefers it: one that asked before it would lose to it.
+/// openraft favours the highest ID, so a server that campaigned earlier would lose the election to
+/// that one.
 #[tokio::test(start_paused = true)]
 async fn server_with_the_highest_id_campaigns_first() {
     let servers = SimServers::start_cluster(3).await;

@@ -1,4 +1,4 @@
-//! The agents: each holds what it follows of the catalog, as `remote` does it in the real ones.
+//! Simulates client agents, each with the same catalog cache that a real client agent uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,19 +32,19 @@ use crate::io_error;
 use crate::server::BenchServer;
 
 pub(crate) struct AgentFleet {
-    /// Writes for all of them.
+    /// Proposes the catalog writes on behalf of all agents.
     writer: RemoteProposer,
-    /// Their pools, which end when they are dropped.
+    /// The agents' gossip pools, which stop when dropped.
     pools: Vec<GossipPool>,
     tasks: JoinSet<()>,
-    /// What agents see: their number, the highest port of the service, and when.
+    /// Updates seen by the agents, as (agent index, highest port of the service, time).
     update_receiver: mpsc::UnboundedReceiver<(usize, u16, Instant)>,
     update_sender: mpsc::UnboundedSender<(usize, u16, Instant)>,
     agents: usize,
 }
 
 impl AgentFleet {
-    /// Nobody but one that writes.
+    /// Creates a fleet that has a writer but no agents yet.
     pub(crate) fn new(server: &BenchServer) -> Self {
         let mut tasks = JoinSet::new();
         let cache = start_cache(server, "writer", Ipv4Addr::LOCALHOST, &mut tasks);
@@ -54,7 +54,7 @@ impl AgentFleet {
         Self { writer, pools: Vec::new(), tasks, update_receiver, update_sender, agents: 0 }
     }
 
-    /// Registers the service, each instance on a node of its own.
+    /// Registers the service's instances, each on its own node.
     pub(crate) async fn register_instances(&self, instances: u16) -> io::Result<()> {
         for number in 0..instances {
             self.register_instance(number, 1).await?;
@@ -62,7 +62,6 @@ impl AgentFleet {
         Ok(())
     }
 
-    /// Puts an instance of the service in place.
     async fn register_instance(&self, number: u16, port: u16) -> io::Result<()> {
         let [high, low] = number.to_be_bytes();
         let address = Address::Ip(Ipv4Addr::new(10, 0, high, low).into());
@@ -96,8 +95,8 @@ impl AgentFleet {
         }
     }
 
-    /// Starts agents, the first ones in the pool, and waits until each follows the service, and the leader knows its node if
-    /// it is in the pool.
+    /// Starts `agents` agents, of which the first `in_pool` join the gossip pool. Waits until all
+    /// have subscribed to the service and the leader has registered the pool members.
     pub(crate) async fn start_agents(
         &mut self,
         server: &BenchServer,
@@ -132,7 +131,7 @@ impl AgentFleet {
         Ok(())
     }
 
-    /// Changes an instance; the time until the last agent knows it.
+    /// Changes an instance and returns the time until the last agent has seen the change.
     pub(crate) async fn measure_propagation(&mut self, change: u16) -> io::Result<Duration> {
         let port = change + 1;
         let started = Instant::now();
@@ -151,7 +150,7 @@ impl AgentFleet {
     }
 }
 
-/// Connects from the address of one agent: a server bounds how many connections come from each.
+/// Dials from an agent's own source address, because the server limits connections per address.
 struct BoundDialer(Ipv4Addr);
 
 impl Dialer for BoundDialer {
@@ -171,7 +170,7 @@ impl Dialer for BoundDialer {
     }
 }
 
-/// An agent's part of the catalog, over a connection of its own.
+/// Starts an agent's catalog cache, with its own connection to the server.
 fn start_cache(
     server: &BenchServer,
     node: &str,
@@ -197,7 +196,7 @@ fn now() -> Now {
     Now::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// Makes an agent a member of the server's pool.
+/// Joins an agent to the server's gossip pool.
 async fn join_pool(
     server: &BenchServer,
     node: &str,
@@ -206,7 +205,7 @@ async fn join_pool(
 ) -> io::Result<GossipPool> {
     let (tcp, udp) = loop {
         let tcp = TcpListener::bind((address, 0)).await?;
-        // The port may be taken for UDP.
+        // Retry if the same port is already in use for UDP.
         if let Ok(udp) = UdpSocket::bind(tcp.local_addr()?).await {
             break (tcp, udp);
         }
@@ -240,7 +239,8 @@ async fn join_pool(
     }
 }
 
-/// Has an agent follow the service. While so many join, a server may take longer than an agent waits for it.
+/// Subscribes to the service, retrying on errors. The server may exceed the timeout while many
+/// agents are joining.
 async fn subscribe_to_service(cache: &CatalogCache) -> SubscribeOutcome {
     loop {
         if let Ok(subscription) = cache.subscribe(&ExcerptKey::Service(service_name())).await {
@@ -249,7 +249,7 @@ async fn subscribe_to_service(cache: &CatalogCache) -> SubscribeOutcome {
     }
 }
 
-/// Waits until the leader has registered an agent.
+/// Waits until the leader has registered `node` in the catalog.
 async fn wait_until_registered(cache: &CatalogCache, node: &str) {
     let reader = cache.reader();
     let mut changed = reader.register_waiter(vec![Topic::Node(node_name(node))]);
@@ -258,7 +258,7 @@ async fn wait_until_registered(cache: &CatalogCache, node: &str) {
     }
 }
 
-/// Tells of each change of the service that an agent sees.
+/// Sends an update to `update_sender` whenever the agent sees the service change.
 async fn report_updates(
     cache: CatalogCache,
     agent: usize,
@@ -272,7 +272,7 @@ async fn report_updates(
         let instances =
             view.service(SERVICE).into_iter().flat_map(|entry| entry.instances.values());
         let newest = instances.map(|instance| instance.service.port).max().unwrap_or_default();
-        // Nobody listens at the end.
+        // The receiver is dropped when the benchmark ends.
         let _ = update_sender.send((agent, newest, Instant::now()));
     }
 }
@@ -287,8 +287,8 @@ fn service_name() -> ServiceName {
     ServiceName::new(SERVICE).expect("a short name is one")
 }
 
-/// What all agents follow.
+/// The service that all agents subscribe to.
 const SERVICE: &str = "web";
 
-/// How long anything may take.
+/// Timeout for every step of the benchmark.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);

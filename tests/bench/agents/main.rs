@@ -1,15 +1,16 @@
-//! A thousand agents that are no servers, played by one process, beside one real server.
+//! Benchmarks one real server against a thousand client agents simulated by a single process.
 //!
 //! ```text
 //! cargo bench --bench agents -- [--agents 1000] [--pool 0] [--instances 100] [--changes 20]
 //! ```
 //!
-//! Each agent has a connection of its own to the server, and follows one service, as if somebody had asked its DNS about
-//! it. With `--pool`, so many of them are also members of the pool. What those cost each other grows with the square of their
-//! number, and here they share one core: some hundreds are the most. The server runs on one core and all agents on the other, so that the time until the last
-//! agent knows of a change is mostly theirs: a real one has a machine to itself.
+//! Each agent has its own connection to the server and subscribes to one service, as it would after
+//! a DNS query for it. `--pool` sets how many agents also join the gossip pool. Gossip cost is
+//! quadratic in that number and all agents share one core, so the practical limit is a few hundred.
+//! The server runs on another core. Propagation time is therefore dominated by the agents, whereas
+//! a real agent has its own machine.
 //!
-//! Suggested reading: `server`, `crowd`, then `measure` here.
+//! Suggested reading order: `server`, `fleet`, then `measure` in this file.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::print_stdout, reason = "a bench tells people what it measured")]
@@ -33,35 +34,35 @@ use tokio::time::{Instant, sleep};
 use crate::fleet::AgentFleet;
 use crate::server::BenchServer;
 
-/// What many agents cost one server.
+/// Measures the load that many client agents put on one server.
 #[derive(Parser, Debug)]
 #[command(name = "agents")]
 struct BenchOptions {
-    /// Agents that are played
+    /// Number of simulated agents
     #[arg(long, default_value_t = 1_000)]
     agents: u16,
-    /// Instances of the service that all of them follow
+    /// Number of instances of the service that all agents subscribe to
     #[arg(long, default_value_t = 100)]
     instances: u16,
-    /// Changes of the service, one after the other
+    /// Number of consecutive changes to the service
     #[arg(long, default_value_t = 20)]
     changes: u16,
-    /// Seconds without a change, in which the server's CPU time is measured
+    /// Idle seconds over which the server's CPU time is measured
     #[arg(long, default_value_t = 30.0)]
     rest: f64,
-    /// So many of them are members of the pool, too
+    /// Number of agents that also join the gossip pool
     #[arg(long, default_value_t = 0)]
     pool: u16,
-    /// lictor, if not the one that was just built
+    /// The lictor binary; defaults to the one just built
     #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_lictor"))]
     lictor: PathBuf,
-    /// Core of the server
+    /// CPU core for the server
     #[arg(long, default_value_t = 0)]
     server_core: usize,
-    /// Core of the agents
+    /// CPU core for the agents
     #[arg(long, default_value_t = 1)]
     client_core: usize,
-    /// What `cargo bench` adds
+    /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -98,7 +99,7 @@ async fn measure(options: &BenchOptions) -> io::Result<()> {
     let mut times_ms = Vec::new();
     for change in 1..=options.changes {
         times_ms.push(fleet.measure_propagation(change).await?.as_secs_f64() * 1_000.0);
-        // Whoever has just heard of a change is told of the next one a moment later.
+        // Pause, because the server delays an update that closely follows the previous one.
         sleep(CHANGE_INTERVAL).await;
     }
     times_ms.sort_by(f64::total_cmp);
@@ -110,7 +111,7 @@ async fn measure(options: &BenchOptions) -> io::Result<()> {
     Ok(())
 }
 
-/// Milliseconds of CPU time that the server takes in a second without changes, and its memory in KiB.
+/// Returns the idle server's CPU time in milliseconds per second, and its resident memory in KiB.
 async fn measure_idle(server: &BenchServer, options: &BenchOptions) -> (f64, u64) {
     let (started, before) = (Instant::now(), server.process.usage().cpu);
     sleep(Duration::from_secs_f64(options.rest)).await;
@@ -123,13 +124,11 @@ fn kib_to_mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
 }
 
-/// An error in words.
 fn io_error(message: impl Into<String>) -> io::Error {
     io::Error::other(message.into())
 }
 
-/// Time after a start or a join in which the server still has work of it.
+/// Time for the server to finish its background work after startup or joins.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Time between two changes.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Starts the server that all agents belong to.
+//! Starts the server that the simulated agents connect to.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,18 +9,17 @@ use tempfile::TempDir;
 use crate::process::{PinnedProcess, free_port};
 use crate::{BenchOptions, io_error};
 
-/// A server that runs, with its state on disk.
+/// A running server with its state on disk.
 pub(crate) struct BenchServer {
     pub(crate) process: PinnedProcess,
-    /// Where agents call it.
     pub(crate) rpc: SocketAddr,
-    /// Where its pool is joined.
+    /// The server's gossip address.
     pub(crate) pool: SocketAddr,
     _dir: TempDir,
 }
 
 impl BenchServer {
-    /// Starts it and waits until it is ready.
+    /// Starts the server and waits until it is ready.
     pub(crate) fn start(options: &BenchOptions) -> io::Result<Self> {
         let dir = tempfile::tempdir()?;
         let [rpc, pool] = [free_port()?, free_port()?];
@@ -48,7 +47,7 @@ impl BenchServer {
         if ready.is_none() || process.has_exited() {
             return Err(io_error("the server did not get ready"));
         }
-        // Its log must not fill the pipe.
+        // Keep draining the log, so that the pipe does not fill up.
         std::thread::spawn(move || lines.for_each(drop));
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         Ok(Self { process, rpc: at(rpc), pool: at(pool), _dir: dir })

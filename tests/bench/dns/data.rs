@@ -1,35 +1,33 @@
-//! Services and the machines that they run on, as registrations and as a zone file.
+//! Generates the benchmark's services and nodes, as catalog registrations and as a zone file.
 
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-/// A part of the data; a run loads those that its lines need.
+/// A set of test data. A run loads only the sets that its scenarios need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dataset {
-    /// A service with three instances.
+    /// One service with three instances.
     Small,
-    /// 10,000 services with ten instances each, on 1,000 machines.
+    /// 10,000 services with ten instances each, on 1,000 nodes.
     DatasetSize,
-    /// A service with 1,300 instances, each on a machine of its own.
+    /// One service with 1,300 instances, each on its own node.
     Large,
 }
 
-/// How much there is of [`Dataset::DatasetSize`].
+/// The dimensions of `Dataset::Many`.
 pub(crate) struct DatasetSize {
     pub(crate) services: usize,
     pub(crate) instances_each: u16,
     pub(crate) nodes: usize,
 }
 
-/// An instance of a service.
 pub(crate) struct BenchInstance {
     node: String,
     address: String,
     service: String,
 }
 
-/// All instances of a part.
 pub(crate) fn instances(dataset: Dataset) -> Vec<BenchInstance> {
     match dataset {
         Dataset::Small => single_service("web", 3, 0),
@@ -46,7 +44,7 @@ pub(crate) fn instances(dataset: Dataset) -> Vec<BenchInstance> {
     }
 }
 
-/// A service whose instances have a machine each.
+/// Generates a service with `count` instances, each on its own node.
 fn single_service(service: &str, count: usize, network: usize) -> Vec<BenchInstance> {
     let instance = |number| BenchInstance {
         node: format!("{service}-{number}"),
@@ -60,12 +58,12 @@ fn node_address(network: usize, number: usize) -> String {
     format!("10.{network}.{}.{}", number / 250, 1 + number % 250)
 }
 
-/// The names of [`Dataset::DatasetSize`].
+/// Returns the DNS names of the services in `Dataset::Many`.
 pub(crate) fn many_service_names() -> impl Iterator<Item = String> {
     (0..MANY_SERVICES.services).map(|number| format!("svc-{number}.service.consul"))
 }
 
-/// Registrations that change the address of a machine of each service of [`Dataset::DatasetSize`].
+/// Returns registrations that change the address of one node of every service in `Dataset::Many`.
 pub(crate) fn address_changes(round: usize) -> Vec<Value> {
     let first_instances =
         (0..MANY_SERVICES.nodes).step_by(usize::from(MANY_SERVICES.instances_each));
@@ -74,7 +72,7 @@ pub(crate) fn address_changes(round: usize) -> Vec<Value> {
 }
 
 impl BenchInstance {
-    /// As `PUT /v1/catalog/register` takes it.
+    /// Returns the request body for `PUT /v1/catalog/register`.
     pub(crate) fn to_registration(&self) -> Value {
         json!({
             "Node": self.node,
@@ -84,7 +82,7 @@ impl BenchInstance {
     }
 }
 
-/// The same as a master file.
+/// Renders the datasets as a zone file.
 pub(crate) fn zone_file(datasets: &[Dataset]) -> String {
     let mut zone = ZONE_HEADER.to_owned();
     let mut nodes = std::collections::BTreeMap::new();
@@ -100,23 +98,20 @@ pub(crate) fn zone_file(datasets: &[Dataset]) -> String {
     zone
 }
 
-/// The name of [`Dataset::Small`].
+/// The DNS name of the service in [`Dataset::Small`].
 pub(crate) const SMALL_SERVICE: &str = "web.service.consul";
 
-/// The name of [`Dataset::Large`].
+/// The DNS name of the service in [`Dataset::Large`].
 pub(crate) const LARGE_SERVICE: &str = "large.service.consul";
 
-/// The size of [`Dataset::DatasetSize`].
 pub(crate) const MANY_SERVICES: DatasetSize =
     DatasetSize { services: 10_000, instances_each: 10, nodes: 1_000 };
 
-/// Instances of [`Dataset::Large`].
 const LARGE_INSTANCES: usize = 1_300;
 
-/// Where all of them listen.
+/// The port of every service instance.
 const PORT: u16 = 8_080;
 
-/// What a zone begins with.
 const ZONE_HEADER: &str = "\
 $ORIGIN consul.
 $TTL 0

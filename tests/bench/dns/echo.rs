@@ -1,4 +1,5 @@
-//! The least that a UDP server can do: what came goes back, by the batch, on one thread.
+//! Implements a minimal single-threaded UDP echo server with batched I/O, as a performance
+//! baseline.
 
 use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -8,7 +9,8 @@ use nix::sys::socket::{
     ControlMessage, MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, sendmmsg, setsockopt, sockopt,
 };
 
-/// Prints the port and serves until it is killed. With a size, so many bytes go back, under the query's header.
+/// Prints the bound port and serves until killed. A non-zero `size` makes each reply that long,
+/// starting with the query's header.
 pub(crate) fn serve(size: usize) -> io::Result<()> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES);
@@ -57,10 +59,10 @@ pub(crate) fn serve(size: usize) -> io::Result<()> {
     }
 }
 
-/// Datagrams that one call moves; lictor's number.
+/// Datagrams per system call, the same as in lictor.
 const BATCH_SIZE: usize = 32;
 
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 
-/// What waits in the kernel, in bytes.
+/// Size of the socket's kernel receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;

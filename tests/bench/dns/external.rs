@@ -1,4 +1,5 @@
-//! Servers that run already × a name → how many answers each gave, printed.
+//! Benchmarks servers that are already running with queries for one name, and prints their answer
+//! counts.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -8,8 +9,8 @@ use crate::query::{self, ExpectedResponse, NOERROR, TYPE_A};
 use crate::scenarios::QuerySource;
 use crate::{BenchOptions, io_error, process};
 
-/// Asks each server by itself, one after the other. `clients.py` reads what this prints: a line for each, with the number
-/// of answers.
+/// Measures the servers one at a time, and prints one line per server with its answer count.
+/// `clients.py` parses this output.
 pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     process::pin_to_core(options.client_core)?;
     let queries = QuerySource::Random(vec![query::encode(&options.name, TYPE_A, 0, options.plain)]);

@@ -1,4 +1,4 @@
-//! Queries → how many were answered, and whether they were answered right. Over UDP, by the batch.
+//! Generates batched UDP query load, and counts and validates the responses.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -16,29 +16,28 @@ use crate::scenarios::QuerySource;
 #[derive(Clone, Copy)]
 pub(crate) struct LoadPlan {
     pub(crate) target: SocketAddr,
-    /// What the answers have to be.
     pub(crate) expected: ExpectedResponse,
-    /// From how many sockets.
+    /// Number of client sockets.
     pub(crate) sockets: usize,
-    /// How many queries are in flight on each.
+    /// Number of queries in flight per socket.
     pub(crate) window: usize,
-    /// For how long, at most.
+    /// Maximum time to keep sending queries.
     pub(crate) duration: Duration,
 }
 
-/// What came of it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct LoadStats {
     pub(crate) answers: u64,
-    /// Their bytes.
+    /// Total size of all responses.
     pub(crate) bytes: u64,
-    /// Queries without an answer.
+    /// Queries that received no response.
     pub(crate) lost: u64,
-    /// Wrong answers among those that were looked at.
+    /// Sampled responses that failed validation.
     pub(crate) invalid: u64,
 }
 
-/// Asks until the time is over or all was asked, and waits for the last answers.
+/// Sends queries until the time is up or `queries` is exhausted, then waits for the outstanding
+/// responses.
 pub(crate) fn run(queries: &QuerySource, plan: &LoadPlan) -> io::Result<LoadStats> {
     let mut clients: Vec<_> =
         (0..plan.sockets).map(|_| UdpClient::open(plan)).collect::<Result<_, _>>()?;
@@ -74,13 +73,12 @@ pub(crate) fn run(queries: &QuerySource, plan: &LoadPlan) -> io::Result<LoadStat
     }
 }
 
-/// A socket that asks.
 struct UdpClient {
     socket: UdpSocket,
     in_flight: usize,
 }
 
-/// What all lanes use in turn.
+/// I/O buffers shared by all clients.
 struct BatchBuffers {
     queries: Vec<Vec<u8>>,
     answers: Vec<Vec<u8>>,
@@ -107,7 +105,7 @@ impl UdpClient {
         Ok(Self { socket, in_flight: 0 })
     }
 
-    /// Takes the answers that are there; says how many.
+    /// Receives the available responses without blocking, and returns their count.
     fn receive(
         &mut self,
         buffers: &mut BatchBuffers,
@@ -122,7 +120,7 @@ impl UdpClient {
         let (fd, flags) = (self.socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
         let received = match recvmmsg(fd, &mut buffers.headers, slices.iter_mut(), flags, None) {
             Ok(received) => received,
-            // An ICMP error counts as a loss later on.
+            // A query that caused an ICMP error is counted as lost when it times out.
             Err(Errno::EAGAIN | Errno::ECONNREFUSED | Errno::EINTR) => return Ok(0),
             Err(errno) => return Err(errno.into()),
         };
@@ -142,7 +140,7 @@ impl UdpClient {
         Ok(count)
     }
 
-    /// Fills the window; says whether there is more to ask.
+    /// Sends queries to refill the window. Returns `false` once the query source is exhausted.
     fn fill_window(
         &mut self,
         buffers: &mut BatchBuffers,
@@ -177,7 +175,6 @@ impl UdpClient {
     }
 }
 
-/// What is asked next.
 struct QueryGenerator<'q> {
     queries: &'q QuerySource,
     rng: fastrand::Rng,
@@ -185,7 +182,7 @@ struct QueryGenerator<'q> {
 }
 
 impl QueryGenerator<'_> {
-    /// Writes the next query; says whether there was one.
+    /// Writes the next query into `query`. Returns `false` if there are none left.
     fn write_next(&mut self, query: &mut Vec<u8>) -> bool {
         let next = match self.queries {
             QuerySource::Random(all) => match all.as_slice() {
@@ -210,7 +207,8 @@ impl QueryGenerator<'_> {
         true
     }
 
-    /// The query that an answer is for, where its id tells.
+    /// Looks up the query for `answer` by message ID. Returns `None` for queries with random
+    /// labels.
     fn query_for(&self, answer: &[u8]) -> Option<&[u8]> {
         match self.queries {
             QuerySource::Random(all) | QuerySource::Sequential(all) => {
@@ -221,17 +219,16 @@ impl QueryGenerator<'_> {
     }
 }
 
-/// Datagrams that one call moves.
+/// Datagrams per system call.
 const BATCH_SIZE: usize = 64;
 
-/// Of so many answers one is looked at.
+/// Only one in this many responses is validated.
 const VALIDATE_EVERY: usize = 64;
 
-/// Room for an answer.
 const ANSWER_BYTES_MAX: usize = 4_096;
 
-/// What waits in the kernel, in bytes.
+/// Size of each socket's kernel receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 1024 * 1024;
 
-/// Queries that are not answered within this time are lost.
+/// In-flight queries are counted as lost if no response arrives for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

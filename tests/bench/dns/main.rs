@@ -1,19 +1,21 @@
-//! Server CPU per DNS query, side by side and in one run: a UDP echo, lictor, Knot, NSD, Consul.
+//! Compares the server CPU time per DNS query of a UDP echo, lictor, Knot, NSD and Consul in one
+//! run.
 //!
 //! ```text
 //! cargo bench --bench dns -- [--consul PATH] [--columns echo,lictor] [--only a3,nxdomain] [--seconds 1]
 //! cargo bench --bench dns -- --servers ADDRESS,ADDRESS --name web.service.consul
 //! ```
 //!
-//! Each server runs on one core and the generator on another, which keeps a fixed number of queries in flight,
-//! so that a server never waits for work. What is told is the CPU time of all threads of the server over the
-//! answers that arrived; rounds interleave the columns, and medians are told. Losses and wrong answers are
-//! counted, and shown where there are any. Knot and NSD are used if they are installed.
+//! Each server is pinned to one core and the load generator to another. The generator keeps a fixed
+//! number of queries in flight, so the server is never idle. The result is the CPU time of all
+//! server threads divided by the number of responses. Rounds alternate between the servers, and
+//! medians are reported, along with any lost queries or wrong answers. Knot and NSD are included if
+//! they are installed.
 //!
-//! With `--servers`, it starts none, and prints how many answers each server gave that runs there already:
-//! `tests/bench/clients.py` starts agents, and measures them so.
+//! With `--servers`, the benchmark starts no servers and prints the answer count of each given one.
+//! `tests/bench/clients.py` uses this to measure the agents that it starts.
 //!
-//! Suggested reading: `lines` (what is asked), `data` (of what), `servers`, `load` (how), then `table`.
+//! Suggested reading order: `scenarios`, `data`, `servers`, `load`, then `table`.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
@@ -49,53 +51,53 @@ use clap::Parser;
 use crate::scenarios::Scenario;
 use crate::servers::ServerKind;
 
-/// Server CPU per DNS query, in nanoseconds, of several servers in one run.
+/// Compares the CPU time per DNS query, in nanoseconds, of several servers in one run.
 #[derive(Parser, Debug)]
 #[command(name = "dns")]
 struct BenchOptions {
-    /// Lines of the table, all by default
+    /// Scenarios to run; all by default
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<Scenario>,
-    /// Its columns; all that are installed by default
+    /// Servers to compare; all installed ones by default
     #[arg(long, value_delimiter = ',', value_enum)]
     columns: Vec<ServerKind>,
-    /// Time of one measurement
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Rounds, of which the median is told
+    /// Number of rounds; the median is reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Consul to compare with
+    /// The Consul binary to compare with
     #[arg(long, value_name = "PATH")]
     consul: Option<PathBuf>,
-    /// lictor, if not the one that was just built
+    /// The lictor binary; defaults to the one just built
     #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_lictor"))]
     lictor: PathBuf,
-    /// Core of the server
+    /// CPU core for the server
     #[arg(long, default_value_t = 0)]
     server_core: usize,
-    /// Core of the generator
+    /// CPU core for the load generator
     #[arg(long, default_value_t = 1)]
     client_core: usize,
-    /// Sockets that ask
+    /// Number of client sockets
     #[arg(long, default_value_t = 4)]
     sockets: usize,
-    /// Queries in flight on each
+    /// Number of queries in flight per socket
     #[arg(long, default_value_t = 48)]
     window: usize,
-    /// Asks without EDNS
+    /// Send queries without EDNS
     #[arg(long)]
     plain: bool,
-    /// DNS addresses of servers that run already, to ask instead of any that this program starts
+    /// DNS addresses of running servers to query instead of starting any
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     servers: Vec<SocketAddr>,
-    /// The name whose addresses `--servers` are asked for
+    /// The name to query with `--servers`
     #[arg(long, default_value = "web.service.consul")]
     name: String,
-    /// Serves instead of measuring: sends back this many bytes, or with 0 what came
+    /// Run as an echo server that replies with this many bytes; 0 echoes the query
     #[arg(long, value_name = "BYTES", hide = true)]
     serve_echo: Option<usize>,
-    /// What `cargo bench` adds
+    /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -117,7 +119,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// An error in words.
 fn io_error(message: impl Into<String>) -> io::Error {
     io::Error::other(message.into())
 }

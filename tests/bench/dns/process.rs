@@ -1,4 +1,4 @@
-//! A process on a core → the CPU time and memory that it took.
+//! Runs a process pinned to CPU cores, and measures its CPU time and memory.
 
 use std::fs;
 use std::io;
@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use crate::io_error;
 
-/// A process that is ended with this value.
+/// A child process that is pinned to CPU cores and killed on drop.
 pub(crate) struct PinnedProcess {
-    /// `taskset`, which became it.
+    /// The `taskset` process, which execs the program.
     pub(crate) child: Child,
 }
 
-/// What a process took since it started.
+/// CPU usage of a process since it started.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CpuUsage {
-    /// CPU time of all its threads and children.
+    /// Total CPU time of all threads and descendant processes.
     pub(crate) cpu: Duration,
-    /// How many times one of them was given the core.
+    /// Number of times any of the threads was scheduled onto a CPU.
     pub(crate) timeslices: u64,
 }
 
 impl PinnedProcess {
-    /// Starts a program on a core, or on several: `0,1`.
+    /// Starts a program pinned to `cores`, a `taskset` list such as `0,1`.
     pub(crate) fn start(
         cores: &str,
         program: &Path,
@@ -39,12 +39,11 @@ impl PinnedProcess {
         Ok(Self { child })
     }
 
-    /// Whether it has ended by itself.
     pub(crate) fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// What it took so far.
+    /// Returns the CPU usage of the process and its descendants so far.
     pub(crate) fn usage(&self) -> CpuUsage {
         let mut usage = CpuUsage::default();
         for pid in process_tree(self.child.id()) {
@@ -58,7 +57,7 @@ impl PinnedProcess {
         usage
     }
 
-    /// Memory that it occupies, in KiB.
+    /// Returns the resident memory of the process and its descendants, in KiB.
     pub(crate) fn resident_kib(&self) -> u64 {
         let status = |pid| fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let resident = |pid: u32| -> Option<u64> {
@@ -81,7 +80,7 @@ impl Drop for PinnedProcess {
     }
 }
 
-/// Puts this process on a core.
+/// Pins all threads of the current process to `core`.
 pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
     let pid = std::process::id().to_string();
     let arguments = ["-a", "-p", "-c", &core.to_string(), &pid];
@@ -89,7 +88,7 @@ pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
     if status.success() { Ok(()) } else { Err(io_error(format!("there is no core {core}"))) }
 }
 
-/// A process and its descendants.
+/// Returns `pid` and the PIDs of all its descendants.
 fn process_tree(pid: u32) -> Vec<u32> {
     let mut pids = vec![pid];
     let mut seen = 0;
@@ -108,7 +107,7 @@ fn thread_dirs(pid: u32) -> Vec<std::path::PathBuf> {
     entries.filter_map(|entry| Some(entry.ok()?.path())).collect()
 }
 
-/// A port that nobody uses.
+/// Returns a TCP port that is currently free on the loopback address.
 pub(crate) fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }

@@ -1,19 +1,18 @@
-//! Names → queries, answers → whether they are right.
+//! Encodes DNS queries and validates their responses.
 
-/// What an answer has to be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ExpectedResponse {
     Echo,
-    /// So many bytes.
+    /// Any response of exactly this length.
     Bytes(usize),
     Dns {
         rcode: u8,
-        /// Answers that it has at least.
+        /// Minimum number of answer records.
         answers_min: u16,
     },
 }
 
-/// A query for a name's records; with EDNS, as resolvers ask, unless it is plain.
+/// Encodes a query. It uses EDNS, as resolvers do, unless `is_plain` is set.
 pub(crate) fn encode(name: &str, qtype: u16, id: u16, is_plain: bool) -> Vec<u8> {
     let [id_high, id_low] = id.to_be_bytes();
     let additionals = u8::from(!is_plain);
@@ -30,13 +29,14 @@ pub(crate) fn encode(name: &str, qtype: u16, id: u16, is_plain: bool) -> Vec<u8>
         query.push(0);
         query.extend(TYPE_OPT.to_be_bytes());
         query.extend(UDP_BYTES_MAX.to_be_bytes());
-        // Extended code, version, flags; no options.
+        // Extended RCODE, version and flags are zero, and there are no options.
         query.extend([0; 6]);
     }
     query
 }
 
-/// Whether an answer is what it has to be. `sent` is the query, where it is known.
+/// Returns whether `answer` matches `expected`. If the query is given as `sent`, the answer must
+/// also echo its question.
 pub(crate) fn is_expected(answer: &[u8], sent: Option<&[u8]>, expected: ExpectedResponse) -> bool {
     let (rcode, answers_min) = match expected {
         ExpectedResponse::Echo => return sent.is_none_or(|sent| sent == answer),
@@ -47,7 +47,8 @@ pub(crate) fn is_expected(answer: &[u8], sent: Option<&[u8]>, expected: Expected
         return false;
     };
     let is_response = flags & 0x80 != 0;
-    // Name, type and class stand in the same place of both, and a query without EDNS ends with them.
+    // The question (name, type and class) has the same offset in both messages, and ends a query
+    // without EDNS.
     let question_end = sent.and_then(|sent| {
         let name = sent.get(FIRST_LABEL_OFFSET..)?.iter().position(|&byte| byte == 0)?;
         Some(FIRST_LABEL_OFFSET + name + 5)
@@ -63,7 +64,6 @@ pub(crate) fn is_expected(answer: &[u8], sent: Option<&[u8]>, expected: Expected
         && is_same_question
 }
 
-/// The id of a message.
 pub(crate) fn message_id(message: &[u8]) -> usize {
     match message {
         [high, low, ..] => usize::from(u16::from_be_bytes([*high, *low])),
@@ -71,25 +71,22 @@ pub(crate) fn message_id(message: &[u8]) -> usize {
     }
 }
 
-/// Where a query's first label stands, behind its length.
+/// Offset of the first label in a query, after the header and the length byte.
 pub(crate) const FIRST_LABEL_OFFSET: usize = 13;
 
-/// An address of IPv4.
 pub(crate) const TYPE_A: u16 = 1;
 
-/// A service's place (RFC 2782).
+/// The SRV record type (RFC 2782).
 pub(crate) const TYPE_SRV: u16 = 33;
 
-/// EDNS (RFC 6891).
+/// The OPT pseudo-record type of EDNS (RFC 6891).
 const TYPE_OPT: u16 = 41;
 
 const CLASS_IN: u16 = 1;
 
-/// What was asked for is there.
 pub(crate) const NOERROR: u8 = 0;
 
-/// There is no such name.
 pub(crate) const NXDOMAIN: u8 = 3;
 
-/// Largest answer that is asked for, in bytes (DNS flag day 2020).
+/// Advertised EDNS payload size, as recommended by DNS Flag Day 2020.
 const UDP_BYTES_MAX: u16 = 1_232;

@@ -1,4 +1,4 @@
-//! Registrations → an agent's catalog, over its HTTP API.
+//! Registers the benchmark's instances in an agent's catalog through the HTTP API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::io_error;
 
-/// Waits until an agent can be written to.
+/// Waits until the agent has a leader and can therefore accept writes.
 pub(crate) fn wait_for_leader(
     http: SocketAddr,
     mut has_exited: impl FnMut() -> bool,
@@ -56,7 +56,8 @@ fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
 }
 
 fn http_client() -> io::Result<reqwest::Client> {
-    // The client wants to know it although no connection is encrypted; a second time is no fault.
+    // reqwest needs a crypto provider even for plain HTTP. The error only means that one is already
+    // installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
         .no_proxy()
@@ -64,8 +65,7 @@ fn http_client() -> io::Result<reqwest::Client> {
         .map_err(|error| io_error(format!("the HTTP client: {error}")))
 }
 
-/// Connections that register side by side.
+/// Number of concurrent connections used for registration.
 const CONNECTIONS: usize = 64;
 
-/// How long an agent may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

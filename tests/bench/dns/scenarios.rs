@@ -1,4 +1,4 @@
-//! What is asked: the table's lines.
+//! Defines the DNS benchmark's scenarios: their queries, datasets and expected responses.
 
 use clap::ValueEnum;
 
@@ -6,43 +6,42 @@ use crate::data::{Dataset, LARGE_SERVICE, MANY_SERVICES, SMALL_SERVICE, many_ser
 use crate::query::{self, ExpectedResponse, TYPE_A, TYPE_SRV};
 use crate::servers::ServerKind;
 
-/// A line of the table.
+/// A benchmark scenario, shown as one row of the results table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// Addresses of a service with three instances.
+    /// A records of a service with three instances.
     A3,
-    /// Its SRV records, with addresses.
+    /// SRV records of a service with three instances, with additional address records.
     Srv3,
-    /// Names that nobody asked before, and that are not there.
+    /// Random nonexistent names that were not queried before.
     Nxdomain,
-    /// Addresses of one of the 10,000 services.
+    /// A records of one of the 10,000 services.
     A10,
-    /// Addresses of 10,000 services with ten instances each, at random.
+    /// A records of random services among 10,000 with ten instances each.
     Random,
-    /// Addresses of a service with 1,300 instances.
+    /// A records of a service with 1,300 instances.
     A1300,
     Srv1300,
-    /// Each of the 10,000 services once, after all of them changed.
+    /// A records of each of the 10,000 services, queried once after all of them changed.
     Miss,
-    /// The same for their SRV records.
+    /// SRV records of each of the 10,000 services, queried once after all of them changed.
     MissSrv,
-    /// Addresses of the service with three instances over TCP, pipelined on 8 connections.
+    /// A records of a service with three instances, pipelined over 8 TCP connections.
     Tcp,
-    /// Memory of 5,000 connections that asked once.
+    /// Memory used by 5,000 TCP connections that are idle after one query.
     Idle,
 }
 
 pub(crate) enum QuerySource {
-    /// Any of these, at random.
+    /// Picks a random query each time.
     Random(Vec<Vec<u8>>),
-    /// All of these, in turn.
+    /// Sends each query once, in order.
     Sequential(Vec<Vec<u8>>),
-    /// This one, with other letters in these places.
+    /// Repeats one query, with random letters in the given byte range.
     RandomLabel(Vec<u8>, std::ops::Range<usize>),
 }
 
 impl Scenario {
-    /// What the line is called.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::A3 => "A, 3 instances",
@@ -59,7 +58,7 @@ impl Scenario {
         }
     }
 
-    /// What has to be in the catalog for it.
+    /// Returns the dataset that this scenario needs in the catalog.
     pub(crate) fn dataset(self) -> Dataset {
         match self {
             Self::A3 | Self::Srv3 | Self::Nxdomain | Self::Tcp | Self::Idle => Dataset::Small,
@@ -95,7 +94,6 @@ impl Scenario {
         }
     }
 
-    /// What has to come back.
     pub(crate) fn expected_response(
         self,
         server_kind: ServerKind,
@@ -105,7 +103,8 @@ impl Scenario {
         let instances = match self {
             Self::A10 | Self::Random | Self::Miss | Self::MissSrv => MANY_SERVICES.instances_each,
             Self::A3 | Self::Srv3 | Self::Tcp | Self::Idle => 3,
-            // What does not fit, some leave out in part and others whole.
+            // If the answer does not fit, some servers omit part of the records and others omit all
+            // of them.
             Self::A1300 | Self::Srv1300 => u16::from(matches!(server_kind, ServerKind::Lictor)),
             Self::Nxdomain => 0,
         };
@@ -113,7 +112,7 @@ impl Scenario {
             (ServerKind::Echo, _) => ExpectedResponse::Echo,
             (ServerKind::EchoSized, _) => ExpectedResponse::Bytes(echo_bytes),
             (_, Self::Nxdomain) => dns(query::NXDOMAIN, instances),
-            // Consul tells three at most.
+            // Consul returns at most three records.
             (ServerKind::Consul, _) => dns(query::NOERROR, instances.min(3)),
             (ServerKind::Lictor | ServerKind::Knot | ServerKind::Nsd, _) => {
                 dns(query::NOERROR, instances)

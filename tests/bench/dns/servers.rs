@@ -1,4 +1,4 @@
-//! Column → a server on its core with its data, ready to be asked.
+//! Starts each DNS server under test on its own core and loads its data.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader};
@@ -15,33 +15,30 @@ use crate::process::{PinnedProcess, free_port};
 use crate::query::{self, ExpectedResponse};
 use crate::{BenchOptions, io_error, register};
 
-/// A column of the table.
+/// A server under test, shown as one column of the results table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ServerKind {
     Echo,
-    /// The same, which sends as many bytes as lictor answers.
+    /// A UDP echo whose replies are as large as lictor's answers.
     EchoSized,
     Lictor,
     /// Knot DNS, an authoritative server.
     Knot,
-    /// NSD, another.
+    /// NSD, an authoritative server.
     Nsd,
-    /// What lictor takes the place of.
+    /// HashiCorp Consul; needs `--consul`.
     Consul,
 }
 
-/// A server that runs.
 pub(crate) struct BenchServer {
     pub(crate) process: PinnedProcess,
-    /// Where it answers DNS.
     pub(crate) dns: SocketAddr,
-    /// Where it takes registrations.
+    /// Address of the HTTP API. Only lictor and Consul have one.
     pub(crate) http: Option<SocketAddr>,
     _dir: TempDir,
 }
 
 impl ServerKind {
-    /// What the column is called.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Echo => "echo",
@@ -53,12 +50,10 @@ impl ServerKind {
         }
     }
 
-    /// Whether it speaks DNS.
     pub(crate) fn is_dns(self) -> bool {
         !matches!(self, Self::Echo | Self::EchoSized)
     }
 
-    /// Whether it can be started on this machine.
     pub(crate) fn is_installed(self, options: &BenchOptions) -> bool {
         match self {
             Self::Echo | Self::EchoSized | Self::Lictor => true,
@@ -69,7 +64,8 @@ impl ServerKind {
     }
 }
 
-/// Starts a server and waits until it answers from its data. An echo is told what size to send.
+/// Starts a server and waits until it answers from its data. `echo_bytes` sets the reply size of an
+/// echo server.
 pub(crate) fn start(
     server_kind: ServerKind,
     options: &BenchOptions,
@@ -148,16 +144,17 @@ fn start_installed(program: &str, core: usize, config_file: &Path) -> io::Result
     PinnedProcess::start(&core.to_string(), &program, &arguments, Stdio::null())
 }
 
-/// Where a server's program is; not all have `/usr/sbin` on their path.
+/// Searches `PATH` for a program, and also the `sbin` directories, which not every user has in
+/// `PATH`.
 fn find_program(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
     dirs.map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// The command line that both kinds of agent understand.
+/// Returns command-line arguments that work for both lictor and Consul.
 fn agent_arguments(dns_port: u16, http_port: u16) -> io::Result<Vec<String>> {
-    // `-dev` alone would have them log queries.
+    // Set the log level, because `-dev` alone would log queries.
     let mut arguments: Vec<String> =
         ["agent", "-dev", "-log-level=info", "-node", "bench", "-grpc-port", "-1"]
             .into_iter()
@@ -199,7 +196,7 @@ fn nsd_config(dir: &Path, port: u16) -> String {
     )
 }
 
-/// Asks for what is there until it is told.
+/// Queries an existing name until the server answers it.
 fn wait_for_answer(server: &mut BenchServer, server_kind: ServerKind) -> io::Result<()> {
     let started = Instant::now();
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -210,7 +207,7 @@ fn wait_for_answer(server: &mut BenchServer, server_kind: ServerKind) -> io::Res
     let expected = ExpectedResponse::Dns { rcode: query::NOERROR, answers_min: 1 };
     let mut answer = [0; 4_096];
     while started.elapsed() < START_TIMEOUT && !server.process.has_exited() {
-        // Nobody listens yet: the next call says so, and that is no reason to stop.
+        // Ignore send errors, which occur until the server is listening.
         let _ = socket.send(&query);
         match socket.recv(&mut answer) {
             Ok(length)
@@ -225,5 +222,5 @@ fn wait_for_answer(server: &mut BenchServer, server_kind: ServerKind) -> io::Res
     Err(io_error(format!("{} did not get ready", server_kind.title())))
 }
 
-/// How long a server may take to start, without its registrations.
+/// Time limit for a server to start, excluding registrations.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

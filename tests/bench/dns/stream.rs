@@ -1,4 +1,4 @@
-//! Queries over TCP: pipelined on some connections, and connections that say nothing.
+//! Generates TCP load: pipelined queries on a few connections, and many idle connections.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -10,7 +10,8 @@ use crate::io_error;
 use crate::load::LoadStats;
 use crate::query::{self, ExpectedResponse};
 
-/// Asks one thing on [`CONNECTIONS`] connections for a time, [`WINDOW`] queries in flight on each.
+/// Repeats `query` on [`CONNECTIONS`] connections for `duration`, with [`WINDOW`] queries in flight
+/// on each.
 pub(crate) fn run(
     target: SocketAddr,
     query: &[u8],
@@ -36,7 +37,8 @@ pub(crate) fn run(
                 Ok(())
             });
             match done {
-                // Consul's library closes after 128 queries, whatever was asked behind them.
+                // Consul's DNS library closes a connection after 128 queries, dropping any that are
+                // still pipelined.
                 Err(error) if 0 < client.answered && is_disconnect(&error) => {
                     stats.lost += client.in_flight as u64;
                     *client = TcpClient::open(target)?;
@@ -52,7 +54,8 @@ pub(crate) fn run(
     Ok(stats)
 }
 
-/// Opens connections that ask once and then say nothing. They end with the result.
+/// Opens `count` connections that send one query and then stay idle. Dropping the result closes
+/// them.
 pub(crate) fn open_idle(
     target: SocketAddr,
     query: &[u8],
@@ -62,7 +65,7 @@ pub(crate) fn open_idle(
     let mut streams = Vec::with_capacity(count);
     let mut answer = [0; 4_096];
     for number in 0..count {
-        // Servers bound the connections of one client; these are many.
+        // Use many source addresses, because servers limit the connections per client.
         let (third, fourth) = (1 + number / 250, 1 + number % 250);
         let address = |byte| u8::try_from(byte).unwrap_or(u8::MAX);
         let source = Ipv4Addr::new(127, 0, address(third), address(fourth));
@@ -80,7 +83,7 @@ pub(crate) fn open_idle(
     Ok(streams)
 }
 
-/// How many of them the server has not closed.
+/// Returns the number of streams that the server has not closed.
 pub(crate) fn count_open(streams: &[TcpStream]) -> usize {
     let is_open = |mut stream: &TcpStream| {
         let _ = stream.set_nonblocking(true);
@@ -89,7 +92,7 @@ pub(crate) fn count_open(streams: &[TcpStream]) -> usize {
     streams.iter().filter(|stream| is_open(stream)).count()
 }
 
-/// The median time of a query on a new connection.
+/// Returns the median latency of a query on a new connection.
 pub(crate) fn time_new_connection(target: SocketAddr, query: &[u8]) -> io::Result<Duration> {
     let mut times = Vec::new();
     for _ in 0..101 {
@@ -101,7 +104,6 @@ pub(crate) fn time_new_connection(target: SocketAddr, query: &[u8]) -> io::Resul
     Ok(times.get(times.len() / 2).copied().unwrap_or_default())
 }
 
-/// A connection with queries in flight.
 struct TcpClient {
     stream: TcpStream,
     buffer: Vec<u8>,
@@ -117,7 +119,7 @@ impl TcpClient {
         Ok(Self { stream, buffer: Vec::new(), in_flight: 0, answered: 0 })
     }
 
-    /// Waits for answers, and takes those that are there; says how many.
+    /// Blocks until data arrives, consumes all complete responses and returns their count.
     fn receive(
         &mut self,
         sent: &[u8],
@@ -146,13 +148,13 @@ impl TcpClient {
     }
 }
 
-/// Whether the server has closed a connection.
+/// Returns whether `error` means that the server closed the connection.
 fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }
 
-/// A message as it stands in a stream (RFC 1035 §4.2.2).
+/// Prefixes a message with its two-byte length for TCP (RFC 1035 §4.2.2).
 fn frame(message: &[u8]) -> Vec<u8> {
     let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
     [&length.to_be_bytes(), message].concat()
@@ -160,8 +162,7 @@ fn frame(message: &[u8]) -> Vec<u8> {
 
 const CONNECTIONS: usize = 8;
 
-/// Queries in flight on each.
+/// Number of queries in flight per connection.
 const WINDOW: usize = 32;
 
-/// How long an answer may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

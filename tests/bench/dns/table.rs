@@ -1,4 +1,4 @@
-//! Lines × columns × rounds → medians, printed.
+//! Runs every scenario against every server for several rounds, and prints a table of the medians.
 
 #![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
 
@@ -17,34 +17,35 @@ use crate::{BenchOptions, data, io_error, register, stream};
 
 #[derive(Clone, Copy)]
 struct Measurement {
-    /// Server CPU per query, in nanoseconds.
+    /// Server CPU time per query, in nanoseconds.
     cpu_ns: f64,
     rate: f64,
-    /// How many times the server was given the core, per thousand answers: near 1000/32 it waited for work.
+    /// Scheduler timeslices per 1,000 answers. A value near 1000/32 means that the server was
+    /// waiting for work.
     timeslices: f64,
-    /// Memory of all idle connections, in KiB.
+    /// Memory used by all idle connections, in KiB. Only set for `Scenario::Idle`.
     idle_kib: Option<u64>,
 }
 
-/// A line of one column, over all rounds.
+/// The results of one scenario for all servers and rounds.
 struct ResultRow {
     scenario: Scenario,
-    /// A column's measurements, one a round.
+    /// Each server's measurements, one per round.
     measurements: Vec<(ServerKind, Vec<Measurement>)>,
-    /// Bytes of an answer.
+    /// Mean size of a response.
     answer_bytes: usize,
 }
 
-/// What is measured at once.
+/// One measurement of one scenario against one server.
 #[derive(Clone, Copy)]
 struct Trial {
     scenario: Scenario,
     server_kind: ServerKind,
-    /// What an answer-sized echo sends.
+    /// Reply size for `ServerKind::EchoSized`.
     answer_bytes: usize,
 }
 
-/// Measures what the options ask for and prints it.
+/// Runs the selected scenarios and prints the results.
 pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
@@ -112,7 +113,8 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     if 0 < failed { Err(io_error(format!("{failed} measurements failed"))) } else { Ok(()) }
 }
 
-/// The mean size of an answer, as lictor makes them, or else the first that speaks DNS.
+/// Returns the mean response size from lictor or, if lictor is not running, from the first DNS
+/// server.
 fn probe_answer_size(
     scenario: Scenario,
     running: &[(ServerKind, BenchServer)],
@@ -138,7 +140,7 @@ fn probe_answer_size(
 }
 
 fn load_plan(trial: Trial, server: &BenchServer, options: &BenchOptions) -> LoadPlan {
-    // Consul takes so long that a full window would be worked at for minutes after the end.
+    // Consul is so slow that it would keep processing a full window for minutes after the run.
     let is_slow = trial.server_kind == ServerKind::Consul;
     LoadPlan {
         target: server.dns,
@@ -149,7 +151,7 @@ fn load_plan(trial: Trial, server: &BenchServer, options: &BenchOptions) -> Load
     }
 }
 
-/// One measurement; nothing where the column cannot do it.
+/// Runs one measurement. Returns `None` if the server does not support the scenario.
 fn run_trial(
     trial: Trial,
     running: &[(ServerKind, BenchServer)],
@@ -167,7 +169,8 @@ fn run_trial(
         own = servers::start(server_kind, options, &[], answer_bytes)?;
         &own
     } else if scenario == Scenario::Idle {
-        // One that had much to do before has memory left that it would use for them.
+        // Start a fresh server, because one that was under load would reuse its freed memory for
+        // the connections.
         own = servers::start(server_kind, options, &[scenario.dataset()], 0)?;
         &own
     } else {
@@ -196,7 +199,7 @@ fn run_trial(
     }
 }
 
-/// Runs a load and relates it to what the server took for it.
+/// Runs `load` and computes the server's cost per answer.
 fn measure_load(
     server: &BenchServer,
     load: impl FnOnce() -> io::Result<LoadStats>,
@@ -232,7 +235,7 @@ fn per_answer_cost(
     })
 }
 
-/// Asks for all services once after all have changed, again and again. Changing them is not measured.
+/// Repeatedly changes all services and then queries each one once. Only the queries are measured.
 fn measure_cache_misses(
     server: &BenchServer,
     queries: &QuerySource,
@@ -257,7 +260,8 @@ fn measure_cache_misses(
     per_answer_cost(CpuUsage::default(), usage, elapsed, &sum)
 }
 
-/// What connections cost that say nothing: memory, and time of others.
+/// Measures the memory that idle connections use, and their effect on the latency of new
+/// connections.
 fn measure_idle_connections(
     server: &BenchServer,
     server_kind: ServerKind,
@@ -277,7 +281,8 @@ fn measure_idle_connections(
     Ok(Measurement { cpu_ns: 0.0, rate: 0.0, timeslices: 0.0, idle_kib })
 }
 
-/// Prints the medians: nanoseconds per query of each column, and how lictor stands to the others.
+/// Prints each server's median nanoseconds per query, and the ratios between lictor and the other
+/// servers.
 fn print_results(rows: &[ResultRow], options: &BenchOptions) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let server_kinds: Vec<_> = rows
@@ -350,7 +355,7 @@ impl ResultRow {
 }
 
 impl Measurement {
-    /// What the line is about.
+    /// Returns the reported value: memory for idle connections, otherwise CPU time per query.
     fn value(self) -> f64 {
         self.idle_kib.map_or(self.cpu_ns, |kib| kib as f64)
     }
@@ -378,22 +383,20 @@ fn format_progress(round: usize, trial: Trial, measurement: &Measurement) -> Str
     )
 }
 
-/// Tells whoever waits how far it is.
 fn print_progress(message: &str) {
     let _ = writeln!(io::stderr(), "{message}");
 }
 
-/// For so long is asked to see how long answers are.
+/// Duration of the probe that determines the mean response size.
 const PROBE_DURATION: Duration = Duration::from_millis(100);
 
-/// Before a measurement, so long is asked without measuring.
+/// Duration of the unmeasured load before each measurement.
 const WARM_UP: Duration = Duration::from_millis(200);
 
-/// Queries that Consul has in flight from each socket.
+/// Number of queries in flight per socket when measuring Consul.
 const CONSUL_WINDOW: usize = 4;
 
-/// How many times all change and are asked for.
+/// Number of change-and-query rounds in a cache miss measurement.
 const MISS_ROUNDS: usize = 5;
 
-/// Connections that say nothing.
 const IDLE_CONNECTIONS: usize = 5_000;

@@ -1,4 +1,5 @@
-//! Servers that run already × requests × connections → the rate of each server, printed.
+//! Benchmarks servers that are already running, and prints their rates by request kind and
+//! connection count.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,20 +12,20 @@ use crate::table::print_line;
 use crate::wire::{HttpConnection, encode_request};
 use crate::{BenchOptions, io_error, load};
 
-/// What is asked of them over and over.
+/// The request that is sent repeatedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RequestKind {
-    /// One of a thousand keys is written, each time with another value.
+    /// Write a new value to one of 1,000 keys.
     Put,
-    /// A key is read.
+    /// Read a key.
     Get,
-    /// The same with `?stale`.
+    /// Read a key with `?stale`.
     Stale,
-    /// An instance with its check is registered in the catalog.
+    /// Register a service instance and its check in the catalog.
     Register,
 }
 
-/// Measures each server by itself, one after the other. `cluster.py` reads what this prints.
+/// Measures the servers one at a time and prints a table of rates. `cluster.py` parses this output.
 pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     let names: Vec<String> = options.servers.iter().map(SocketAddr::to_string).collect();
     print_line(&format!("| requests | connections | {} |", names.join(" | ")));
@@ -51,7 +52,7 @@ fn measure_rate(
     connections: usize,
     seconds: f64,
 ) -> io::Result<f64> {
-    // A write that changes nothing may cost less than others: no two runs write the same values.
+    // Make the values unique to this run, because a write that changes nothing may be cheaper.
     let since = SystemTime::now().duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
     let run = since.as_micros();
     let make = |number: u64| match kind {
@@ -74,7 +75,7 @@ fn measure_rate(
     Ok(stats.answers as f64 / stats.elapsed.as_secs_f64())
 }
 
-/// One of a thousand instances, changed.
+/// Returns the registration of one of 1,000 instances, with a tag that is unique to `run`.
 fn instance_json(number: u64, run: u128) -> String {
     let number = number % 1_000;
     let id = format!("bench-{number}");
@@ -87,5 +88,5 @@ fn instance_json(number: u64, run: u128) -> String {
     .to_string()
 }
 
-/// The key that is read, and the prefix of those that are written.
+/// The key that is read. It is also the prefix of the keys that are written.
 const KEY: &str = "/v1/kv/bench/";

@@ -1,4 +1,4 @@
-//! Many instances → the time and memory that they take.
+//! Measures the time and memory needed to register many instances.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -11,29 +11,30 @@ use crate::servers::BenchServer;
 use crate::wire::{ConnectionPool, HttpConnection, encode_request};
 
 pub(crate) struct FillResult {
-    /// Seconds until all were there.
+    /// Time to register all instances.
     pub(crate) time_secs: f64,
-    /// Bytes of memory an instance.
+    /// Increase in resident memory per instance.
     pub(crate) bytes_per_instance: f64,
 }
 
-/// How they are registered.
+/// How the instances are registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FillMethod {
-    /// One request an instance.
+    /// One request per instance.
     OneByOne,
-    /// In transactions of as many operations as Consul takes.
+    /// Transactions of the maximum size that Consul accepts.
     Transactions,
 }
 
-/// The best way that a server knows.
+/// Returns `Transactions` if the server supports `/v1/txn`, and `OneByOne` otherwise.
 pub(crate) fn detect_method(server: &BenchServer) -> io::Result<FillMethod> {
     let mut connection = HttpConnection::open(server.http, Ipv4Addr::LOCALHOST)?;
     let status = connection.exchange("PUT", "/v1/txn", "[]")?.status;
     Ok(if status == 404 { FillMethod::OneByOne } else { FillMethod::Transactions })
 }
 
-/// Registers so many instances, each with a check, on [`NODES`] machines, a hundred to a service.
+/// Registers `count` instances, each with a check, spread over [`NODES`] nodes and `SERVICES`
+/// services.
 pub(crate) fn run(
     server: &BenchServer,
     count: usize,
@@ -78,7 +79,7 @@ pub(crate) fn run(
     Ok(FillResult { time_secs, bytes_per_instance: bytes / count.max(1) as f64 })
 }
 
-/// Sends requests over some connections, and waits for all answers.
+/// Sends `requests` over concurrent connections and waits for all responses.
 fn send_all(server: &BenchServer, mut requests: impl Iterator<Item = Vec<u8>>) -> io::Result<()> {
     let mut pool = ConnectionPool::open(server.http, CONNECTIONS, &[Ipv4Addr::LOCALHOST])?;
     let mut in_flight = 0_usize;
@@ -134,7 +135,7 @@ fn check_json(number: usize) -> Value {
     })
 }
 
-/// An instance with its check, in one request.
+/// Returns the catalog registration of an instance and its check.
 fn registration_json(number: usize) -> Value {
     json!({
         "Node": format!("node-{}", number % NODES),
@@ -144,7 +145,7 @@ fn registration_json(number: usize) -> Value {
     })
 }
 
-/// The same as operations of a transaction.
+/// Returns the transaction operations that register an instance and its check.
 fn txn_operations(number: usize) -> [Value; 2] {
     let node = format!("node-{}", number % NODES);
     [
@@ -157,14 +158,14 @@ const NODES: usize = 1_000;
 
 const SERVICES: usize = 1_000;
 
-/// Operations of one transaction that Consul 1.8 takes.
+/// Maximum number of operations per transaction in Consul 1.8.
 const OPERATIONS_MAX: usize = 64;
 
-/// Connections that register side by side.
+/// Number of concurrent connections used for registration.
 const CONNECTIONS: usize = 64;
 
-/// How long a server may tidy up before its memory is looked at.
+/// Time for the server to finish background work before its memory is measured.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// How long it may answer nothing.
+/// The benchmark fails if no response arrives for this long.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);

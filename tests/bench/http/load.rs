@@ -1,4 +1,4 @@
-//! Requests → a rate: a fixed number of connections, each with one request under way.
+//! Measures request throughput over a fixed number of connections, each with one request in flight.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,11 +9,10 @@ use crate::wire::ConnectionPool;
 
 pub(crate) struct LoadStats {
     pub(crate) answers: u64,
-    /// How long it took.
     pub(crate) elapsed: Duration,
 }
 
-/// Asks for some time. `request` makes the bytes of the one of a number.
+/// Sends requests for `duration`. `request` encodes the request with the given sequence number.
 pub(crate) fn run(
     target: SocketAddr,
     connections: usize,

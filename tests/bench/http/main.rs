@@ -1,20 +1,23 @@
-//! The HTTP API side by side with Consul's, in one run: throughput, wake-ups, memory of watchers and instances.
+//! Compares lictor's HTTP API with Consul's in one run: throughput, wake-up latency, and memory per
+//! watcher and instance.
 //!
 //! ```text
 //! cargo bench --bench http -- --consul PATH [--lictor PATH] [--only get16,watch150] [--rounds 3]
 //! cargo bench --bench http -- --servers ADDRESS,ADDRESS [--requests put,get] [--connections 1,16]
 //! ```
 //!
-//! Both are single servers that keep their state on disk, unless a line says otherwise. To be read, each runs on one
-//! core and the generator on another; to be written to and to be waited for, it may use both. What watchers wait for is
-//! written while other keys are. The generator speaks HTTP over plain sockets and costs a fraction of what the servers
-//! do. Rounds interleave the two, medians are told, and beside each stands the limit that it has to keep. Where a line's
-//! limit is broken, the exit code is 2.
+//! Both run as single servers with their state on disk, unless a scenario specifies otherwise. In
+//! read scenarios the server is pinned to one core and the load generator to another; in write and
+//! watch scenarios the server may use both. Watched keys are written amid writes to other keys. The
+//! generator uses raw sockets and needs a fraction of the servers' CPU time. Rounds alternate
+//! between the servers, and each median is printed next to its goal. The exit code is 2 if a goal
+//! is missed.
 //!
-//! With `--servers`, it starts none, and prints the rate of each server that runs there already: `tests/bench/cluster.py`
-//! starts clusters, and measures them so.
+//! With `--servers`, the benchmark starts no servers and prints the request rate of each given one.
+//! `tests/bench/cluster.py` uses this to measure the clusters that it starts.
 //!
-//! Suggested reading: `lines` (what is measured, and the limits), `wire` (how), `watch`, `fill`, then `table`.
+//! Suggested reading order: `scenarios` (including the goals), `wire`, `watch`, `fill`, then
+//! `table`.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
@@ -48,47 +51,47 @@ use clap::Parser;
 use crate::external::RequestKind;
 use crate::scenarios::Scenario;
 
-/// The HTTP API beside Consul's, in one run.
+/// Compares lictor's HTTP API with Consul's in one run.
 #[derive(Parser, Debug)]
 #[command(name = "http")]
 struct BenchOptions {
-    /// Lines of the table, all by default
+    /// Scenarios to run; all by default
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<Scenario>,
-    /// Time of one throughput measurement
+    /// Duration of each throughput measurement, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Rounds, of which the median is told
+    /// Number of rounds; the median is reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Instances that are registered
+    /// Number of instances to register
     #[arg(long, default_value_t = 100_000)]
     instances: usize,
-    /// Registers one by one although transactions are there
+    /// Register instances one by one, even if transactions are supported
     #[arg(long)]
     one_by_one: bool,
-    /// Consul to compare with
+    /// The Consul binary to compare with
     #[arg(long, value_name = "PATH")]
     consul: Option<PathBuf>,
-    /// lictor, if not the one that was just built
+    /// The lictor binary; defaults to the one just built
     #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_lictor"))]
     lictor: PathBuf,
-    /// Core of the server
+    /// CPU core for the server
     #[arg(long, default_value_t = 0)]
     server_core: usize,
-    /// Core of the generator
+    /// CPU core for the load generator
     #[arg(long, default_value_t = 1)]
     client_core: usize,
-    /// HTTP addresses of servers that run already, to measure instead of any that this program starts
+    /// HTTP addresses of running servers to measure instead of starting any
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     servers: Vec<SocketAddr>,
-    /// What to ask of `--servers`, all by default
+    /// Request kinds to send to `--servers`; all by default
     #[arg(long, value_delimiter = ',', value_enum, requires = "servers")]
     requests: Vec<RequestKind>,
-    /// Connections to each of `--servers`, each with one request under way
+    /// Number of connections to each of `--servers`, each with one request in flight
     #[arg(long, value_delimiter = ',', default_value = "16")]
     connections: Vec<usize>,
-    /// What `cargo bench` adds
+    /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -111,7 +114,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// An error in words.
 fn io_error(message: impl Into<String>) -> io::Error {
     io::Error::other(message.into())
 }

@@ -1,64 +1,63 @@
-//! The lines of the table: what each measures, and the limit that it has to keep.
+//! Defines the HTTP benchmark's scenarios, their metrics and their performance goals.
 
 use clap::ValueEnum;
 
 use crate::servers::StorageMode;
 
-/// A line of the table.
+/// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// One key is read over 16 connections.
+    /// Read one key over 16 connections.
     Get16,
-    /// The same over 128.
+    /// Read one key over 128 connections.
     Get128,
-    /// Keys are written over 64 connections, each write durable.
+    /// Write keys durably over 64 connections.
     Put,
-    /// The health of a service with ten instances is read over 16 connections.
+    /// Read the health of a service with ten instances over 16 connections.
     Health,
-    /// 150 connections wait for one key, written in memory.
+    /// Wake 150 blocking queries on one key, with the state in memory.
     Watch150,
-    /// 150 connections wait for one key, written to a disk.
+    /// Wake 150 blocking queries on one key, with the state on disk.
     Watch150Disk,
-    /// 10,000 connections of several addresses wait for one key.
+    /// Wake 10,000 blocking queries on one key, sent from several addresses.
     Watch10k,
-    /// Many instances are registered.
+    /// Register many instances.
     Fill,
 }
 
-/// A number of a line.
+/// A quantity that a scenario measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BenchMetric {
     Rate,
-    /// Server CPU an answer, in microseconds.
+    /// Server CPU time per response, in microseconds.
     Cpu,
-    /// Milliseconds from the write until the last watcher has its answer.
+    /// Milliseconds from the write until the last watcher receives its response.
     WakeLatency,
-    /// Memory that the watchers cost, in MiB.
+    /// Memory used by all watchers, in MiB.
     WatcherMemory,
-    /// Seconds until all instances were there.
+    /// Seconds to register all instances.
     FillTime,
-    /// Memory that an instance costs, in bytes.
+    /// Memory per instance, in bytes.
     InstanceMemory,
 }
 
-/// What a figure has to keep.
+/// The bound that a metric must meet.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum PerformanceGoal {
-    /// At least so many times Consul's.
+    /// At least this multiple of Consul's value.
     AtLeastTimesConsul(f64),
-    /// At most such a part of Consul's.
+    /// At most this multiple of Consul's value.
     AtMostTimesConsul(f64),
-    /// At most so much, whatever Consul says.
+    /// At most this absolute value.
     AtMost(f64),
-    /// None: it is told for whoever wants to know.
+    /// No goal; the metric is informational.
     None,
 }
 
 impl Scenario {
-    /// Where its servers keep their state.
     pub(crate) fn storage(self) -> StorageMode {
         match self {
-            // What is left of a wake-up without the disk's part in it.
+            // Measures wake-up latency without the cost of disk writes.
             Self::Watch150 => StorageMode::Memory,
             Self::Get16
             | Self::Get128
@@ -70,7 +69,6 @@ impl Scenario {
         }
     }
 
-    /// What the line is called.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Get16 => "KV GET, 16 connections",
@@ -84,7 +82,7 @@ impl Scenario {
         }
     }
 
-    /// Its figures, and what each has to keep.
+    /// Returns this scenario's metrics and their goals.
     pub(crate) fn metrics(self) -> &'static [(BenchMetric, PerformanceGoal)] {
         match self {
             Self::Get16 | Self::Get128 | Self::Put => &[
@@ -111,7 +109,7 @@ impl Scenario {
 }
 
 impl BenchMetric {
-    /// What it is, with its unit.
+    /// Returns the metric's name and unit, for display.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Rate => "answers/s",
@@ -125,7 +123,7 @@ impl BenchMetric {
 }
 
 impl PerformanceGoal {
-    /// What it says, for people.
+    /// Formats the goal for the results table.
     pub(crate) fn title(self) -> String {
         match self {
             Self::AtLeastTimesConsul(times) => format!("≥ {times:.0} × Consul"),
@@ -135,7 +133,8 @@ impl PerformanceGoal {
         }
     }
 
-    /// Whether it is kept; nothing where nobody can say.
+    /// Returns whether lictor meets the goal, or `None` if there is no goal or it needs a missing
+    /// Consul result.
     pub(crate) fn is_met(self, lictor: f64, consul: Option<f64>) -> Option<bool> {
         match self {
             Self::AtLeastTimesConsul(times) => consul.map(|consul| times * consul <= lictor),

@@ -1,4 +1,4 @@
-//! Column → a server of its own on its core, ready to be asked.
+//! Starts a fresh lictor or Consul server, pinned to the given cores.
 
 use std::fs;
 use std::io;
@@ -13,24 +13,20 @@ use crate::process::{PinnedProcess, free_port};
 use crate::wire::HttpConnection;
 use crate::{BenchOptions, io_error};
 
-/// A column of the table.
+/// A server under test, shown as one column of the results table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
     Lictor,
-    /// What it takes the place of.
     Consul,
 }
 
-/// A server that runs.
 pub(crate) struct BenchServer {
     pub(crate) process: PinnedProcess,
-    /// Where its API is.
     pub(crate) http: SocketAddr,
     _dir: TempDir,
 }
 
 impl ServerKind {
-    /// What the column is called.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Lictor => "lictor",
@@ -39,15 +35,14 @@ impl ServerKind {
     }
 }
 
-/// Where a server keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StorageMode {
     Disk,
-    /// In memory (`-dev`).
+    /// Runs the server with `-dev`.
     Memory,
 }
 
-/// Starts a server, and waits until it can be written to.
+/// Starts a server and waits until it has a leader.
 pub(crate) fn start(
     server_kind: ServerKind,
     storage: StorageMode,
@@ -85,7 +80,7 @@ fn has_leader(http: SocketAddr) -> io::Result<bool> {
     Ok(answer.status == 200 && 4 < answer.body.len())
 }
 
-/// The command line that both understand.
+/// Returns command-line arguments that work for both lictor and Consul.
 fn server_arguments(
     storage: StorageMode,
     dir: &Path,
@@ -115,9 +110,8 @@ fn server_arguments(
     Ok(args)
 }
 
-/// Connections that one address may have: more than are opened, and as many as Consul takes where a process may
-/// open 20,000 files.
+/// Connection limit per client address. It exceeds what the benchmark opens, and Consul still
+/// accepts it under an open file limit of 20,000.
 const CONNECTIONS_MAX: usize = 15_000;
 
-/// How long a server may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! Lines × columns × rounds → medians beside their limits, printed.
+//! Runs every scenario against every server for several rounds, and prints the medians next to
+//! their goals.
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
@@ -14,10 +15,10 @@ use crate::servers::{self, BenchServer, ServerKind, StorageMode};
 use crate::wire::{HttpConnection, encode_request};
 use crate::{BenchOptions, io_error, load, process, watch};
 
-/// A figure of one round.
+/// A metric and its value in one round.
 type MetricValue = (BenchMetric, f64);
 
-/// Measures what the options ask for and prints it. Returns whether all limits are kept.
+/// Runs the selected scenarios and prints the results. Returns whether all goals are met.
 pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {
@@ -52,13 +53,13 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
     Ok(are_met)
 }
 
-/// One measurement of a line, in a server of its own: what one leaves behind must not weigh on the next.
+/// Measures a scenario once, on a fresh server so that earlier measurements cannot affect it.
 fn measure_scenario(
     scenario: Scenario,
     server_kind: ServerKind,
     options: &BenchOptions,
 ) -> io::Result<Vec<MetricValue>> {
-    // What waits for others' work, as watchers and registrations do, may have all cores.
+    // Write and watch scenarios wait on other work, so the server may use both cores for them.
     let one = options.server_core.to_string();
     let both = format!("{one},{}", options.client_core);
     let cores = match scenario {
@@ -103,7 +104,8 @@ fn measure_scenario(
             let watched = watch::run(&server, 150, 20)?;
             Ok(vec![(BenchMetric::WakeLatency, watched.wake_ms)])
         }
-        // Some of a server's open files are for other things than HTTP.
+        // The limit must be well above 10,000, because the server reserves descriptors for purposes
+        // other than HTTP.
         Scenario::Watch10k if getrlimit(Resource::RLIMIT_NOFILE)?.1 < OPEN_FILES_FOR_10K => {
             print_progress(
                 "10,000 watchers are left out: a process may open too few files on this machine",
@@ -132,7 +134,7 @@ fn measure_scenario(
     }
 }
 
-/// Both are filled in the same way.
+/// Returns the fill method that lictor supports, so that both servers are filled in the same way.
 fn common_fill_method(options: &BenchOptions) -> io::Result<FillMethod> {
     let core = options.server_core.to_string();
     fill::detect_method(&servers::start(ServerKind::Lictor, StorageMode::Memory, &core, options)?)
@@ -153,7 +155,6 @@ fn measure_throughput(
     Ok(vec![(BenchMetric::Rate, rate), (BenchMetric::Cpu, cpu.as_secs_f64() * 1e6 / answers)])
 }
 
-/// A write that has to succeed.
 fn put_expecting_ok(server: &BenchServer, path: &str, body: &str) -> io::Result<()> {
     let mut connection = HttpConnection::open(server.http, Ipv4Addr::LOCALHOST)?;
     match connection.exchange("PUT", path, body)?.status {
@@ -162,7 +163,7 @@ fn put_expecting_ok(server: &BenchServer, path: &str, body: &str) -> io::Result<
     }
 }
 
-/// Prints a line's figures. Returns whether their limits are kept.
+/// Prints a scenario's results. Returns whether its goals are met.
 fn print_results(scenario: Scenario, measurements: &[(ServerKind, MetricValue)]) -> bool {
     let mut are_met = true;
     for (metric, goal) in scenario.metrics() {
@@ -202,10 +203,9 @@ pub(crate) fn print_line(text: &str) {
     let _ = writeln!(io::stdout(), "{text}");
 }
 
-/// Tells what goes on.
 fn print_progress(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// What a server needs to take 10,000 connections of HTTP.
+/// The open file limit that a server needs to accept 10,000 HTTP connections.
 const OPEN_FILES_FOR_10K: u64 = 30_000;

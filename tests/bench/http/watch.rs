@@ -1,4 +1,4 @@
-//! A write → the last watcher's answer.
+//! Measures the time from a write until the last blocking query on its key returns.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -8,15 +8,14 @@ use crate::io_error;
 use crate::servers::BenchServer;
 use crate::wire::{ConnectionPool, HttpConnection, encode_request};
 
-/// What watchers cost and how long they waited.
 pub(crate) struct WatchResult {
-    /// Milliseconds from the write until the last one had its answer, the median.
+    /// Median time from the write until the last watcher receives its response.
     pub(crate) wake_ms: f64,
-    /// Memory that they took while they waited, in MiB.
+    /// Peak memory used by the waiting watchers.
     pub(crate) memory_mib: f64,
 }
 
-/// Has `count` connections wait for a key, and writes it `writes` times.
+/// Opens `count` blocking queries on one key and writes that key `writes` times.
 pub(crate) fn run(server: &BenchServer, count: usize, writes: usize) -> io::Result<WatchResult> {
     let mut writer = HttpConnection::open(server.http, Ipv4Addr::LOCALHOST)?;
     let mut value = 0;
@@ -43,7 +42,7 @@ pub(crate) fn run(server: &BenchServer, count: usize, writes: usize) -> io::Resu
         wait_until_idle(server)?;
         let kib = server.process.resident_kib().saturating_sub(before_kib);
         memory_mib = memory_mib.max(kib as f64 / 1024.0);
-        // A server that has slept is slow at first, whichever it is: this one is in use, and nobody is woken by it.
+        // Any server is slow after being idle, so warm it up with writes that wake no watchers.
         for _ in 0..WARM_UP_WRITES {
             put(&mut writer, UNWATCHED_KEY)?;
         }
@@ -71,7 +70,7 @@ pub(crate) fn run(server: &BenchServer, count: usize, writes: usize) -> io::Resu
     Ok(WatchResult { wake_ms, memory_mib })
 }
 
-/// Waits until the server does nothing any more: then all watchers wait.
+/// Waits until the server's CPU usage drops to idle, which means that all watchers are blocked.
 fn wait_until_idle(server: &BenchServer) -> io::Result<()> {
     let started = Instant::now();
     let mut before = server.process.usage().cpu;
@@ -90,14 +89,14 @@ const KEY: &str = "/v1/kv/watched";
 
 const UNWATCHED_KEY: &str = "/v1/kv/elsewhere";
 
-/// How often that is written before what is watched.
+/// Number of writes to `UNWATCHED_KEY` before each measured write.
 const WARM_UP_WRITES: usize = 20;
 
-/// Addresses that watchers come from.
+/// Number of loopback addresses that the watchers connect from.
 const SOURCE_ADDRESSES: u8 = 16;
 
-/// How long the server has to do next to nothing until it rests.
+/// The server is considered idle once it uses almost no CPU for this long.
 const IDLE_PERIOD: Duration = Duration::from_millis(200);
 
-/// How long anything may take.
+/// Timeout for every step of the benchmark.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! Bytes ⇄ HTTP/1.1, as little of it as a generator needs: it must cost much less than what it measures.
+//! Implements a minimal HTTP/1.1 client, so that the load generator uses far less CPU than the
+//! server it measures.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -8,31 +9,30 @@ use socket2::{Domain, Socket, Type};
 
 use crate::io_error;
 
-/// A connection that stays open.
+/// A keep-alive HTTP connection.
 pub(crate) struct HttpConnection {
     stream: TcpStream,
-    /// What arrived and is no whole answer yet.
+    /// Received bytes that do not form a complete response yet.
     buffer: Vec<u8>,
 }
 
-/// An answer, as far as anybody looks at it.
+/// The parts of a response that the benchmark uses.
 pub(crate) struct HttpResponse {
     pub(crate) status: u16,
-    /// `X-Consul-Index`.
+    /// The value of the `X-Consul-Index` header.
     pub(crate) index: u64,
-    /// The body, as it was framed.
+    /// The raw body, including any chunk framing.
     pub(crate) body: Vec<u8>,
 }
 
-/// Connections that are waited for together.
+/// A set of connections that are polled together.
 pub(crate) struct ConnectionPool {
     pub(crate) connections: Vec<HttpConnection>,
-    /// What says which has something to read.
     epoll: Epoll,
 }
 
 impl HttpConnection {
-    /// Connects from an address of this machine.
+    /// Connects to `target` from the local address `source`.
     pub(crate) fn open(target: SocketAddr, source: Ipv4Addr) -> io::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.bind(&SocketAddr::from((source, 0)).into())?;
@@ -41,13 +41,13 @@ impl HttpConnection {
         Ok(Self { stream: socket.into(), buffer: Vec::new() })
     }
 
-    /// Sends a request whose bytes [`encode_request`] made.
+    /// Sends a request encoded by [`encode_request`].
     pub(crate) fn send(&mut self, request: &[u8]) -> io::Result<()> {
-        // Requests are small: a socket that does not take one at once is a fault of the bench.
+        // Requests are small, so this write blocks only if the benchmark has a bug.
         self.stream.write_all(request)
     }
 
-    /// One exchange, waited for.
+    /// Sends a request and waits for its response.
     pub(crate) fn exchange(
         &mut self,
         method: &str,
@@ -63,7 +63,7 @@ impl HttpConnection {
         }
     }
 
-    /// Reads what is there.
+    /// Reads once from the socket into the buffer.
     fn fill_buffer(&mut self) -> io::Result<()> {
         let mut chunk = [0; 16 * 1024];
         let length = self.stream.read(&mut chunk)?;
@@ -74,7 +74,7 @@ impl HttpConnection {
         Ok(())
     }
 
-    /// Takes an answer, if a whole one is there.
+    /// Removes and returns the first buffered response, if it is complete.
     fn take_response(&mut self) -> io::Result<Option<HttpResponse>> {
         let Some(framed) = parse_frame(&self.buffer)? else { return Ok(None) };
         let body = self.buffer.get(framed.head_len..framed.end).unwrap_or_default().to_vec();
@@ -82,7 +82,7 @@ impl HttpConnection {
         Ok(Some(HttpResponse { status: framed.status, index: framed.index, body }))
     }
 
-    /// The same without its body: its status and index.
+    /// Discards the first buffered response, if it is complete, and returns its status and index.
     fn skip_response(&mut self) -> io::Result<Option<(u16, u64)>> {
         let Some(framed) = parse_frame(&self.buffer)? else { return Ok(None) };
         if framed.end == self.buffer.len() {
@@ -95,7 +95,7 @@ impl HttpConnection {
 }
 
 impl ConnectionPool {
-    /// Connects so many times, from each of the sources in turn.
+    /// Opens `count` connections, cycling through the source addresses.
     pub(crate) fn open(target: SocketAddr, count: usize, sources: &[Ipv4Addr]) -> io::Result<Self> {
         let epoll = Epoll::new(EpollCreateFlags::empty())?;
         let mut connections = Vec::with_capacity(count);
@@ -108,7 +108,8 @@ impl ConnectionPool {
         Ok(Self { connections, epoll })
     }
 
-    /// Waits until something arrives, and hands each whole answer to `each`: which connection, its status and index.
+    /// Waits up to `wait_ms` for data. Calls `on_response` for each complete response, with the
+    /// connection, its position in the pool, the status and the `X-Consul-Index`.
     pub(crate) fn poll(
         &mut self,
         wait_ms: u16,
@@ -132,7 +133,6 @@ impl ConnectionPool {
     }
 }
 
-/// The bytes of a request.
 pub(crate) fn encode_request(method: &str, path: &str, body: &str) -> Vec<u8> {
     let length = if body.is_empty() && method == "GET" {
         String::new()
@@ -142,16 +142,16 @@ pub(crate) fn encode_request(method: &str, path: &str, body: &str) -> Vec<u8> {
     format!("{method} {path} HTTP/1.1\r\nHost: bench\r\n{length}\r\n{body}").into_bytes()
 }
 
-/// Where an answer begins and ends.
+/// The status, index and byte offsets of a buffered response.
 struct ResponseFrame {
     status: u16,
     index: u64,
-    /// Bytes of the head.
+    /// Length of the status line and headers, in bytes.
     head_len: usize,
     end: usize,
 }
 
-/// Finds the end of the first answer; nothing where it is not whole.
+/// Parses the first response in `bytes`. Returns `None` if it is incomplete.
 fn parse_frame(bytes: &[u8]) -> io::Result<Option<ResponseFrame>> {
     let Some(head_len) = find_bytes(bytes, b"\r\n\r\n").map(|at| at + 4) else { return Ok(None) };
     let text = std::str::from_utf8(bytes.get(..head_len).unwrap_or_default())
@@ -170,7 +170,8 @@ fn parse_frame(bytes: &[u8]) -> io::Result<Option<ResponseFrame>> {
     }
     let end = match length {
         Some(length) => Some(head_len + length).filter(|end| *end <= bytes.len()),
-        // Whatever has no length is in chunks: bodies are JSON, in which their end does not occur.
+        // Without `Content-Length` the body is chunked. Bodies are JSON, which cannot contain the
+        // terminating chunk.
         None => find_bytes(bytes.get(head_len..).unwrap_or_default(), b"0\r\n\r\n")
             .map(|at| head_len + at + 5),
     };

@@ -1,12 +1,12 @@
-//! Calls between agents beside a bare echo over TCP, in one process on the loopback.
+//! Compares agent RPCs with a bare TCP echo, in one process over the loopback interface.
 //!
 //! ```text
 //! cargo bench --bench rpc
 //! ```
 //!
-//! One caller shows the round trip, 64 callers the rate. The echo has a connection for each caller, and reads and writes
-//! without looking at what it gets; a call shares its connection with all others. Rounds of both alternate, and the medians
-//! are told.
+//! One caller measures round-trip time, and 64 callers measure throughput. The echo uses one
+//! connection per caller and does not parse its input, whereas all RPCs share one connection.
+//! Rounds alternate between the two, and medians are reported.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::print_stdout, reason = "a bench tells people what it measured")]
@@ -28,7 +28,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Answers with what it gets.
 struct EchoHandler;
 
 impl RpcHandler for EchoHandler {
@@ -97,7 +96,8 @@ async fn serve_rpc(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, Soc
     Ok((Arc::new(client), address))
 }
 
-/// The time of one exchange, in seconds: of all of them, divided by their number.
+/// Returns the seconds per echo exchange, computed as the inverse of the combined rate of all
+/// callers.
 async fn measure_echo(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64> {
     let mut tasks = JoinSet::new();
     for _ in 0..callers {
@@ -118,7 +118,7 @@ async fn measure_echo(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<
     Ok(1.0 / rates.iter().sum::<f64>())
 }
 
-/// The same for calls.
+/// Returns the seconds per RPC, computed as the inverse of the combined rate of all callers.
 async fn measure_rpc(
     client: &Arc<RpcClient>,
     to: SocketAddr,

@@ -1,4 +1,4 @@
-//! What a program does that uses the crate `consulrs`, and what came of each call on a line of its own.
+//! Calls the agent through the `consulrs` crate and prints the result of each call on its own line.
 
 use consulrs::api::check::common::AgentServiceCheckBuilder;
 use consulrs::api::features::{Blocking, FeaturesBuilder};

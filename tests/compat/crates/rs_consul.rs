@@ -1,4 +1,5 @@
-//! What a program does that uses the crate `rs-consul`, and what came of each call on a line of its own.
+//! Calls the agent through the `rs-consul` crate and prints the result of each call on its own
+//! line.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Runs the Python tests of this directory: real clients and resolvers look up services in a network namespace.
+//! Runs the Python tests of this directory: real clients and resolvers look up services in a
+//! network namespace.
 
 use crate::cluster::run_python_with;
 use crate::program::require_program;
@@ -23,7 +24,7 @@ fn resolvers_cache_negative_answers_for_forwarded_suffixes() {
     run_python_tests("test_suffixes.py", &[]);
 }
 
-/// Uses Debian's Python, which has dnspython.
+/// Runs a Python test file with Debian's interpreter, which has dnspython.
 fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     let common = [("ip", "iproute2"), ("named", "bind9"), ("unbound", "unbound")];
     for (program, package) in common.iter().chain(programs) {

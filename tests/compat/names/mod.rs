@@ -1,10 +1,10 @@
-//! Secondaries, clients of dynamic updates and of encrypted DNS, by the pages of the manual: the Python tests of this
-//! folder.
+//! Runs the Python tests in this directory. They set up secondaries, dynamic update clients and
+//! encrypted DNS clients as the manual describes.
 
 use crate::cluster::run_python_with;
 use crate::program::require_program;
 
-/// Debian's Python has dnspython.
+/// Runs a Python test file with Debian's interpreter, which has dnspython.
 fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     for (program, package) in programs {
         require_program(program, package);

@@ -1,4 +1,5 @@
-//! What an operator does with a running cluster, by the pages of the manual: the Python tests of this folder.
+//! Runs the Python tests in this directory, which follow the manual's procedures for operating a
+//! cluster.
 
 use crate::cluster::run_python;
 

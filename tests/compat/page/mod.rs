@@ -1,4 +1,4 @@
-//! The web page in Chromium, by the tests beside this file.
+//! Runs the Python tests in this directory, which drive the web UI in Chromium.
 
 use crate::cluster::run_python;
 use crate::program::require_program;

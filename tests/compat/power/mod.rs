@@ -1,7 +1,8 @@
-//! A power loss takes everything away that no sync covered: what was acknowledged is there all the same, and a write that
-//! was torn is no damage.
+//! Simulates a power loss, which discards all unsynced data. Acknowledged writes must survive, and
+//! a torn write must not be treated as corruption.
 //!
-//! The program runs with `keep.c` in it, which copies whatever is synced. A start then finds only these copies.
+//! The server runs with `keep.c` preloaded, which copies everything that is synced. It is then
+//! restarted from these copies alone.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use fs_err as fs;
 
 use crate::harness::{HttpConnection, TestAgent, wait_until};
 
-/// A server on a disk whose power fails.
+/// A simulated disk that retains only synced data after a power loss.
 struct PowerLossDisk {
     dir: tempfile::TempDir,
 }
@@ -35,7 +36,7 @@ impl PowerLossDisk {
         self.dir.path().join(name)
     }
 
-    /// Starts a server whose syncs are noted.
+    /// Starts a server with a preloaded library that copies everything it syncs.
     fn start_server(&self) -> TestAgent {
         let set = |name: &str, file: &str| format!("{name}={}", self.path(file).display());
         let set = [set("LD_PRELOAD", "keep.so"), set("DISK", "disk"), set("KEPT", "kept")];
@@ -44,10 +45,11 @@ impl PowerLossDisk {
             .start()
     }
 
-    /// What is left in a folder of the disk, by the copy of its names.
+    /// Recreates the synced contents of a directory at `dir`. `names` is the file with the
+    /// directory's synced listing.
     fn restore_synced(&self, names: &str, dir: &Path) {
         fs::create_dir(dir).unwrap();
-        // A folder that was never synced is empty.
+        // A directory that was never synced is empty.
         let names = fs::read_to_string(self.path("kept").join(names)).unwrap_or_default();
         for line in names.lines() {
             let (kind, rest) = line.split_once(' ').unwrap();
@@ -61,7 +63,8 @@ impl PowerLossDisk {
         }
     }
 
-    /// The disk after the power came back.
+    /// Creates the directory `name` with the data that would survive a power loss, and returns its
+    /// path.
     fn lose_power(&self, name: &str) -> PathBuf {
         let after = self.path(name);
         self.restore_synced("root", &after);
@@ -69,7 +72,8 @@ impl PowerLossDisk {
     }
 }
 
-/// Brings every second page of each file to what was written last, beginning with the first page or the second.
+/// Simulates torn writes by copying every second page of each file from `before` to `after`,
+/// starting at page `first` (0 or 1).
 fn tear_writes(before: &Path, after: &Path, first: usize) {
     for entry in fs::read_dir(after).unwrap() {
         let path = entry.unwrap().path();
@@ -80,7 +84,7 @@ fn tear_writes(before: &Path, after: &Path, first: usize) {
             let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
             let file = file.file();
             for (number, page) in written.chunks(PAGE_BYTES).enumerate().skip(first).step_by(2) {
-                // What was not written yet is a hole.
+                // Skip all-zero pages: they are holes that were never written.
                 if page.iter().any(|byte| *byte != 0) {
                     file.write_all_at(page, (number * PAGE_BYTES) as u64).unwrap();
                 }
@@ -94,7 +98,8 @@ fn count_keys(agent: &TestAgent, prefix: &str) -> usize {
     serde_json::from_str::<Vec<String>>(&keys).unwrap().len()
 }
 
-/// So many that the log forgets the first of them, which only the saved state has then.
+/// Writes enough entries for the log to be purged, so that the earliest writes exist only in the
+/// persisted state.
 #[test]
 fn ten_thousand_acknowledged_writes_survive_a_power_loss() {
     let disk = PowerLossDisk::new();
@@ -112,7 +117,8 @@ fn ten_thousand_acknowledged_writes_survive_a_power_loss() {
             });
         }
     });
-    // The watermark names the last entry that was forgotten: before that it has nil there.
+    // The watermark's `purged` field is nil until the first purge, then names the last purged
+    // entry.
     let is_purged = |bytes: &[u8]| {
         bytes.windows(7).any(|window| window[..6] == *b"purged" && window[6] != MSGPACK_NIL)
     };
@@ -146,8 +152,7 @@ fn write_torn_by_power_loss_is_not_corruption() {
     }
 }
 
-/// What a disk writes at once or not at all.
+/// The unit that the simulated disk writes atomically.
 const PAGE_BYTES: usize = 4096;
 
-/// MessagePack's word for nothing.
 const MSGPACK_NIL: u8 = 0xc0;

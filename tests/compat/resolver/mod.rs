@@ -1,7 +1,9 @@
-//! `lictor resolver` in front of the real resolvers: a transcript makes a mistake, follows the remedy, and checks again.
+//! Tests `lictor resolver` with real resolvers. Each transcript misconfigures one, applies the
+//! suggested fix, and checks again.
 //!
-//! Each transcript has a machine of its own (`machine.sh`), in which `$on 'COMMAND'` runs a command; `bin` has its
-//! tools. `LICTOR=/path/to/lictor` tests another binary, as command and as agent.
+//! Each transcript gets its own sandbox (`machine.sh`), whose tools are in `bin`. `$on 'COMMAND'`
+//! runs a command in the sandbox. Set `LICTOR=/path/to/lictor` to test another binary, as both CLI
+//! and agent.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -30,7 +32,7 @@ fn each_suggested_fix_repairs_its_hop() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        // The transcript writes to /etc, so it must not begin before the machine has its own.
+        // The transcript writes to /etc, so wait until the sandbox has its own copy.
         let first_line = BufReader::new(sandbox.stdout.take().unwrap()).lines().next();
         assert_eq!(first_line.transpose().unwrap().as_deref(), Some("ready"));
         let (pid, namespaces) = (sandbox.id(), nsenter_flags().join(" "));
@@ -39,7 +41,7 @@ fn each_suggested_fix_repairs_its_hop() {
              env -i PATH=/run/bin:/usr/bin:/usr/sbin sh -ec"
         );
         let result = run_transcript_file(case, &[("on", &on)]);
-        // Closes its standard input, which ends it.
+        // `wait` closes the sandbox's stdin, which makes it exit.
         sandbox.wait().unwrap();
         result
     });

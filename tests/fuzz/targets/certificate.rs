@@ -1,8 +1,9 @@
-//! Bytes as the certificate that another agent shows: `lictor tls check` takes it for a server's only if it is for one.
+//! Fuzzes certificate inspection: `lictor tls check` must accept a server certificate only if it
+//! has the server name.
 
 use lictor_base::tls::diagnose::inspect_self_signed;
 
-/// Has a certificate looked at.
+/// Inspects `bytes` as a peer's certificate.
 pub(crate) fn certificate(bytes: &[u8]) {
     let findings = inspect_self_signed(bytes, "server.dc1.consul");
     assert!(!findings.is_empty());

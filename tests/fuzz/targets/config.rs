@@ -1,11 +1,13 @@
-//! Bytes as configuration, JSON and HCL, and as bodies of definitions: what is wrong has a place inside the file.
+//! Fuzzes the JSON and HCL configuration parsers and the definition parsers. Error locations must
+//! lie inside the file.
 
 use fs_err as fs;
 use lictor_config::{ConfigSources, check_from_json, load, service_from_json};
 
-/// Reads bytes as whatever an operator or a client may hand in.
+/// Parses `bytes` as a service definition, a check definition, and a JSON and HCL configuration
+/// file.
 pub(crate) fn config(bytes: &[u8]) {
-    // A fault's text is never empty: somebody has to act on it.
+    // Error messages must not be empty, because the user has to act on them.
     for error in [service_from_json(bytes).err(), check_from_json(bytes).err()].iter().flatten() {
         assert!(!error.0.is_empty());
     }
@@ -20,7 +22,7 @@ pub(crate) fn config(bytes: &[u8]) {
         let lines = line_lengths(bytes);
         let path = path.display().to_string();
         for place in refused.errors.iter().filter_map(|error| error.location.as_ref()) {
-            // The whole file, or a flag's default.
+            // Line 0 means that the error concerns the whole file or a flag's default.
             if place.line == 0 {
                 continue;
             }
@@ -32,11 +34,12 @@ pub(crate) fn config(bytes: &[u8]) {
     }
 }
 
-/// How many columns each line has.
+/// Returns the number of columns in each line.
 pub(crate) fn line_lengths(bytes: &[u8]) -> Vec<usize> {
     let end = if bytes.contains(&b'\n') { '\n' } else { '\r' };
     let text = String::from_utf8_lossy(bytes);
-    // Each byte that is not UTF-8 has a column; up to three of them are one letter of this text.
+    // Each invalid UTF-8 byte counts as a column, and one replacement character covers up to three
+    // such bytes.
     let width = |letter| if letter == char::REPLACEMENT_CHARACTER { 3 } else { 1 };
     text.split(end).map(|line| line.chars().map(width).sum()).collect()
 }

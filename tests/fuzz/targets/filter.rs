@@ -1,18 +1,19 @@
-//! Bytes as a filter: whatever is understood reads as the same again, and looks at items without a fault.
+//! Fuzzes filter expressions: a parsed filter must round-trip through `Display` and evaluate
+//! without errors.
 
 use std::sync::LazyLock;
 
 use lictor_api::request::filter::{Filter, FilterSchema};
 use serde_json::{Value, json};
 
-/// Reads bytes as a filter of each shape, and has it look at an item.
+/// Parses `bytes` as a filter for each schema, and evaluates it against a sample item.
 pub(crate) fn filter(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     for (shape, item) in ITEMS.iter() {
         match Filter::parse(text, *shape) {
             Ok(filter) => {
                 let shown = filter.to_string();
-                // Escapes make it longer, perhaps too long.
+                // Escaping can make the formatted filter too long to parse.
                 if shown.len() <= SHOWN_BYTES_MAX {
                     let again = Filter::parse(&shown, *shape).expect("it is a filter");
                     assert_eq!(again.to_string(), shown, "{text:?}");
@@ -25,7 +26,7 @@ pub(crate) fn filter(bytes: &[u8]) {
     }
 }
 
-/// An item of each shape, as it is shown.
+/// A sample item for each filter schema, as the API serializes it.
 static ITEMS: LazyLock<Vec<(FilterSchema, Value)>> = LazyLock::new(|| {
     let node = json!({"ID": "", "Node": "n1", "Address": "10.0.0.1", "Datacenter": "dc1",
         "TaggedAddresses": null, "Meta": {"rack": "r1", "odd-key": "é"}});
@@ -45,5 +46,5 @@ static ITEMS: LazyLock<Vec<(FilterSchema, Value)>> = LazyLock::new(|| {
     ]
 });
 
-/// Longest filter that is shown and read again, in bytes.
+/// Maximum length of a formatted filter for the round-trip check.
 const SHOWN_BYTES_MAX: usize = 16 * 1024;

@@ -1,16 +1,18 @@
-//! What is fuzzed: a function a target, which takes any bytes and panics where a rule does not hold.
+//! Defines the fuzz targets. Each is a function that takes arbitrary bytes and panics if an
+//! invariant is violated.
 //!
-//! Two crates have this module: the fuzz crate, where libFuzzer makes the bytes up, and the crate of tests, where
-//! `cargo test` replays the corpora that stayed.
+//! Two crates include this module: the fuzz crate, in which libFuzzer generates the input, and the
+//! test crate, in which `cargo test` replays the saved corpora.
 //!
 //! ```sh
 //! cargo install cargo-fuzz
 //! cargo fuzzing zone -- -max_total_time=600 -max_len=4096 -dict=tests/fuzz/dictionaries/zone.dict
 //! cargo fuzz cmin -s none --fuzz-dir tests/fuzz --target-dir target/fuzz zone -- -use_counters=0
 //! ```
-//! The last line throws out of the corpus what leads nowhere new. No sanitizer is used: there is no `unsafe` here, and
-//! any toolchain will do. An input that made a target fail stays in the corpus, named after what was wrong. Of the
-//! others, those stay that reach the most code that no other one does, named after that code; thirty in all for a target.
+//! The last command removes the inputs that add no coverage. No sanitizer is used: there is no
+//! `unsafe` code, and this way any toolchain works. An input that made a target fail stays in the
+//! corpus, named after the bug. Of the others, those with the most unique coverage are kept and
+//! named after the code they reach, for a total of thirty per target.
 
 mod world;
 

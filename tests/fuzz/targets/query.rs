@@ -1,5 +1,7 @@
-//! Bytes as a query, by UDP, TCP and TLS: what of it must come back, how long the reply may be, and that workers with and
-//! without a cache say the same.
+//! Fuzzes the DNS responder with queries over UDP, TCP and TLS.
+//!
+//! Checks the echoed fields and the size of each reply, and that workers with and without a cache
+//! reply identically.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use lictor_dns::responder::{DnsTransport, DnsWorker, text};
 
 use super::world::{ODD, PLAIN, World};
 
-/// Asks two agents with different settings.
+/// Sends `bytes` as a query to two responders with different settings.
 pub(crate) fn query(bytes: &[u8]) {
     check(&PLAIN, bytes);
     check(&ODD, bytes);
@@ -22,7 +24,8 @@ pub(crate) fn query(bytes: &[u8]) {
 
 fn check(world: &World, bytes: &[u8]) {
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(0));
-    // The same question in other letters comes first: what was kept for it has to serve this one too.
+    // Send the query with its case inverted first, so that the real query must be served from that
+    // cache entry.
     let other = in_other_letters(bytes);
     for transport in [DnsTransport::Udp, DnsTransport::Tcp, DnsTransport::Tls] {
         let _ = world.ask(&other, transport, &Somebody, &mut worker);
@@ -40,19 +43,19 @@ fn check(world: &World, bytes: &[u8]) {
     }
 }
 
-/// Checks a reply against the query.
+/// Checks a reply against its query.
 fn check_reply(bytes: &[u8], transport: DnsTransport, reply: &[u8]) {
     let shown = text::format_message(reply);
     assert!(shown.starts_with("status "), "{shown}");
     let sent = Sent::read(bytes);
     assert_eq!(reply[..2], bytes[..2], "the id\n{shown}");
-    // QR and the opcode.
+    // The reply must set QR and echo the opcode.
     assert_eq!(reply[2] & 0xF8, QR | bytes[2] & 0x78, "{shown}");
     let echo = &reply[HEAD_BYTES..HEAD_BYTES + sent.question.len()];
     assert_eq!(u16_at(reply, 4), u16::from(!sent.question.is_empty()), "{shown}");
     assert_eq!(echo, sent.question, "the question\n{shown}");
     let message = Message::from_vec(reply).unwrap();
-    // RFC 7873 §5.4: without a question it takes a cookie to get one.
+    // RFC 7873 §5.4: a query without a question gets an OPT record back only if it has a cookie.
     let is_opt_due = sent.udp_size.is_some();
     let may_lack = is_opt_due && sent.question.is_empty();
     assert!(message.edns.is_some() == is_opt_due || may_lack, "OPT\n{shown}");
@@ -68,13 +71,13 @@ fn check_reply(bytes: &[u8], transport: DnsTransport, reply: &[u8]) {
     }
 }
 
-/// What of a query comes back, read by other means than the server's.
+/// The parts of a query that a reply must reflect, parsed independently of the server's parser.
 struct Sent {
-    /// Bytes of the one question; none where there is another number of them, or it cannot be read.
+    /// The raw question. Empty unless the query has exactly one well-formed question.
     question: Vec<u8>,
-    /// The size that its OPT record says, if it has one.
+    /// The UDP payload size from the OPT record, if any.
     udp_size: Option<u16>,
-    /// Whether there is anything to be looked up.
+    /// Whether the opcode is QUERY.
     is_plain_query: bool,
 }
 
@@ -97,7 +100,8 @@ impl Sent {
     }
 }
 
-/// Where the name ends that a message begins with; nothing if it has a pointer, or is too long.
+/// Returns the end offset of the question name, or `None` if the name is compressed, truncated or
+/// too long.
 fn name_end(bytes: &[u8]) -> Option<usize> {
     let mut end = HEAD_BYTES;
     loop {
@@ -111,7 +115,8 @@ fn name_end(bytes: &[u8]) -> Option<usize> {
     (length <= 255).then_some(end + 1)
 }
 
-/// The size that the first OPT record says, if it is an additional one and everything before it can be read.
+/// Returns the UDP payload size of the first OPT record, if it is in the additional section and all
+/// earlier records parse.
 fn udp_size(bytes: &[u8], mut at: usize) -> Option<u16> {
     let others = usize::from(u16_at(bytes, 6)) + usize::from(u16_at(bytes, 8));
     for index in 0..others + usize::from(u16_at(bytes, 10)) {
@@ -135,11 +140,11 @@ fn udp_size(bytes: &[u8], mut at: usize) -> Option<u16> {
     None
 }
 
-/// The query with the case of every letter changed.
+/// Returns the query with the case of every letter in its name inverted.
 fn in_other_letters(bytes: &[u8]) -> Vec<u8> {
     let mut other = bytes.to_vec();
     if let Some(name) = name_end(bytes).and_then(|end| other.get_mut(HEAD_BYTES..end)) {
-        // Lengths of labels are below any letter.
+        // Label lengths are below 64, so they are never mistaken for letters.
         for byte in name.iter_mut().filter(|byte| byte.is_ascii_alphabetic()) {
             *byte ^= 0x20;
         }
@@ -151,7 +156,7 @@ fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([bytes[at], bytes[at + 1]])
 }
 
-/// Recursors that know everything: what they say depends on its name alone.
+/// A fake recursor that has a result for every query, chosen by a checksum of the name.
 struct Somebody;
 
 impl UpstreamSource for Somebody {
@@ -194,11 +199,11 @@ impl UpstreamSource for Somebody {
     }
 }
 
-/// Bytes of a header (RFC 1035 §4.1.1).
+/// Size of a DNS header (RFC 1035 §4.1.1).
 const HEAD_BYTES: usize = 12;
 
-/// The bit of a header's third byte that tells replies from queries.
+/// The QR bit in the third header byte, which is set in replies.
 const QR: u8 = 0x80;
 
-/// The type of OPT records (RFC 6891 §6.1.1).
+/// The OPT record type (RFC 6891 §6.1.1).
 const OPT: u16 = 41;

@@ -1,5 +1,5 @@
-//! Bytes as a recursor's reply to a fixed question: what is believed fits the question, and whatever is believed can
-//! be told on.
+//! Fuzzes the validation of a recursor's reply to a fixed query. An accepted reply must match the
+//! query and be safe to forward.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +14,7 @@ use lictor_dns::responder::{DnsTransport, DnsWorker, QueryOptions, build_query, 
 
 use super::world::ODD;
 
-/// Judges bytes as a reply, and answers with what is believed of it.
+/// Validates `bytes` as a recursor's reply and, if it is accepted, answers client queries from it.
 pub(crate) fn reply(bytes: &[u8]) {
     let hearing = classify_fuzzed_reply(&ASK, ID, LETTERS, bytes).unwrap();
     let question = &hearing.query[HEAD_BYTES..QUESTION_END];
@@ -41,7 +41,7 @@ fn check_told(told: &UpstreamAnswer) {
     }
 }
 
-/// Answers a client with it: once as what was asked for, once as what aliases lead to.
+/// Answers client queries from the upstream answer, both directly and as the target of CNAMEs.
 fn tell_on(told: UpstreamAnswer) {
     let fetched = Always(UpstreamResult::Answered(Arc::new(told)));
     let edns = EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() };
@@ -59,7 +59,7 @@ fn tell_on(told: UpstreamAnswer) {
     }
 }
 
-/// Whatever is asked, the same is known.
+/// An upstream source that returns the same result for every query.
 struct Always(UpstreamResult);
 
 impl UpstreamSource for Always {
@@ -75,17 +75,17 @@ static ASK: LazyLock<UpstreamQuery> = LazyLock::new(|| UpstreamQuery {
     checking_disabled: false,
 });
 
-/// The id that was drawn for it.
+/// The message ID of the upstream query.
 const ID: u16 = 0x1c70;
 
-/// The letters that were drawn: every third is a capital.
+/// The 0x20 case mask of the upstream query: every third letter is uppercase.
 const LETTERS: [u64; 4] = [0x9249_2492_4924_9249; 4];
 
-/// Bytes of a header (RFC 1035 §4.1.1).
+/// Size of a DNS header (RFC 1035 §4.1.1).
 const HEAD_BYTES: usize = 12;
 
-/// Where the question ends: the name's 17 bytes, type and class.
+/// End offset of the question: a 17-byte name, followed by type and class.
 const QUESTION_END: usize = HEAD_BYTES + 17 + 4;
 
-/// The bit of a header's third byte that tells replies from queries.
+/// The QR bit in the third header byte, which is set in replies.
 const QR: u8 = 0x80;

@@ -1,11 +1,12 @@
-//! Bytes as rules of a policy: what is understood decides as it explains, and the old form means the same translated.
+//! Fuzzes ACL rules: each decision must agree with its explanation, and translating legacy rules
+//! must keep their meaning.
 
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_config::{parse_acl_rules, parse_legacy_acl_rules, translate_acl_rules};
 use lictor_state::acl::{AccessLevel, DefaultPolicy, RuleSettings, RuleSubject, TokenGrants};
 
-/// Reads bytes as rules, and asks for everything that they name.
+/// Parses `bytes` as ACL rules and checks access to every resource that they name.
 pub(crate) fn rules(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let rules = match parse_acl_rules(&text) {
@@ -23,7 +24,7 @@ pub(crate) fn rules(bytes: &[u8]) {
         RuleSettings { missing_rules: None, datacenter, default, enable_key_list_policy: false };
     let authorizer = grants.authorizer(&settings);
     for rule in &grants.rules {
-        // A rule for a prefix is one for what is called exactly so, too.
+        // A prefix rule also covers the name that equals the prefix.
         let subject = match &rule.subject {
             RuleSubject::Prefix(kind, name) => RuleSubject::Exact(*kind, name.clone()),
             other => other.clone(),

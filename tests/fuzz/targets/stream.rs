@@ -1,7 +1,7 @@
-//! Bytes as what comes over one connection, in pieces: each message up to the first that is no query is answered, and
-//! how the bytes are cut makes no difference.
+//! Fuzzes DNS stream framing: every message before the first non-query must be answered, however
+//! the input is fragmented.
 //!
-//! The first byte says where the pieces end.
+//! The first input byte seeds the fragmentation.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use lictor::server::serve_single_connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Serves a connection on which bytes come.
+/// Serves one connection that receives `bytes`, and checks the replies and the close reason.
 pub(crate) fn stream(bytes: &[u8]) {
     let Some((seed, sent)) = bytes.split_first() else { return };
     let rng = fastrand::Rng::with_seed(u64::from(*seed));
@@ -22,13 +22,14 @@ pub(crate) fn stream(bytes: &[u8]) {
     assert_eq!((pipe.received, end.as_str()), (replies, expected));
 }
 
-/// Answers with the same bytes backwards, but not what is shorter than a header, or a reply.
+/// Replies with the message reversed. Returns `None` if the message is a reply or shorter than a
+/// header.
 fn answer(message: &[u8]) -> Option<Vec<u8>> {
     let is_query = 12 <= message.len() && message[2] & 0x80 == 0;
     is_query.then(|| message.iter().rev().copied().collect())
 }
 
-/// The replies, and how the connection has to end.
+/// Returns the expected reply bytes and close reason.
 fn expect(mut rest: &[u8]) -> (Vec<u8>, &'static str) {
     let mut replies = Vec::new();
     while let [high, low, after @ ..] = rest {
@@ -42,7 +43,8 @@ fn expect(mut rest: &[u8]) -> (Vec<u8>, &'static str) {
     (replies, if rest.is_empty() { "the client closed it" } else { MALFORMED })
 }
 
-/// A connection whose other side has sent all it has, of which a part at a time arrives.
+/// An in-memory connection that reads and writes in fragments of random size. The peer has already
+/// sent all its data.
 struct Pipe<'a> {
     sent: &'a [u8],
     rng: fastrand::Rng,
@@ -51,7 +53,8 @@ struct Pipe<'a> {
 }
 
 impl Pipe<'_> {
-    /// Whether the side at hand has to be asked again.
+    /// Randomly decides whether to return `Poll::Pending`, never twice in a row, and wakes the task
+    /// if so.
     fn is_busy(&mut self, context: &Context<'_>) -> bool {
         self.was_busy = !self.was_busy && self.rng.bool();
         if self.was_busy {
@@ -102,5 +105,5 @@ impl AsyncWrite for Pipe<'_> {
     }
 }
 
-/// How a connection ends on which something came that is no query, or the half of one.
+/// The close reason after a message that is incomplete or not a query.
 const MALFORMED: &str = "what came was no query";

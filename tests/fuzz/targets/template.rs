@@ -1,4 +1,5 @@
-//! Bytes as a template of a prepared query: what may be stored answers every name below it, or says why not.
+//! Fuzzes prepared query templates: a valid template must resolve every name with its prefix or
+//! return a descriptive error.
 
 use lictor_base::model::limits::QUERY_TEXT_BYTES_MAX;
 use lictor_base::model::number::Revision;
@@ -9,8 +10,8 @@ use lictor_state::catalog::prepared::validate_template;
 use lictor_state::catalog::{Catalog, Command, Reply};
 use serde_json::json;
 
-/// Reads the first line as a template's name, the second as its regular expression, the third as what is asked behind
-/// the name, and the rest as the text of several fields.
+/// Splits `bytes` into lines: the template name, its regular expression and the suffix to query.
+/// The rest is used as the value of several fields.
 pub(crate) fn template(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let mut parts = text.splitn(4, '\n');
@@ -44,12 +45,13 @@ pub(crate) fn template(bytes: &[u8]) {
                 assert!(service.tags.iter().all(|tag| is_short(tag) && !tag.is_empty()));
                 let _ = catalog.matching_instances(&found.filter);
             }
-            // No name at all, or one that is too long, finds nothing; letters may become others in capitals.
+            // An empty or overlong name matches nothing, and uppercasing can change non-ASCII
+            // characters.
             Ok(None) => {}
             Err(error) => assert!(!error.to_string().is_empty()),
         }
     }
 }
 
-/// The one query's id.
+/// ID of the prepared query under test.
 const ID: &str = "11111111-1111-1111-1111-111111111111";

@@ -1,8 +1,9 @@
-//! Bytes as a message and as a name: whatever is shown is shown in a form that is read back as the same bytes.
+//! Fuzzes the text format of DNS messages and names: a formatted name must parse back to the same
+//! bytes.
 
 use lictor_dns::responder::{QueryOptions, build_query, text as form};
 
-/// Shows bytes as a message, and asks for the name that they spell.
+/// Formats `bytes` as a DNS message, then checks that `bytes` round-trips as a query name.
 pub(crate) fn text(bytes: &[u8]) {
     let shown = form::format_message(bytes);
     assert!(shown.ends_with('\n') && shown.is_ascii(), "{shown}");

@@ -1,4 +1,5 @@
-//! What queries are asked of: a catalog, zones and settings that have something of everything.
+//! Builds the catalog, zones and settings that the DNS fuzz targets query, with an example of every
+//! feature.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -23,7 +24,7 @@ use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registra
 use lictor_state::catalog::{Catalog, Command, Reply, View};
 use serde_json::json;
 
-/// A catalog, zones and settings.
+/// The state that a DNS responder answers from.
 pub(crate) struct World {
     view: View,
     zones: Arc<ZoneSet>,
@@ -36,7 +37,7 @@ pub(crate) static PLAIN: LazyLock<World> = LazyLock::new(|| World {
     config: Arc::new(ResponderConfig::new(config())),
 });
 
-/// Others are asked, and every setting is another one than Consul's.
+/// A fixture with recursion enabled and DNS settings that differ from Consul's defaults.
 pub(crate) static ODD: LazyLock<World> = LazyLock::new(|| {
     let mut config = config();
     config.alt_domain = Some("alt.example".to_owned());
@@ -54,8 +55,8 @@ pub(crate) static ODD: LazyLock<World> = LazyLock::new(|| {
 });
 
 impl World {
-    /// The reply to a query, if there is one: what workers say that have no cache, of which each sees one query.
-    /// A `worker` that remembers has to say the same, be it that it makes the answer or that it finds it.
+    /// Returns the reply, if any, from a fresh worker without a cache. Asserts that `worker` gives
+    /// the same reply on both a cache miss and a cache hit.
     pub(crate) fn ask(
         &self,
         bytes: &[u8],
@@ -99,7 +100,7 @@ fn config() -> DnsConfig {
     DnsConfig::new(Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap())
 }
 
-/// The example zone, one with every kind of cut, and one whose aliases lead everywhere.
+/// Loads the example zone, a zone with every kind of delegation, and the `ALIASES` zone.
 fn zones() -> Arc<ZoneSet> {
     let texts = [
         include_str!("../../../zones/example.test.zone"),
@@ -194,7 +195,7 @@ impl Builder {
         self.apply(&Command::Register(Box::new(registration)));
     }
 
-    /// Stores a prepared query; one whose service is worked out is a template.
+    /// Stores a prepared query. It becomes a template if `service` contains an interpolation.
     fn query(&mut self, name: &str, service: &str, near: &str) {
         let kind = if service.contains('$') { "name_prefix_match" } else { "none" };
         let id = format!("{:08}-0000-0000-0000-000000000000", self.revision);
@@ -213,10 +214,10 @@ impl Builder {
 
 const SOURCE: ([u8; 4], u16) = ([192, 0, 2, 254], 5353);
 
-/// What every worker's generator begins with.
+/// The RNG seed of every DNS worker.
 const SEED: u64 = 17;
 
-/// A zone whose aliases lead to the catalog, to other zones, outside, and back.
+/// A zone whose CNAMEs and DNAMEs point to the catalog, other zones, external names and itself.
 const ALIASES: &str = "\
 $ORIGIN alias.test.
 $TTL 60

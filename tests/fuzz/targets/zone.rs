@@ -1,5 +1,7 @@
-//! Bytes as a zone file: faults stand inside the file, a zone that is taken can be written out and read again, and
-//! it answers as a slow implementation does that was written from the RFCs alone.
+//! Fuzzes the zone file parser and zone lookups.
+//!
+//! Error locations must lie inside the file. An accepted zone must round-trip, and must answer like
+//! a slow reference implementation that was written from the RFCs alone.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -14,7 +16,7 @@ use lictor_dns::zone::{
 
 use super::config::line_lengths;
 
-/// Reads bytes as a zone, and asks what is in it and what is not.
+/// Parses `bytes` as a zone file, and looks up existing and nonexistent names in it.
 pub(crate) fn zone(bytes: &[u8]) {
     if makes_many_records(bytes) {
         return;
@@ -34,7 +36,8 @@ pub(crate) fn zone(bytes: &[u8]) {
     }
 }
 
-/// Whether a `$GENERATE` may rightly make so many records of a few bytes that an input takes seconds.
+/// Returns whether `$GENERATE` directives could legitimately expand to enough records to take
+/// seconds.
 fn makes_many_records(bytes: &[u8]) -> bool {
     let directives = bytes.windows(9).filter(|word| word.eq_ignore_ascii_case(b"$GENERATE"));
     let count = directives.count();
@@ -42,7 +45,7 @@ fn makes_many_records(bytes: &[u8]) -> bool {
     8 < count || 0 < count && has_large_number
 }
 
-/// Every fault has a place, and that is in the file or right behind its end.
+/// Asserts that every error has a location inside the file or just past its end.
 fn check_places(bytes: &[u8], errors: &[ConfigError]) {
     let lines = line_lengths(bytes);
     for error in errors {
@@ -55,7 +58,7 @@ fn check_places(bytes: &[u8], errors: &[ConfigError]) {
     }
 }
 
-/// A zone written out with every record in bytes (RFC 3597 §5) is the same zone.
+/// Asserts that the zone round-trips through the generic record format (RFC 3597 §5).
 fn check_copy(zone: &StaticZone) {
     let lines = written(zone);
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
@@ -67,7 +70,7 @@ fn check_copy(zone: &StaticZone) {
     assert_eq!(owners.len(), zone.name_count());
 }
 
-/// A line for each record.
+/// Formats each record of the zone as a line in the generic format.
 fn written(zone: &StaticZone) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for (owner, set) in zone.rrsets() {
@@ -88,7 +91,7 @@ fn written(zone: &StaticZone) -> BTreeSet<String> {
     lines
 }
 
-/// Asks for names that are there and for their neighbours.
+/// Compares lookups of existing names and their neighbours with the reference implementation.
 fn check_lookups(bytes: &[u8], zone: &StaticZone) {
     let sets: Vec<_> = zone.rrsets().collect();
     let reference = Reference::new(zone.apex(), &sets);
@@ -100,7 +103,8 @@ fn check_lookups(bytes: &[u8], zone: &StaticZone) {
         for name in neighbours(owner, set, &mut rng) {
             for kind in kinds.iter().chain(&[RecordType::A, RecordType::ANY]) {
                 let found = zone.lookup(&name, *kind);
-                // Proofs of any zone are made in bounded time, whatever its signer left out.
+                // Building a DNSSEC proof must terminate for any zone, even an incompletely signed
+                // one.
                 let _ = zone.dnssec_proof(&found);
                 let expected = reference.lookup(&name, *kind);
                 assert_eq!(show(&found), expected, "{} {kind}", format_name(&name));
@@ -109,7 +113,8 @@ fn check_lookups(bytes: &[u8], zone: &StaticZone) {
     }
 }
 
-/// A name, names above and below it, beside it, and those that it points at; none that is too long to be one.
+/// Returns `owner` and its variations: ancestors, descendants, siblings and record targets.
+/// Overlong names are omitted.
 fn neighbours(owner: &Name, set: &Rrset, rng: &mut fastrand::Rng) -> Vec<Name> {
     let labels: Labels = owner.iter().map(<[u8]>::to_vec).collect();
     let below = |label: &[u8], labels: &[Vec<u8>]| [&[label.to_vec()], labels].concat();
@@ -133,7 +138,7 @@ fn neighbours(owner: &Name, set: &Rrset, rng: &mut fastrand::Rng) -> Vec<Name> {
         .collect()
 }
 
-/// A name as its labels, the lowest first.
+/// A name as a list of labels, leftmost first.
 type Labels = Vec<Vec<u8>>;
 
 fn folded(name: &Name) -> Labels {
@@ -144,7 +149,7 @@ fn fold(labels: &[Vec<u8>]) -> Labels {
     labels.iter().map(|label| label.to_ascii_lowercase()).collect()
 }
 
-/// The name that data consists of.
+/// Returns the target name of a CNAME, NS or DNAME record.
 fn target(data: &RData) -> Option<Labels> {
     match data {
         RData::CNAME(name) => Some(name.0.iter().map(<[u8]>::to_vec).collect()),
@@ -164,19 +169,20 @@ fn target(data: &RData) -> Option<Labels> {
     }
 }
 
-/// A zone as a list, which is read from its beginning to its end for everything that there is to know.
+/// The reference implementation: a zone stored as a flat list, which is scanned linearly for every
+/// lookup.
 struct Reference<'z> {
     apex: Labels,
     sets: Vec<(Labels, &'z Rrset)>,
 }
 
-/// What a name is a part of.
+/// The result of locating a name in the reference zone.
 enum Part<'z> {
-    /// Another zone's, whose servers are these.
+    /// The name is at or below a zone cut with this owner and NS set.
     Cut(Labels, &'z Rrset),
-    /// What a DNAME of this owner makes.
+    /// The name is below a DNAME with this owner and record set.
     Made(Labels, &'z Rrset),
-    /// This zone's, where it is found under this name.
+    /// The name matches this node of the zone, either exactly or as a wildcard.
     Here(Labels),
     Nowhere,
 }
@@ -187,7 +193,8 @@ impl<'z> Reference<'z> {
         Self { apex: folded(apex), sets }
     }
 
-    /// What [`show`] shows of the right answer: RFC 1034 §4.3.2 with 4592 §3.3 and 6672 §3.2.
+    /// Returns the correct answer in the format of [`show`] (RFC 1034 §4.3.2, RFC 4592 §3.3, RFC
+    /// 6672 §3.2).
     fn lookup(&self, name: &Name, kind: RecordType) -> String {
         let mut text = String::new();
         let mut name: Labels = name.iter().map(<[u8]>::to_vec).collect();
@@ -257,7 +264,7 @@ impl<'z> Reference<'z> {
         if self.exists(&wild) { Part::Here(wild) } else { Part::Nowhere }
     }
 
-    /// Whether there are records at a name or below it.
+    /// Returns whether there are records at or below `name`.
     fn exists(&self, name: &[Vec<u8>]) -> bool {
         self.sets.iter().any(|(owner, _)| owner.ends_with(name))
     }
@@ -268,7 +275,8 @@ impl<'z> Reference<'z> {
         sets.next().map(|(_, set)| *set)
     }
 
-    /// What answers a type; to ANY, the lowest (RFC 8482 §4.1).
+    /// Returns the record set of type `kind`. For ANY, returns the one with the lowest type code
+    /// (RFC 8482 §4.1).
     fn answer(&self, name: &[Vec<u8>], kind: RecordType) -> Option<&'z Rrset> {
         if kind != RecordType::ANY {
             return self.of(name, kind);
@@ -277,10 +285,10 @@ impl<'z> Reference<'z> {
         sets.min_by_key(|set| u16::from(set.record_type()))
     }
 
-    /// What is said at a cut and below it.
+    /// Formats the answer for a name at or below a zone cut.
     fn refer(&self, name: &[Vec<u8>], kind: RecordType, cut: &[Vec<u8>], ns: &Rrset) -> String {
         let ds = self.of(cut, RecordType::DS);
-        // RFC 4035 §3.1.4.1: DS belongs to the zone above.
+        // RFC 4035 §3.1.4.1: the DS record belongs to the parent zone.
         if kind == RecordType::DS && cut.len() == name.len() {
             let data = ds.map(|set| format!("data at {}{}", spell(name), show_set(set)));
             return data.unwrap_or_else(|| format!("no data at {}", spell(name)));
@@ -303,12 +311,13 @@ fn is_dname(set: &Rrset) -> bool {
     set.record_type() == RecordType::DNAME
 }
 
-/// What a zone says, in words.
+/// Formats a lookup result for comparison with the reference implementation.
 fn show(found: &ZoneAnswer<'_>) -> String {
     let mut text = String::new();
     for step in &found.cname_chain {
         let (owner, ttl) = (format_name(&step.owner), step.ttl.0);
-        // What a DNAME made is told by the name that comes next.
+        // Omit the data of a CNAME synthesized from a DNAME, since its target is the next name in
+        // the output.
         let _ = match &step.data {
             std::borrow::Cow::Borrowed(data) => writeln!(text, "step {owner} {ttl} {data:?}"),
             std::borrow::Cow::Owned(_) => writeln!(text, "step {owner} {ttl} made"),
@@ -342,10 +351,10 @@ fn spell(labels: &[Vec<u8>]) -> String {
     format_name(&Name::from_labels(labels.iter().map(Vec::as_slice)).unwrap())
 }
 
-/// How many of a zone's names are asked for at most, with their neighbours.
+/// Maximum number of owner names that are looked up per input, each with its neighbours.
 const OWNERS_ASKED_MAX: usize = 12;
 
-/// Types that a lookup treats in a way of their own, and one that nobody has.
+/// Record types that lookups treat specially, plus one unknown type.
 const KINDS: &[RecordType] = &[
     RecordType::CNAME,
     RecordType::NS,

@@ -1,4 +1,4 @@
-//! The primary datacenter owns global tokens, policies and roles.
+//! Tests that the primary datacenter owns global tokens, policies and roles.
 
 use serde_json::{Value, json};
 
@@ -54,7 +54,8 @@ fn restored_token_follows_primary_and_local_data_remains() {
     let snapshot = format!("/v1/snapshot?token={ROOT_TOKEN}");
     let (_, saved) = primary.http("GET", &snapshot, b"");
 
-    // Without `primary_datacenter`, a server stores every write itself, as all did before 0.2.0.
+    // Without `primary_datacenter`, a server stores all ACL writes locally, as every server did
+    // before 0.2.0.
     let dir = tempfile::tempdir().unwrap();
     let old =
         TestAgent::server(dir.path()).args(["-datacenter", "dc2", "-hcl", &acl_config()]).start();
@@ -120,7 +121,8 @@ fn join_wan(secondary: &TestAgent, primary: &TestAgent) {
     });
 }
 
-/// `target` ends with `?` or `&`.
+/// Calls `/v1/{target}` with the root token and returns the JSON response. `target` must end with
+/// `?` or `&`.
 fn call_api(agent: &TestAgent, method: &str, target: &str, body: &Value) -> Value {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let response = agent.http_ok(method, &format!("/v1/{target}token={ROOT_TOKEN}"), &body);
@@ -143,7 +145,7 @@ fn string_field<'a>(object: &'a Value, key: &str) -> &'a str {
     object[key].as_str().unwrap()
 }
 
-/// Asks an endpoint that each agent authorizes itself.
+/// Returns whether the token may read `/v1/agent/self`, which each agent authorizes locally.
 fn is_allowed(agent: &TestAgent, secret: &str) -> bool {
     let (status, body) = agent.http("GET", &format!("/v1/agent/self?token={secret}"), b"");
     assert!(matches!(status, 200 | 403), "{status} {}", body.escape_ascii());

@@ -1,7 +1,9 @@
-//! `tests/acl/endpoints.txt`: every endpoint, and what it answers to each kind of token.
+//! Checks the status that every endpoint returns for each kind of token against
+//! `tests/acl/endpoints.txt`.
 //!
-//! `UPDATE_EXPECT=1` fills in what differs. `LICTOR_HTTP_ADDR=127.0.0.1:8500` asks a Consul that somebody started with the
-//! same token for management, and compares the other half of the cells.
+//! `UPDATE_EXPECT=1` updates the cells that differ. With `LICTOR_HTTP_ADDR=127.0.0.1:8500`, the
+//! test queries a running Consul instead and compares Consul's half of each cell. That Consul must
+//! use the same management token.
 
 use std::fmt::Write as _;
 
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::transcript::repository_root;
 
-/// The columns of the table, and the tokens that they stand for.
+/// The name and token of each column of the endpoint table.
 const TOKEN_COLUMNS: [(&str, &str); 5] = [
     ("none", ""),
     ("wrong", "99999999-9999-9999-9999-999999999999"),
@@ -66,14 +68,14 @@ fn endpoint_status_per_token_matches_table() {
     assert!(differing.is_empty(), "{differing}");
 }
 
-/// A cell with what one of the two servers answered now: `ours/theirs`, or one word for both.
+/// Updates lictor's or Consul's half of a table cell. A cell is `lictor/consul`, or a single status
+/// if both agree.
 fn merge_cell(before: &str, actual: &str, is_consul: bool) -> String {
     let (lictor, consul) = before.split_once('/').unwrap_or((before, before));
     let (lictor, consul) = if is_consul { (lictor, actual) } else { (actual, consul) };
     if lictor == consul || consul == "?" { lictor.to_owned() } else { format!("{lictor}/{consul}") }
 }
 
-/// The lines of a head that show a token.
 fn token_header(token: &str) -> String {
     if token.is_empty() { String::new() } else { format!("X-Consul-Token: {token}\r\n") }
 }
@@ -98,8 +100,10 @@ fn table_covers_every_documented_path() {
     assert!(missing.is_empty(), "no line of {} asks {missing:?}", EndpointTable::path().display());
 }
 
-/// Whether a path is one that the manual means: a segment in capitals stands for any, and at the end for several; `…` stands
-/// for whatever follows.
+/// Returns whether `path` matches a path pattern from the manual.
+///
+/// An uppercase segment matches any one segment, or several if it is the last. A trailing `…`
+/// matches any suffix.
 fn matches_path_pattern(pattern: &str, path: &str) -> bool {
     if let Some(start) = pattern.strip_suffix('…') {
         return path.starts_with(start);

@@ -1,4 +1,4 @@
-//! Tokens as callers of the API show them.
+//! Tests ACL tokens through the HTTP API.
 
 mod datacenters;
 
@@ -18,7 +18,7 @@ use crate::harness::TestAgent;
 use crate::tls::can_resolve_consul_service;
 use crate::transcript::repository_root;
 
-/// A request of the table `tests/acl/endpoints.txt`, which names every endpoint.
+/// A request from `tests/acl/endpoints.txt`, the table of all endpoints.
 #[derive(Clone, Debug)]
 struct EndpointRequest {
     method: String,
@@ -27,14 +27,15 @@ struct EndpointRequest {
 }
 
 impl EndpointRequest {
-    /// Reads `GET /path < body`.
+    /// Parses a request of the form `GET /path < body`.
     fn parse(text: &str) -> Self {
         let (line, body) = text.split_once(" < ").unwrap_or((text, ""));
         let (method, path) = line.trim().split_once(' ').expect("a method and a path");
         Self { method: method.to_owned(), path: path.to_owned(), body: body.to_owned() }
     }
 
-    /// Sends it, with more lines in its head; status and whole body.
+    /// Sends the request with the extra header lines in `head`. Returns the response's status and
+    /// body.
     fn send(&self, address: SocketAddr, head: &str) -> (u16, String) {
         let Self { method, path, body } = self;
         let length = body.len();
@@ -53,14 +54,15 @@ impl EndpointRequest {
     }
 }
 
-/// What a line of the table asks, and what its cells say.
+/// A row of the endpoint table: the expected status for each token, and the request.
 struct EndpointRow<'a> {
     cells: Vec<&'a str>,
     request: &'a str,
 }
 
 impl<'a> EndpointRow<'a> {
-    /// Reads a line; nothing where it has no cells.
+    /// Parses a line of the table. Returns `None` if it is not a row, such as a comment or a setup
+    /// line.
     fn parse(line: &'a str) -> Option<Self> {
         let at = line.find("/v1/")?;
         let start = line[..at].trim_end().rfind(' ').map_or(0, |space| space + 1);
@@ -70,7 +72,7 @@ impl<'a> EndpointRow<'a> {
     }
 }
 
-/// The table with every endpoint, and the IDs of what its lines with `first` created.
+/// The text of `tests/acl/endpoints.txt`, and the IDs of the objects created by its setup lines.
 struct EndpointTable {
     text: String,
     ids: BTreeMap<String, String>,
@@ -81,7 +83,7 @@ impl EndpointTable {
         repository_root().join("tests/acl/endpoints.txt")
     }
 
-    /// Reads the table, and sends the lines with `first`.
+    /// Loads the table and sends its setup requests, which are the lines that start with `first`.
     fn load_and_set_up(address: SocketAddr) -> Self {
         let text = fs_err::read_to_string(Self::path()).unwrap();
         let mut table = Self { text: text.clone(), ids: BTreeMap::new() };
@@ -98,14 +100,14 @@ impl EndpointTable {
         table
     }
 
-    /// Reads a request, with IDs in the place of their names.
+    /// Parses a request, replacing each `$name` with the ID of the object created under that name.
     fn build_request(&self, text: &str) -> EndpointRequest {
         let fill = |text: String, (name, id): (&String, &String)| text.replace(name, id);
         EndpointRequest::parse(&self.ids.iter().fold(text.to_owned(), fill))
     }
 }
 
-/// The id in the answer to something that was created.
+/// Extracts the `AccessorID` or `ID` from the response to a create request.
 fn parse_created_id(response: &str) -> String {
     let response = response.find('{').map_or(response, |at| &response[at..]);
     let end = response.rfind('}').map_or(response.len(), |at| at + 1);
@@ -114,7 +116,7 @@ fn parse_created_id(response: &str) -> String {
     id.expect("it has an ID").to_owned()
 }
 
-/// An agent that asks for tokens. Further settings are HCL.
+/// Starts an agent with ACLs enabled and a default policy of deny. `settings` is additional HCL.
 fn agent_with_acls(settings: &str) -> TestAgent {
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ master = \"{MANAGEMENT_TOKEN}\" }} }} {settings}"
@@ -122,7 +124,8 @@ fn agent_with_acls(settings: &str) -> TestAgent {
     TestAgent::dev().args(["-hcl", &acl]).start()
 }
 
-/// An agent that is no server knows services from before its restart, but not what its token may see.
+/// After a restart, a client agent has its cached services but has not yet resolved its token's
+/// permissions.
 #[test]
 fn dns_hides_nothing_before_token_is_resolved() {
     let dir = tempfile::tempdir().unwrap();
@@ -141,12 +144,12 @@ fn dns_hides_nothing_before_token_is_resolved() {
     }
 }
 
-/// The token that may do everything.
 const MANAGEMENT_TOKEN: &str = "11111111-1111-1111-1111-111111111111";
 
-/// The table's tokens that may only read, and write everything but tokens.
+/// Tokens created by the endpoint table. The first is read-only; the second may write everything
+/// except tokens.
 const READ_TOKEN: &str = "22222222-2222-2222-2222-222222222222";
 const WRITE_TOKEN: &str = "33333333-3333-3333-3333-333333333333";
 
-/// How long an answer may take. No test depends on it but a hanging one.
+/// Only a hanging test reaches this timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

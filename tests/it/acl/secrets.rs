@@ -1,5 +1,6 @@
-//! A secret that was sent to the agent never comes out of it again: not in an answer, the log, the metrics or an event.
-//! Only who may change tokens is shown them, and everybody his own.
+//! Tests that secrets sent to the agent never leak into responses, logs, metrics or events.
+//!
+//! Token secrets are only shown to callers that may change tokens, and to the token's own holder.
 
 use fastrand::Rng;
 use nix::sys::signal::Signal;
@@ -9,7 +10,8 @@ use super::{
     agent_with_acls,
 };
 
-/// Sends every request of the table with tokens in all places where clients put them, also misspelt and cut.
+/// Sends every request of the endpoint table with a token in each supported position, including
+/// malformed and truncated requests.
 #[test]
 fn responses_and_logs_contain_no_secret() {
     let mut rng = Rng::with_seed(SEED);
@@ -63,7 +65,8 @@ fn responses_and_logs_contain_no_secret() {
     log.lines().for_each(|line| assert_no_secret(&secrets, line, "the log"));
 }
 
-/// A request that shows a secret somewhere, and perhaps is broken elsewhere; and the lines for its head.
+/// Puts `secret` in a random part of the request, and sometimes corrupts the request. Returns it
+/// with its extra header lines.
 fn mutate_with_secret(
     request: EndpointRequest,
     secret: &str,
@@ -90,7 +93,7 @@ fn mutate_with_secret(
     (EndpointRequest { method, path, body }, head)
 }
 
-/// A secret as tokens have them.
+/// Returns a random token secret in UUID format.
 fn random_secret(rng: &mut Rng) -> String {
     let mut digits = |count| -> String { (0..count).map(|_| rng.digit(16)).collect() };
     [8, 4, 4, 4, 12].map(&mut digits).join("-")
@@ -102,18 +105,20 @@ fn assert_no_secret(secrets: &[String], text: &str, context: &str) {
     assert_eq!(found, None, "{context}: {text}");
 }
 
-/// The signature of the token by which an auth method of the table asks Kubernetes.
+/// The signature of the JWT with which the endpoint table's auth method authenticates to
+/// Kubernetes.
 const KUBERNETES_JWT_SIGNATURE: &str = "c2VjcmV0LW9mLWt1YmVybmV0ZXM";
 
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "PATCH"];
 
-/// Paths whose answers do not end, or end the agent.
+/// Endpoints that stream forever or shut down the agent.
 const SKIPPED_PATHS: [&str; 2] = ["/v1/agent/monitor", "/v1/agent/leave"];
 
-/// Parts of paths whose answers show tokens to who may change them.
+/// Path fragments of the endpoints that legitimately return secrets to a management token.
 const MANAGEMENT_SECRET_PATHS: [&str; 3] = ["/acl/", "/snapshot", "/operator/keyring"];
 
-/// Those that show somebody his own token, an old one to who knows it, and the keys of the gossip to who may read them.
+/// Endpoints that legitimately return secrets to other tokens: the caller's own token, a legacy
+/// token looked up by its secret, and the gossip keys.
 const READER_SECRET_PATHS: [&str; 3] = ["/acl/token/self", "/acl/info/", "/operator/keyring"];
 
 const ROUNDS: usize = 6;

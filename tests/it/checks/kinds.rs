@@ -1,4 +1,4 @@
-//! Checks of the rarer kinds, by the real program: gRPC, H2PING, Docker, OS services.
+//! Tests the less common check types in a real agent: gRPC, H2PING, Docker and OS service.
 
 use fs_err as fs;
 use std::io::{Read, Write};
@@ -22,10 +22,10 @@ use tokio_rustls::TlsAcceptor;
 use super::{DNS_CRITICAL, DNS_PASSING, dig, register_service, wait_for_check};
 use crate::harness::TestAgent;
 
-/// A gRPC server with a health service, encrypted or not.
+/// A gRPC health server, with or without TLS.
 struct GrpcHealthServer {
     address: SocketAddr,
-    /// The state that it tells, as protobuf numbers it.
+    /// The serving status to report, as its protobuf enum value.
     state: Arc<AtomicU8>,
     _runtime: Runtime,
 }
@@ -79,7 +79,7 @@ async fn serve_grpc_health(
 const CERTIFICATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example.pem");
 const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example.key");
 
-/// Says of a unit what its name says.
+/// Contains a fake `systemctl` that reports a unit's name as its state.
 const FAKE_SYSTEMCTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systemctl");
 
 fn tls_acceptor() -> TlsAcceptor {
@@ -117,7 +117,7 @@ fn grpc_serving_status_determines_dns_answer() {
 #[test]
 fn certificate_is_verified_against_tls_server_name() {
     let health = GrpcHealthServer::start(Some(tls_acceptor()));
-    // Whom the machine trusts, here the server itself alone.
+    // Make the test server's certificate the agent's only trusted root.
     let agent =
         TestAgent::dev().with_wrapper(["env", &format!("SSL_CERT_FILE={CERTIFICATE}")]).start();
     let address = health.address.to_string();
@@ -154,7 +154,7 @@ fn systemd_unit_state_sets_status() {
     let cases = [("active", "passing"), ("reloading", "warning"), ("failed", "critical")];
     for (state, status) in cases {
         let unit = format!("{state}.service");
-        // Something else than what it is to become.
+        // Start from a status that differs from the expected one.
         let before = if status == "critical" { "passing" } else { "critical" };
         let check = json!({ "OSService": unit, "Interval": "1s", "Status": before });
         register_service(&agent, &json!({ "Name": state, "Port": 80, "Check": check }));
@@ -165,14 +165,15 @@ fn systemd_unit_state_sets_status() {
     assert_eq!(dig(&agent, "failed.service.consul"), DNS_CRITICAL);
 }
 
-/// A Docker at a socket, whose programs end as the number in a file says.
+/// Serves a fake Docker API on `socket`. Every exec reports the exit code stored in the file
+/// `code`.
 fn start_fake_docker(socket: &Path, code: &Path) {
     let (listener, code) = (UnixListener::bind(socket).unwrap(), code.to_owned());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut request = Vec::new();
             let mut buffer = [0; 1024];
-            // Each body is one object, and only the last call has none.
+            // A POST body is a single JSON object; the final call has no body.
             let is_complete = |request: &[u8]| {
                 let end: &[u8] = if request.starts_with(b"POST ") { b"}" } else { b"\r\n\r\n" };
                 request.ends_with(end)
@@ -213,7 +214,7 @@ fn docker_exit_code_sets_status() {
         ("7", "critical", DNS_CRITICAL),
     ];
     for (exit, status, expected) in cases {
-        // Moved into place, so that nobody finds it half-written.
+        // Write and rename, so that the fake Docker never reads a partial file.
         let temp_file = dir.path().join("beside");
         fs::write(&temp_file, exit).unwrap();
         fs::rename(&temp_file, &code).unwrap();

@@ -1,7 +1,7 @@
-//! Checks, maintenance and synchronisation of the real program, seen with the eyes of DNS.
+//! Tests health checks, maintenance mode and catalog sync in a real agent, by their effect on DNS.
 //!
-//! A blocking query waits for a check's word, and DNS is asked once it has changed.
-//! No check runs more often than once a second, so each word takes up to one.
+//! Tests wait for a check's status with a blocking query, then query DNS. Checks run at most once a
+//! second, so each status change takes up to a second.
 
 mod target;
 
@@ -26,7 +26,8 @@ use self::target::HttpTarget;
 use crate::dns::query_udp;
 use crate::harness::{TestAgent, http_exchange, wait_until};
 
-/// Waits with blocking queries until a path's answer fits; that answer.
+/// Repeats a blocking query on `path` until the response satisfies `predicate`, and returns that
+/// response.
 fn wait_for_json(agent: &TestAgent, path: &str, predicate: impl Fn(&Value) -> bool) -> Value {
     let (mut index, mut answer) = (0u64, Value::Null);
     wait_until(&format!("{path} returns the expected result"), || {
@@ -47,14 +48,14 @@ fn wait_for_json(agent: &TestAgent, path: &str, predicate: impl Fn(&Value) -> bo
     answer
 }
 
-/// Waits for the first check of a service to say a word; what it printed.
+/// Waits until the first check of `service` has `status`, and returns the check's output.
 fn wait_for_check(agent: &TestAgent, service: &str, status: &str) -> String {
     let path = format!("/v1/health/checks/{service}");
     let checks = wait_for_json(agent, &path, |checks| checks[0]["Status"] == status);
     checks[0]["Output"].as_str().unwrap().to_owned()
 }
 
-/// The code, the addresses and the explanation of an A question.
+/// Sends an A query and returns a one-line summary: rcode, addresses and extended DNS error.
 fn dig(agent: &TestAgent, name: &str) -> String {
     let question = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
     let formatted =
@@ -80,10 +81,11 @@ fn only_passing_agent() -> TestAgent {
     TestAgent::dev().args(["-hcl", "dns_config { only_passing = true }"]).start()
 }
 
-/// Has the catalog told of an output that changed without its status.
+/// Makes the agent sync a check's output to the catalog even if its status is unchanged.
 const SYNC_OUTPUT_ARGS: [&str; 2] = ["-hcl", "check_update_interval = \"0s\""];
 
-/// What DNS says of a service with one instance, by its only check.
+/// The expected `dig` summaries for a service with one instance, depending on the status of its
+/// check.
 const DNS_PASSING: &str = "NOERROR 127.0.0.1";
 const DNS_CRITICAL: &str = "NXDOMAIN; ede 0 Other: 0 of 1 instances passing";
 const DNS_WARNING: &str = "NXDOMAIN; ede 0 Other: 0 of 1 instances passing, 1 warning";
@@ -180,7 +182,7 @@ fn script_exit_code_sets_status() {
         ("7", "critical", DNS_CRITICAL),
     ];
     for (exit, status, expected) in cases {
-        // Moved into place, so that no run finds it half-written.
+        // Write and rename, so that the script never reads a partial file.
         let temp_file = dir.path().join("beside");
         fs::write(&temp_file, exit).unwrap();
         fs::rename(&temp_file, &code).unwrap();
@@ -198,7 +200,7 @@ fn threads_and_scripts_may_use_all_processors() {
     };
     let all = allowed(&fs::read_to_string("/proc/self/status").unwrap());
     let threads = fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap();
-    // One may end meanwhile.
+    // A thread may exit while the directory is being read.
     let threads = threads.filter_map(|t| fs::read_to_string(t.unwrap().path().join("status")).ok());
     for status in threads {
         assert_eq!(allowed(&status), all, "{status}");
@@ -253,7 +255,7 @@ fn script_timeout_kills_its_process_group() {
     let pipe = dir.path().join("pipe");
     nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).unwrap();
     let agent = TestAgent::dev().args(["-enable-script-checks"]).args(SYNC_OUTPUT_ARGS).start();
-    // Both processes hold the pipe's end: it is closed only when both are gone.
+    // Both processes hold the pipe open, so the reader sees EOF only after both have exited.
     let script = format!("exec 9>{}; sleep 1000 & sleep 1000", pipe.display());
     let check = json!({ "Args": ["sh", "-c", script], "Interval": "1s", "Timeout": "300ms" });
     register_service(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));

@@ -1,4 +1,5 @@
-//! What the agent keeps, over restarts and reloads, and what it makes the catalog keep.
+//! Tests that registrations survive restarts and reloads, and that the agent keeps the catalog in
+//! sync with them.
 
 use fs_err as fs;
 use nix::sys::signal::Signal;
@@ -14,13 +15,13 @@ fn stop_cleanly(agent: TestAgent) {
     assert!(!output.contains("panicked"), "{output}");
 }
 
-/// What the agent states, and what DNS and the catalog say of it.
+/// Returns the agent's local services, its local checks, and its node's checks in the catalog.
 fn registered_state(agent: &TestAgent) -> (Value, Value, Value) {
     let read = |path| serde_json::from_str(&agent.http_ok("GET", path, "")).unwrap();
     (
         read("/v1/agent/services"),
         read("/v1/agent/checks"),
-        // Checks of the node, those of its services included.
+        // This includes the checks of the node's services.
         read("/v1/health/node/n1"),
     )
 }
@@ -42,7 +43,7 @@ fn maintenance_affects_dns_at_once_and_survives_restart() {
     agent.http_ok("PUT", "/v1/agent/maintenance?enable=true", "");
     agent.http_ok("PUT", "/v1/agent/service/maintenance/web?enable=false", "");
     assert_eq!(dig_both(&agent), [DNS_CRITICAL, DNS_CRITICAL]);
-    // The node itself is there, whatever is said of its services.
+    // The node's own name still resolves during maintenance.
     assert_eq!(dig(&agent, "n1.node.consul"), DNS_PASSING);
     stop_cleanly(agent);
     agent = TestAgent::server(dir.path()).start();
@@ -69,7 +70,7 @@ fn restart_restores_registrations_and_check_results() {
     assert_eq!(dig(&agent, "a.service.consul"), DNS_PASSING);
     stop_cleanly(agent);
     let agent = TestAgent::server(dir.path()).start();
-    // Nothing was written anew: every revision is what it was.
+    // The restart rewrote nothing, so all revisions are unchanged.
     assert_eq!(registered_state(&agent), before);
     for (id, expected) in [("a", DNS_PASSING), ("b", DNS_PASSING), ("c", DNS_CRITICAL)] {
         assert_eq!(dig(&agent, &format!("{id}.service.consul")), expected);
@@ -115,7 +116,7 @@ fn anti_entropy_reverts_catalog_edits_to_local_node() {
     let agent = TestAgent::dev().start();
     let check = json!({ "CheckID": "t", "TTL": "1h", "Status": "passing" });
     register_service(&agent, &json!({ "Name": "web", "Port": 1, "Check": check }));
-    // Somebody takes what is ours, and puts what is not.
+    // Edit the catalog directly: remove the agent's service and add one that it never registered.
     let catalog = |path: &str, body: Value| {
         agent.http_ok("PUT", &format!("/v1/catalog/{path}"), &body.to_string());
     };
@@ -129,16 +130,16 @@ fn anti_entropy_reverts_catalog_edits_to_local_node() {
     );
     let no_such = "NXDOMAIN; ede 0 Other: no such service";
     assert_eq!(dig(&agent, "web.service.consul"), no_such);
-    // Any change of what the agent states makes it look.
+    // Any change to the agent's local registrations triggers a sync.
     register_service(&agent, &json!({ "Name": "next", "Port": 1 }));
     assert_eq!(dig(&agent, "web.service.consul"), DNS_PASSING);
     assert_eq!(dig(&agent, "foreign.service.consul"), no_such);
-    // What is the leader's stays.
+    // The sync preserves the entries that the leader manages.
     assert_eq!(dig(&agent, "consul.service.consul"), DNS_PASSING);
     let checks = wait_for_json(&agent, "/v1/health/node/n1", |_| true);
     let checks = checks.as_array().unwrap().iter().map(|check| check["CheckID"].as_str().unwrap());
     assert_eq!(checks.collect::<Vec<_>>(), ["serfHealth", "t"]);
-    // So does a word that somebody changed behind its back.
+    // The sync also reverts a check status that was changed directly in the catalog.
     catalog(
         "register",
         json!({

@@ -1,4 +1,4 @@
-//! Many checks, and targets that hang: what arrives where, and what does not wait for what.
+//! Tests check scheduling with many checks and with targets that hang.
 
 use std::net::TcpListener;
 
@@ -25,13 +25,14 @@ fn check_runs_are_spread_over_their_interval() {
     let path = dir.path().join("services.json");
     fs_err::write(path, json!({ "services": services }).to_string()).unwrap();
     let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
-    // Each comes once before any comes twice: their phases are kept.
+    // Checks keep their phase, so all 1000 connect once before any connects twice.
     listener.accept().unwrap();
     let before = beat.requests.try_iter().count();
     for _ in 1..1_000 {
         listener.accept().unwrap();
     }
-    // They are spread over five seconds, in which one that runs every second comes again and again.
+    // The connections are spread over five seconds, so the one-second check runs several times
+    // meanwhile.
     let beats = beat.requests.try_iter().count();
     assert!(2 <= beats, "{beats} beats while a thousand came, {before} before");
     assert_eq!(dig(&agent, "s7.service.consul"), super::DNS_PASSING);
@@ -40,7 +41,7 @@ fn check_runs_are_spread_over_their_interval() {
 #[test]
 fn hanging_targets_do_not_delay_other_checks() {
     let agent = TestAgent::dev().start();
-    // The kernel accepts for it, and nobody ever answers.
+    // The kernel accepts connections on this socket, but requests are never answered.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let hanging = format!("http://{}/", silent.local_addr().unwrap());
     let target = HttpTarget::plain();
@@ -58,7 +59,7 @@ fn hanging_targets_do_not_delay_other_checks() {
         target.requests.recv().unwrap();
     }
     wait_for_check(&agent, "good", "passing");
-    // All that time the hundred were waited for: none was given up, and none asked a second time.
+    // The 100 hanging checks are still waiting: none has been cancelled or started again.
     silent.set_nonblocking(true).unwrap();
     assert!(silent.accept().is_err(), "a check that runs is not run again");
     for (stream, _) in &open {

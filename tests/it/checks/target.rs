@@ -1,4 +1,4 @@
-//! What checks look at: listeners that say what a test tells them to, and tell it who came.
+//! Provides HTTP check targets that return a configurable status and record their requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,19 +13,19 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 pub(super) struct HttpTarget {
     pub(super) address: SocketAddr,
-    /// The code that it answers with.
+    /// The HTTP status code to respond with.
     code: Arc<AtomicU16>,
-    /// What it was asked: first line, header lines and body.
+    /// The received requests, each with its request line, headers and body.
     pub(super) requests: Receiver<String>,
 }
 
 impl HttpTarget {
-    /// One that speaks plainly.
+    /// Starts a plain HTTP target.
     pub(super) fn plain() -> Self {
         Self::serve(|stream, code, request_sender| handle_request(stream, code, &request_sender))
     }
 
-    /// One that speaks TLS, with a certificate that nobody vouches for.
+    /// Starts an HTTPS target with a self-signed certificate.
     pub(super) fn tls() -> Self {
         let decode = |text| STANDARD.decode(text).unwrap();
         let certificate = CertificateDer::from(decode(CERTIFICATE));
@@ -58,13 +58,12 @@ impl HttpTarget {
         Self { address, code, requests }
     }
 
-    /// Has it answer with another code.
     pub(super) fn set_status(&self, code: u16) {
         self.code.store(code, Ordering::SeqCst);
     }
 }
 
-/// Reads a request and answers it. A client that goes away meanwhile is its own test's business.
+/// Records one request and responds with `code`. Ignores clients that disconnect early.
 fn handle_request(stream: impl Read + Write, code: u16, request_sender: &Sender<String>) {
     let mut stream = BufReader::new(stream);
     let mut request = String::new();
@@ -88,7 +87,7 @@ fn handle_request(stream: impl Read + Write, code: u16, request_sender: &Sender<
     let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.flush());
 }
 
-/// Self-signed for `probe.example`, valid until 2126; made for this test and of no worth elsewhere.
+/// A test-only self-signed certificate for `probe.example`, valid until 2126.
 const CERTIFICATE: &str = "\
     MIIBoDCCAUegAwIBAgIUOOBFgSxT2wZkfGsa7m/rHiko0nswCgYIKoZIzj0EAwIwGDEWMBQGA1UEAwwNcHJvYmUuZXhhbXBs\
     ZTAgFw0yNjExMjMxNzExNTlaGA8yMTI2MTAzMDE3MTE1OVowGDEWMBQGA1UEAwwNcHJvYmUuZXhhbXBsZTBZMBMGByqGSM49\

@@ -1,4 +1,4 @@
-//! TLS in checks: the server name, `tcp_use_tls`, and the agent's own certificates.
+//! Tests TLS in health checks: the server name, `tcp_use_tls`, and the agent's own certificates.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -22,7 +22,7 @@ fn the_server_name_is_sent_and_verified() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new("system");
     let (tls, plain) = (ca.serve(None), HttpTarget::plain());
-    // Accepts connections, and never answers.
+    // This listener accepts connections but never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let agent =
         TestAgent::dev().with_wrapper(ca.as_system_root(dir.path())).args(SYNC_OUTPUT_ARGS).start();
@@ -89,7 +89,7 @@ fn tls_options_from_the_cli_survive_a_restart() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
     command.args(["services", "register", "-http-addr", &agent.http.to_string()]).arg(&file);
     assert!(command.output().unwrap().status.success());
-    // Results survive restarts too, so each start has to change them.
+    // Check results survive restarts, so each start must change them to prove that the checks ran.
     for (status, next_root) in [("passing", &TestCa::new("other")), ("critical", &ca)] {
         for service in ["http", "tcp"] {
             wait_for_check(&agent, service, status);
@@ -156,7 +156,7 @@ fn register_check(agent: &TestAgent, service: &str, mut check: Value) {
     register_service(agent, &json!({ "Name": service, "Check": check }));
 }
 
-/// Waits until the check of a service has run, and has this status and this text in its output.
+/// Waits until the check of `service` has run, has `status`, and has `text` in its output.
 fn wait_for_check_output(agent: &TestAgent, service: &str, status: &str, text: &str) {
     wait_for_json(agent, &format!("/v1/health/checks/{service}"), |checks| {
         let output = checks[0]["Output"].as_str().unwrap_or_default();
@@ -181,7 +181,7 @@ impl TestCa {
         (params.signed_by(&key, &self.0).unwrap(), key)
     }
 
-    /// Returns a command prefix that makes this CA the root certificate of the system.
+    /// Returns a command prefix that makes this CA the system's only trusted root.
     fn as_system_root(&self, dir: &Path) -> [String; 2] {
         let path = dir.join("system.pem");
         fs::write(&path, self.0.pem()).unwrap();

@@ -1,5 +1,5 @@
-//! The questions of the `.dns` files once more, asked of an agent that is no server: it begins with nothing, gets from a
-//! server what it lacks, and says the same.
+//! Repeats the queries of the `.dns` files against a simulated client agent. It starts with an
+//! empty cache, fetches missing data from a server, and must give the same answers.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use lictor_dns::responder::{
 };
 use lictor_state::catalog::{ExcerptKey, View};
 
-/// What the agent got for one question.
+/// A simulated client agent, with the data that it has fetched from the server for one query.
 struct FakeClientAgent<'s> {
     server: &'s QueryContext<'s>,
     client: IpAddr,
@@ -26,8 +26,11 @@ struct FakeClientAgent<'s> {
     server_results: Vec<(UpstreamQuery, UpstreamResult)>,
 }
 
-/// What an agent answers that asks such a server, as [`text::normalize`] shows it, and whether the server answered for it.
-/// Recursors are asked by `server.outside`; `fetch` has it know what they say.
+/// Answers `incoming` as a client agent of `server` would.
+///
+/// Returns the response, normalized by [`text::normalize`], and whether any lookup was forwarded to
+/// the server. Recursor results come from `server.upstream`; `fetch` is called to make one
+/// available there.
 pub(super) fn query_client_agent(
     server: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
@@ -42,7 +45,7 @@ pub(super) fn query_client_agent(
         missing: Vec::new(),
         server_results: Vec::new(),
     };
-    // An agent follows its own node from the start.
+    // A client agent subscribes to its own node at startup.
     agent.subscribe(ExcerptKey::Node(server.config.node.clone()));
     let agent = RefCell::new(agent);
     loop {
@@ -60,7 +63,7 @@ pub(super) fn query_client_agent(
             QueryDisposition::Fetch(lookups) => lookups,
         };
         for (index, lookup) in lookups.iter().enumerate() {
-            // Both addresses of a host lack the same.
+            // Skip duplicates: the A and AAAA records of a host need the same lookup.
             if lookups[..index].contains(lookup) {
                 continue;
             }
@@ -134,7 +137,7 @@ impl UpstreamSource for ClientAgentUpstream<'_, '_> {
     }
 }
 
-/// The empty View of an agent is no reason to say nothing.
+/// A client agent must answer queries even while its view is empty.
 #[test]
 fn empty_client_view_is_ready_but_incomplete() {
     let view: View = ExcerptStore::default().view();

@@ -1,4 +1,4 @@
-//! text of a `.dns` file → steps: nothing is carried out here.
+//! Parses a `.dns` conformance file into steps, without running them.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
@@ -7,9 +7,9 @@ use lictor_dns::responder::{DnsTransport, QueryOptions, build_query};
 use lictor_dns::zone::{NoIncludes, Rrset, ZoneOutcome, parse, parse_zone_name};
 
 pub(super) struct ConformanceFile {
-    /// What is to be done, each with its line, from 1.
+    /// The steps, each with its 1-based line number.
     pub(super) steps: Vec<(usize, ConformanceStep)>,
-    /// What each question expects, normalised text.
+    /// The expected response to each question, as normalized text.
     pub(super) expected: Vec<String>,
 }
 
@@ -23,9 +23,8 @@ pub(super) enum ConformanceStep {
         apex: String,
         text: String,
     },
-    /// What a recursor says to a question.
     Recursor(ScriptedAnswer),
-    /// How long ago the catalog was last current, in seconds.
+    /// The staleness of the catalog, in seconds.
     Age(u64),
     Node {
         name: String,
@@ -44,25 +43,24 @@ pub(super) enum ConformanceStep {
     Question(QuestionLine),
 }
 
-/// Keys and values, in their order.
 pub(super) type KeyValuePairs = Vec<(String, String)>;
 
-/// What a recursor says to a question.
+/// The fake recursor's response to one question.
 #[derive(Clone, Debug)]
 pub(super) struct ScriptedAnswer {
-    /// The name that is asked for.
     pub(super) name: Name,
     pub(super) qtype: RecordType,
-    /// Whether it says so only to who wants DNSSEC records.
+    /// Whether this response is only for queries with the DO bit set.
     pub(super) dnssec_ok: bool,
-    /// Its code; nothing where it never answers.
+    /// The response code, or `None` if the recursor never responds.
     pub(super) rcode: Option<ResponseCode>,
-    /// Its sections: answers, authorities and additionals.
+    /// The answer, authority and additional sections.
     pub(super) sections: [Vec<Record>; 3],
 }
 
 impl ScriptedAnswer {
-    /// What is said to a question: nothing that is known of it is SERVFAIL, as `None` says here.
+    /// Finds the scripted response to `query`. `None` means that the recursor responds with
+    /// SERVFAIL.
     pub(super) fn find<'s>(scripts: &'s [Self], query: &UpstreamQuery) -> Option<&'s Self> {
         let is_match = |script: &&Self| script.name == query.name && script.qtype == query.qtype;
         let mut candidates = scripts.iter().filter(is_match);
@@ -73,16 +71,14 @@ impl ScriptedAnswer {
 
 #[derive(Debug, Default)]
 pub(super) struct ServiceLine {
-    /// What clients ask for.
     pub(super) name: String,
     pub(super) node: String,
-    /// Its id, unless that is its name.
+    /// The service ID; defaults to the service name.
     pub(super) id: Option<String>,
-    /// Its port, 0 for none.
+    /// The service port, or 0 if it has none.
     pub(super) port: u16,
     pub(super) address: Option<String>,
     pub(super) tags: Vec<String>,
-    /// Its addresses by tag.
     pub(super) tagged_addresses: KeyValuePairs,
     pub(super) weights: Option<(u16, u16)>,
     pub(super) meta: KeyValuePairs,
@@ -90,35 +86,28 @@ pub(super) struct ServiceLine {
 
 #[derive(Debug, Default)]
 pub(super) struct PreparedQueryLine {
-    /// What it is asked by.
     pub(super) name: String,
-    /// The service that it means.
     pub(super) service: String,
-    /// Whether it is a template.
     pub(super) is_template: bool,
-    /// The template's regular expression.
     pub(super) regexp: String,
-    /// How long its answers may be kept.
     pub(super) ttl: String,
     pub(super) tags: Vec<String>,
-    /// Whom instances shall be near to.
+    /// The node to sort instances by distance from.
     pub(super) near: String,
     pub(super) node_meta: KeyValuePairs,
-    /// A check that does not count.
     pub(super) ignored_checks: Vec<String>,
-    /// Whether warning instances are left out.
+    /// Whether instances with a warning status are excluded.
     pub(super) is_only_passing: bool,
-    /// Whether proxies are meant.
+    /// Whether the query selects service mesh proxies.
     pub(super) is_mesh: bool,
 }
 
-/// A message to send.
+/// A DNS query to send, parsed from a `?` line.
 #[derive(Debug)]
 pub(super) struct QuestionLine {
     pub(super) bytes: Vec<u8>,
-    /// How it is sent.
     pub(super) transport: DnsTransport,
-    /// Whether chance decides which records are told.
+    /// Whether the response contains a random subset of the records (`+some`).
     pub(super) is_random_subset: bool,
 }
 
@@ -158,7 +147,7 @@ impl ConformanceFile {
     }
 }
 
-/// Whether it is what a running agent has to know at its start.
+/// Returns whether `step` is configuration that a real agent needs at startup.
 fn is_startup_step(step: &ConformanceStep) -> bool {
     matches!(
         step,
@@ -169,7 +158,7 @@ fn is_startup_step(step: &ConformanceStep) -> bool {
 }
 
 impl ConformanceStep {
-    /// Takes a line that is indented below it.
+    /// Adds an indented record line to a `zone` or `recursor` step.
     fn add_indented_line(&mut self, line: &str) -> Result<(), String> {
         match self {
             Self::Zone { text, .. } => {
@@ -188,13 +177,13 @@ impl ConformanceStep {
     }
 }
 
-/// `OWNER TTL IN TYPE DATA…`, all names in full.
+/// Parses a record of the form `OWNER TTL IN TYPE DATA…`. All names must be fully qualified.
 fn parse_record(line: &str) -> Result<Record, String> {
     let mut words = line.split(' ');
     let (owner, ttl) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let name = parse_zone_name(owner).ok_or(format!("`{owner}` is no name"))?;
     let ttl: u32 = parse_number("TTL", ttl)?;
-    // It is read as a record of a zone in which it can stand.
+    // Wrap the record in a minimal valid zone, so that the zone file parser accepts it.
     let qtype = words.nth(1);
     let text = match qtype {
         Some("SOA") => format!("{line}\n{owner} {ttl} IN NS ns.invalid.\n"),
@@ -251,7 +240,7 @@ fn parse_step(line: &str) -> Result<ConformanceStep, String> {
     }
 }
 
-/// Splits at blanks that are not between double quotes.
+/// Splits `line` at spaces outside double quotes.
 fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -271,7 +260,7 @@ fn split_words(line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// The pairs behind one of the two words.
+/// Returns the `KEY=VALUE` pairs that follow `keyword`, which is `meta` or `tagged`.
 fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
     let mut pairs = Vec::new();
     for pair in words.chunks(2) {
@@ -457,13 +446,13 @@ fn parse_flags(value: &str) -> Result<u16, String> {
     u16::from_str_radix(digits, 16).map_err(|_| format!("`{value}` is no hexadecimal number"))
 }
 
-/// What stands before the lines of a zone, and of what a recursor says.
+/// The prefix of the record lines that follow a `zone` or `recursor` line.
 const INDENT: &str = "  ";
 
-/// What a recursor's records begin with.
+/// The section names with which a recursor's record lines start.
 const SECTIONS: [&str; 3] = ["answer", "authority", "additional"];
 
-/// The words that a line begins with.
+/// The keywords that can start a line, for error messages.
 const KEYWORDS: &str = "config zone recursor age node service check query ?";
 
 const QUERY_ID: u16 = 0x1c70;

@@ -1,4 +1,4 @@
-//! Steps of a `.dns` file → a catalog, settings and answers, all in this process.
+//! Runs the steps of a `.dns` file against an in-process catalog and DNS responder.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,24 +41,24 @@ use super::file::{
     ConformanceStep, KeyValuePairs, PreparedQueryLine, QuestionLine, ScriptedAnswer, ServiceLine,
 };
 
-/// What a file's questions are asked of.
+/// A catalog and DNS responder without any I/O, which answers the queries of a conformance file.
 pub(super) struct InProcessServer {
     catalog: Catalog,
-    /// How many commands were applied.
+    /// The number of commands applied so far.
     revision: u64,
     config: DnsConfig,
-    /// What follows from them.
+    /// Derived from `config`; rebuilt whenever it changes.
     responder_config: Arc<ResponderConfig>,
     zones: Arc<ZoneSet>,
     scripts: Vec<ScriptedAnswer>,
-    /// How long ago the catalog was last current.
+    /// The staleness of the catalog.
     age: Duration,
-    /// Remembers answers from question to question.
+    /// Reused across queries, so that its answer cache is exercised.
     worker: DnsWorker,
 }
 
 impl InProcessServer {
-    /// An empty catalog, and an agent called `agent` in `dc1`.
+    /// Creates a server named `agent` in `dc1`, with an empty catalog.
     pub(super) fn new() -> Result<Self, NameError> {
         let config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
         let worker = DnsWorker::new(fastrand::Rng::with_seed(0));
@@ -74,7 +74,7 @@ impl InProcessServer {
         })
     }
 
-    /// Adds what a running agent registers of itself.
+    /// Registers the agent's own node and the `consul` service, as a real agent does at startup.
     pub(super) fn register_local_agent(&mut self) -> Result<(), String> {
         let attributes = NodeAttributes {
             id: String::new(),
@@ -90,7 +90,7 @@ impl InProcessServer {
         self.register("agent", Some(attributes), Some(build_service(&line)?), Vec::new())
     }
 
-    /// Carries a step out; gives the text of what is answered, if it is a question.
+    /// Runs one step. Returns the formatted response if the step is a question.
     pub(super) fn run_step(&mut self, step: &ConformanceStep) -> Result<Option<String>, String> {
         match step {
             ConformanceStep::Config { key, value } => {
@@ -165,7 +165,7 @@ impl InProcessServer {
         self.apply(&Command::Register(Box::new(registration)))
     }
 
-    /// Stores a prepared query, under an id of its own.
+    /// Validates and stores a prepared query, with an ID derived from the current revision.
     fn store_prepared_query(&mut self, line: &PreparedQueryLine) -> Result<(), String> {
         let id = format!("{:08}-0000-0000-0000-000000000000", self.revision);
         let kind =
@@ -205,13 +205,15 @@ impl InProcessServer {
         }
     }
 
-    /// What is answered to a question that comes its own way.
+    /// Answers `question` over the transport that it specifies.
     fn query(&mut self, question: &QuestionLine) -> String {
         self.query_over(question, question.transport)
     }
 
-    /// What is answered to a question: by a worker that makes each answer anew, and to the letter the same
-    /// by one that remembers them.
+    /// Answers `question` over `transport` and returns the normalized response.
+    ///
+    /// Asserts that workers with and without a cache produce identical bytes, and that a client
+    /// agent gives the same answer.
     pub(super) fn query_over(
         &mut self,
         question: &QuestionLine,
@@ -232,7 +234,8 @@ impl InProcessServer {
             zones: &self.zones,
             upstream: &upstream,
         };
-        // Anew for each question, so that a new one changes no other's answer.
+        // Reseed for each question, so that adding a question does not change the answers to
+        // others.
         let rng = fastrand::Rng::with_seed(1);
         let mut uncached_worker = DnsWorker::without_cache(rng.clone());
         let (mut bytes, mut cached_bytes) = (Vec::new(), Vec::new());
@@ -252,11 +255,13 @@ impl InProcessServer {
         let fetch = |query| upstream.fetched.borrow_mut().push(query);
         let (client_answer, is_from_server) = query_client_agent(&context, &incoming, &rng, fetch);
         let answer = text::normalize(&text::format_message(&bytes));
-        // TODO(dns): an agent that is no server does not know whether somebody is in a network, and asks recursors about it.
+        // TODO(dns): a client agent cannot determine whether a network contains any catalog
+        // address, so it sends these reverse queries to the recursors.
         let is_network =
             [".arpa. IN DS\n", ".arpa. IN SOA\n"].iter().any(|end| answer.contains(end));
         if !matches!(disposition, QueryDisposition::Ignore) && !is_network {
-            // A server words and draws its answer anew.
+            // The server encodes and shuffles a forwarded answer separately, so compare only
+            // summaries.
             let summarize =
                 |text: &str| if is_from_server { summarize_answer(text) } else { text.to_owned() };
             assert_eq!(
@@ -337,15 +342,16 @@ impl InProcessServer {
     }
 }
 
-/// What the file's recursors say, of questions that were fetched from them.
+/// An `UpstreamSource` that returns the file's scripted recursor responses, once they have been
+/// fetched.
 struct ScriptedUpstream<'s> {
     scripts: &'s [ScriptedAnswer],
-    /// Questions that were fetched for one query, in their order.
+    /// The upstream queries fetched for the current client query, in order.
     fetched: RefCell<Vec<UpstreamQuery>>,
 }
 
 impl ScriptedUpstream<'_> {
-    /// Answers a query, and fetches what that needs as the server does.
+    /// Runs the responder, fetching the recursor results that it requests, as the real server does.
     fn respond(
         &self,
         context: &QueryContext<'_>,
@@ -391,13 +397,13 @@ impl UpstreamSource for ScriptedUpstream<'_> {
     }
 }
 
-/// The code and the number of answers.
+/// Reduces a formatted response to its rcode and its number of answer records.
 fn summarize_answer(text: &str) -> String {
     let code = text.split([' ', ',']).nth(1).unwrap_or_default();
     format!("{code} {}", text.lines().filter(|line| line.starts_with("answer ")).count())
 }
 
-/// A line for each question that others were asked.
+/// Formats each upstream query as an `ask NAME TYPE [do] [cd]` line.
 fn format_upstream_queries(queries: &[UpstreamQuery]) -> String {
     queries.iter().fold(String::new(), |mut text, query| {
         let flag = |is_set, word| if is_set { word } else { "" };
@@ -413,7 +419,7 @@ fn parse_seconds(value: &str) -> Option<Duration> {
     value.parse().ok().map(Duration::from_secs)
 }
 
-/// Networks, commas between them.
+/// Parses a comma-separated list of networks.
 fn parse_networks<N: std::str::FromStr>(value: &str) -> Result<Vec<N>, String> {
     let net = |text: &str| text.parse().map_err(|_| format!("`{text}` is no network"));
     value.split(',').map(net).collect()

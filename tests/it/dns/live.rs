@@ -1,7 +1,8 @@
-//! The same files, asked of the real program: registered over HTTP, asked over UDP and over TCP.
+//! Runs the `.dns` files against a real agent, registering over HTTP and querying over UDP and TCP.
 //!
-//! What is compared is the answer of a [`InProcessServer`] that holds what a running agent adds of itself: its node and
-//! the service `consul`. The files' own expectations are held against a world without them, in-process.
+//! Responses are compared with those of an [`InProcessServer`] that also has the entries that a
+//! real agent registers itself: its node and the `consul` service. The files' own expectations do
+//! not include these entries, and are only checked in-process.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -18,7 +19,8 @@ use super::in_process::InProcessServer;
 use super::recursor::FakeRecursor;
 use crate::harness::TestAgent;
 
-/// Where the running program does not answer as the world does.
+/// Runs `file` against a real agent and returns each difference from the in-process reference
+/// server.
 pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
     let LiveAgent { agent, recursor, _zones } = start_live_agent(file);
     let mut reference = InProcessServer::new().unwrap();
@@ -28,7 +30,7 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
         if let Some((method, path, body)) = registration_request(step) {
             agent.http_ok(method, path, &body.to_string());
         }
-        // The catalog of the one server is never old.
+        // Skip `age` steps: a single server's catalog is never stale.
         if !matches!(step, ConformanceStep::Age(_)) {
             reference.run_step(step).unwrap();
         }
@@ -36,7 +38,8 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
         for transport in [DnsTransport::Udp, DnsTransport::Tcp] {
             let expected = reference.query_over(question, transport);
             let actual = match transport {
-                // What others are asked comes later than what stands behind it.
+                // A recursive answer may arrive after the probe's, so `query_udp` would consider it
+                // ignored.
                 DnsTransport::Udp if recursor.is_some() && expected != "ignored\n" => {
                     Some(query_udp_and_wait(agent.dns, &question.bytes))
                 }
@@ -61,10 +64,10 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
     differences
 }
 
-/// An agent, and what it needs.
+/// A real agent, with the fake recursor and the zones directory that it uses.
 struct LiveAgent {
     agent: TestAgent,
-    /// Who is asked for what is not its own, if anybody.
+    /// `None` if the file has no `recursor` lines.
     recursor: Option<FakeRecursor>,
     _zones: TempDir,
 }
@@ -78,7 +81,8 @@ fn start_live_agent(file: &ConformanceFile) -> LiveAgent {
         match step {
             ConformanceStep::Config { key, value } => apply_setting(&mut config, key, value),
             ConformanceStep::Zone { apex, text } => {
-                // A file has its origin from its name; one whose name begins with a dot would be hidden.
+                // The file name sets the zone's origin. Call the root zone `root`, since `..zone`
+                // would be a hidden file.
                 let file = if apex == "." { "root" } else { apex };
                 let text = format!("$ORIGIN {apex}{}\n{text}", if apex == "." { "" } else { "." });
                 fs_err::write(zones.path().join(format!("{file}.zone")), text).unwrap();
@@ -91,10 +95,10 @@ fn start_live_agent(file: &ConformanceFile) -> LiveAgent {
     let recursor = (!scripts.is_empty()).then(|| FakeRecursor::scripted(scripts));
     if let Some(recursor) = &recursor {
         config["recursors"] = json!([recursor.address.to_string()]);
-        // Nobody waits for one that is never going to answer.
+        // Use a short timeout, because `silent` recursors never respond.
         config["dns_config"]["recursor_timeout"] = json!("1s");
     }
-    // The last name wins: the world's agent is called so.
+    // Use the reference server's node name. The last `-node` flag takes precedence.
     let agent = TestAgent::dev().args(["-node", "agent", "-hcl", &config.to_string()]).start();
     LiveAgent { agent, recursor, _zones: zones }
 }
@@ -117,7 +121,8 @@ fn apply_setting(config: &mut Value, key: &str, value: &str) {
     }
 }
 
-/// The request that registers what a line says.
+/// Returns the method, path and body of the HTTP request for `step`, or `None` if the step
+/// registers nothing.
 fn registration_request(step: &ConformanceStep) -> Option<(&'static str, &'static str, Value)> {
     let (put, path) = ("PUT", "/v1/catalog/register");
     match step {
@@ -187,18 +192,18 @@ fn service_json(line: &ServiceLine) -> Value {
     })
 }
 
-/// What of an answer has to agree.
+/// Masks the parts of a formatted response that differ between runs.
 fn mask_nondeterminism(text: &str, question: &QuestionLine) -> String {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     for line in &mut lines {
-        // A cookie's second half is made of the moment and a secret.
+        // Drop the server cookie, which depends on the time and a secret.
         if line.starts_with("option 10 ") && line.len() == "option 10 ".len() + 48 {
             line.truncate("option 10 ".len() + 16);
         }
     }
     let is_truncated = |line: &String| line.starts_with("status ") && line.contains(" tc ");
     if question.is_random_subset || lines.iter().any(is_truncated) {
-        // Chance decides which records are told, not how many of which kind.
+        // The choice of records is random, so compare only how many of each type each section has.
         for line in &mut lines {
             let words: Vec<&str> = line.split(' ').collect();
             if let [section @ ("answer" | "authority" | "additional"), _, _, _, kind, ..] =
@@ -212,7 +217,7 @@ fn mask_nondeterminism(text: &str, question: &QuestionLine) -> String {
     lines.join("\n")
 }
 
-/// Leaves out the TTLs, which run down while an answer is kept, and what others were asked.
+/// Masks TTLs, which count down while an answer is cached, and removes the `ask` lines.
 fn mask_ttls(text: &str) -> String {
     let hide = |line: &str| {
         let mut words: Vec<&str> = line.split(' ').collect();
@@ -227,12 +232,13 @@ fn mask_ttls(text: &str) -> String {
     lines.map(hide).collect::<Vec<_>>().join("\n")
 }
 
-/// Asks over UDP; nothing where the question is ignored.
+/// Sends `query` over UDP. Returns `None` if the agent ignores it.
 pub(crate) fn query_udp(address: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(address).unwrap();
     socket.send(query).unwrap();
-    // What is ignored is told from what is slow by a question behind it, which is not.
+    // To distinguish an ignored query from a slow one, follow it with a probe that is always
+    // answered.
     let probe = [0xff, 0xff, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1];
     socket.send(&probe).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -248,7 +254,7 @@ pub(crate) fn query_udp(address: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
     answer
 }
 
-/// Asks over UDP, and waits for the answer.
+/// Sends `query` over UDP and waits for the response.
 pub(super) fn query_udp_and_wait(address: SocketAddr, query: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(address).unwrap();
@@ -259,7 +265,7 @@ pub(super) fn query_udp_and_wait(address: SocketAddr, query: &[u8]) -> Vec<u8> {
     buffer[..length].to_vec()
 }
 
-/// Asks over TCP, on a connection of its own; nothing where the question is ignored.
+/// Sends `query` over a new TCP connection. Returns `None` if the agent ignores it.
 pub(super) fn query_tcp(address: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

@@ -1,11 +1,11 @@
-//! What DNS counts, as `/v1/agent/metrics` shows it to Prometheus.
+//! Tests the DNS metrics in the Prometheus output of `/v1/agent/metrics`.
 
 use lictor_dns::responder::{QueryOptions, build_query};
 
 use super::live::query_tcp;
 use crate::harness::TestAgent;
 
-/// The value of the metric of this name that has all these labels.
+/// Returns the value of the metric `name` that has all of `labels`.
 fn metric_value(agent: &TestAgent, name: &str, labels: &[&str]) -> usize {
     let text = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     let is_match = |line: &&str| {
@@ -20,7 +20,7 @@ fn metric_value(agent: &TestAgent, name: &str, labels: &[&str]) -> usize {
 #[test]
 fn answers_are_counted_by_qtype_and_rcode() {
     let agent = TestAgent::dev().start();
-    // All connections share one memory, so that the second question finds the first one's answer.
+    // All TCP connections share one answer cache, so the second query is a cache hit.
     for (name, qtype) in [
         ("n1.node.consul", "A"),
         ("n1.node.consul", "A"),

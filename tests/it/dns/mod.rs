@@ -1,6 +1,6 @@
 //! Runs the conformance files `tests/dns/*.dns`.
 //!
-//! # A file
+//! # File format
 //! ```text
 //! # A comment.
 //! config only_passing = true
@@ -13,34 +13,38 @@
 //! status NXDOMAIN, flags qr aa rd, 88 bytes
 //! …
 //! ```
-//! - `config`, `zone` and `recursor` stand before everything else, since a running agent reads them at its
-//!   start. Keys of `config` are those of `dns_config`, and `domain` and `alt_domain`.
-//! - `zone APEX` is a zone file: its lines follow, each indented by two blanks, which are no part of it.
-//! - `recursor NAME TYPE [RCODE|silent] [+do]` is what a recursor says to that question, `+do` only to who
-//!   wants DNSSEC records; its records follow, indented, in the form of answers: `answer NAME TTL IN TYPE
-//!   DATA`, `authority …`, `additional …`. `silent` never answers. Questions that no line names are answered
-//!   with SERVFAIL. In-process, `dns` is told so once it asks, and what it asks stands before the answer:
-//!   `ask NAME TYPE [do] [cd]`, in its order. The running program asks a real one on loopback.
-//! - `node NAME ADDRESS [meta KEY=VALUE]… [tagged KEY=ADDRESS]…`, `service NAME on NODE [id=ID] [port=N]
-//!   [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]… [meta=KEY=VALUE]… [weight=PASSING/WARNING]`, `check ID on NODE
-//!   [service=ID] STATUS` register at the place where they stand: questions above them do not see it. Double
-//!   quotes keep blanks inside a word.
-//! - `query NAME for SERVICE [template] [regexp=R] [ttl=DURATION] [tags=A,!B] [near=NODE] [nodemeta=KEY=VALUE]
-//!   [ignore=CHECK] [passing] [connect]` stores a prepared query; the name `-` is the empty one.
-//! - `age SECONDS` is how long ago the catalog was last current; only in-process, for a single server's always
-//!   is.
-//! - `? NAME TYPE [OPTION]…` asks; `? raw HEX…` sends these bytes. What follows, up to an empty line, is the
-//!   whole expected message in `lictor_dns::responder::text`'s form, normalised: sections sorted, SOA serials hidden.
-//!   `ignored` stands for no answer at all.
-//! - Options: `+tcp`, `+noedns`, `+edns=SIZE`, `+ednsversion=N`, `+ednsflags=0xN`, `+ednsopt=CODE[:HEX]`,
-//!   `+do`, `+norec`, `+cd`, `+ad`, `+zflag`, `+opcode=N`, `+class=N`. Without any: UDP, EDNS 1232, RD.
-//!   `+some` says that chance decides which records are told: other generators tell others of the same
-//!   size.
+//! - `config`, `zone` and `recursor` must come first, because a real agent reads them at startup.
+//!   `config` accepts the keys of `dns_config`, plus `domain` and `alt_domain`.
+//! - `zone APEX` defines a zone. The zone file follows, indented by two spaces, which are stripped.
+//! - `recursor NAME TYPE [RCODE|silent] [+do]` scripts the recursor's response to that question;
+//!   with `+do`, only to queries that request DNSSEC records. The records follow, indented, in the
+//!   response format: `answer NAME TTL IN TYPE DATA`, `authority …`, `additional …`. With `silent`
+//!   the recursor never responds. Unscripted questions get SERVFAIL. In-process, the responder
+//!   receives these responses on request, and its upstream queries are listed in order before the
+//!   answer, as `ask NAME TYPE [do] [cd]`. The real agent queries a recursor on loopback.
+//! - `node NAME ADDRESS [meta KEY=VALUE]… [tagged KEY=ADDRESS]…`, `service NAME on NODE [id=ID]
+//!   [port=N] [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]… [meta=KEY=VALUE]…
+//!   [weight=PASSING/WARNING]` and `check ID on NODE [service=ID] STATUS` register catalog entries,
+//!   which only later queries see. Use double quotes for a value that contains spaces.
+//! - `query NAME for SERVICE [template] [regexp=R] [ttl=DURATION] [tags=A,!B] [near=NODE]
+//!   [nodemeta=KEY=VALUE] [ignore=CHECK] [passing] [connect]` stores a prepared query. The name `-`
+//!   means the empty name.
+//! - `age SECONDS` sets how stale the catalog is. It only works in-process, because a single
+//!   server's catalog is never stale.
+//! - `? NAME TYPE [OPTION]…` sends a query, and `? raw HEX…` sends raw bytes. The following lines,
+//!   up to an empty line, are the complete expected response in the format of
+//!   `lictor_dns::responder::text`, normalized: sections are sorted and SOA serials hidden.
+//!   `ignored` means that no response is sent.
+//! - The options are `+tcp`, `+noedns`, `+edns=SIZE`, `+ednsversion=N`, `+ednsflags=0xN`,
+//!   `+ednsopt=CODE[:HEX]`, `+do`, `+norec`, `+cd`, `+ad`, `+zflag`, `+opcode=N` and `+class=N`.
+//!   The default is UDP, EDNS 1232 and RD. `+some` marks a response that contains a random subset
+//!   of the records: another seed selects different records of the same size.
 //!
-//! `UPDATE_EXPECT=1` rewrites the expectations; reading the difference is the review.
+//! `UPDATE_EXPECT=1` rewrites the expected responses; review the diff afterwards.
 //!
-//! [`file`] only reads; [`in_process`] answers in this process, which is what the expectations are compared with;
-//! [`live`] registers the same with the real program and asks it the same over UDP and TCP.
+//! [`file`] parses a file. [`in_process`] produces the responses that are compared with the
+//! expected ones. [`live`] repeats the registrations and queries against a real agent, over UDP and
+//! TCP.
 
 use std::path::Path;
 
@@ -67,7 +71,7 @@ use self::in_process::InProcessServer;
 use self::live::compare_with_live_agent;
 pub(crate) use self::live::query_udp;
 
-/// Holds a file against the code, and the running program against both.
+/// Checks a conformance file against the in-process responder, then against a real agent.
 fn check_file(path: &Path) {
     let text = fs_err::read_to_string(path).unwrap();
     let name = path.file_name().unwrap().to_string_lossy();
@@ -104,15 +108,14 @@ mod files {
     }
 }
 
-/// What came of a file.
 struct FileOutcome {
-    /// Where an answer is not what the file says, each with line and both texts.
+    /// One entry per mismatch, with its line number and the expected and actual responses.
     differences: Vec<String>,
-    /// The file with the answers that came.
+    /// The file's text, with the actual responses in place of the expected ones.
     rewritten: String,
 }
 
-/// Asks all questions of a file in-process.
+/// Runs the conformance file `text` against the in-process responder.
 fn run_in_process(text: &str) -> Result<FileOutcome, String> {
     let file = ConformanceFile::parse(text)?;
     let mut server = InProcessServer::new().map_err(|error| error.to_string())?;
@@ -133,7 +136,8 @@ fn run_in_process(text: &str) -> Result<FileOutcome, String> {
     Ok(FileOutcome { differences, rewritten: rewrite_expectations(text, &answers) })
 }
 
-/// Puts answers in the place of what a file expects.
+/// Replaces the expected responses in `text` with `answers`, which are keyed by the query's line
+/// number.
 fn rewrite_expectations(text: &str, answers: &[(usize, String)]) -> String {
     let mut rewritten = String::new();
     let mut answers = answers.iter().peekable();
@@ -153,7 +157,7 @@ fn rewrite_expectations(text: &str, answers: &[(usize, String)]) -> String {
     rewritten
 }
 
-/// Runs a text and says what the runner says of it.
+/// Runs the conformance file `text` and returns its errors or mismatches, or `"passed"`.
 fn run_and_summarize(text: &str) -> String {
     match run_in_process(text) {
         Ok(outcome) if outcome.differences.is_empty() => "holds".to_owned(),

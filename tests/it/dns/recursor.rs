@@ -1,4 +1,5 @@
-//! A recursor on loopback, over UDP and TCP: a query → what its script says, as hickory writes it.
+//! Provides a fake recursor that serves scripted responses on loopback, over UDP and TCP. Responses
+//! are encoded with hickory.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -12,35 +13,35 @@ use lictor_dns::responder::upstream::UpstreamQuery;
 
 use super::file::ScriptedAnswer;
 
-/// The recursor; dropping it ends it.
+/// A fake recursor, which is stopped on drop.
 pub(super) struct FakeRecursor {
     pub(super) address: SocketAddr,
-    /// Whether it is over.
     is_stopped: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// A query, and how it came.
 pub(super) struct ReceivedQuery {
     pub(super) query: Message,
     pub(super) transport: DnsTransport,
 }
 
 impl FakeRecursor {
-    /// A recursor that says what scripts say.
+    /// Starts a recursor that answers from `scripts`.
     pub(super) fn scripted(scripts: Vec<ScriptedAnswer>) -> Self {
         Self::start(move |received| scripted_reply(&scripts, &received.query))
     }
 
-    /// A recursor that sends what a function makes of each query, where it makes something. Loop probes are
-    /// answered as by somebody who asks the root: there is no such name.
+    /// Starts a recursor that replies with the result of `handler`, or not at all if that is
+    /// `None`.
+    ///
+    /// Loop probes get NXDOMAIN, as they would from a real recursor.
     pub(super) fn start(
         handler: impl Fn(&ReceivedQuery) -> Option<Message> + Send + Sync + 'static,
     ) -> Self {
         Self::start_raw(move |received| Some(encode_reply(&handler(received)?, received)))
     }
 
-    /// The same, of bytes.
+    /// Starts a recursor whose `handler` returns each reply as raw bytes.
     pub(super) fn start_raw(
         handler: impl Fn(&ReceivedQuery) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Self {
@@ -67,18 +68,18 @@ impl FakeRecursor {
 impl Drop for FakeRecursor {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::SeqCst);
-        // Both wait for something to come.
+        // Wake the UDP and TCP threads, which are blocked on their sockets.
         let waker = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         waker.send_to(&[], self.address).unwrap();
         drop(TcpStream::connect(self.address));
         for thread in self.threads.drain(..) {
-            // A thread that failed an assertion said so already.
+            // Ignore the result: a thread that panicked has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// Sockets of both kinds with one port.
+/// Binds a UDP socket and a TCP listener to the same free port.
 fn bind_udp_and_tcp() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -101,7 +102,7 @@ fn serve_udp(
         let query = Message::from_vec(&buffer[..length]).expect("the agent sends queries");
         let received = ReceivedQuery { query, transport: DnsTransport::Udp };
         if let Some(reply) = handler(&received) {
-            // A client that gave up is no fault of the recursor's.
+            // Ignore send errors: the client may have timed out.
             let _ = socket.send_to(&reply, client);
         }
     }
@@ -133,7 +134,7 @@ fn is_loop_probe(query: &Message) -> bool {
     query.queries[0].name().to_lowercase().to_ascii().ends_with(LOOP_PROBE_SUFFIX)
 }
 
-/// What scripts say to a query.
+/// Builds the scripted reply to `query`. Returns `None` if the script is `silent`.
 fn scripted_reply(scripts: &[ScriptedAnswer], query: &Message) -> Option<Message> {
     let question = &query.queries[0];
     let upstream_query = UpstreamQuery {
@@ -153,7 +154,7 @@ fn scripted_reply(scripts: &[ScriptedAnswer], query: &Message) -> Option<Message
     Some(message)
 }
 
-/// A reply with nothing but the question, whose letters are repeated.
+/// Builds a reply without records that echoes the question in its original case.
 pub(super) fn empty_reply(query: &Message, rcode: ResponseCode) -> Message {
     let mut message = Message::new(query.metadata.id, MessageType::Response, OpCode::Query);
     message.metadata.recursion_desired = true;
@@ -164,7 +165,7 @@ pub(super) fn empty_reply(query: &Message, rcode: ResponseCode) -> Message {
     message
 }
 
-/// The bytes of a reply; what does not fit into a datagram is cut.
+/// Encodes a reply, truncating it if it exceeds the client's UDP payload size.
 fn encode_reply(message: &Message, received: &ReceivedQuery) -> Vec<u8> {
     let bytes = message.to_vec().unwrap();
     let size_max = usize::from(received.query.max_payload());
@@ -176,5 +177,4 @@ fn encode_reply(message: &Message, received: &ReceivedQuery) -> Vec<u8> {
     truncated.to_vec().unwrap()
 }
 
-/// What the names of loop probes end with.
 const LOOP_PROBE_SUFFIX: &str = ".lictor-loop-probe.example.com.";

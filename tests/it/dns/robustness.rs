@@ -1,4 +1,5 @@
-//! What senders do that nobody should: the running program goes on answering good questions beside it.
+//! Tests that a real agent keeps answering valid DNS queries while it receives malformed or unusual
+//! traffic.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
@@ -16,7 +17,7 @@ pub(super) fn node_query() -> Vec<u8> {
     build_query("n1.node.consul", "A", &QueryOptions::default(), 0x1c70).unwrap()
 }
 
-/// Whether an answer is the one to [`node_query`].
+/// Returns whether `answer` is the expected response to [`node_query`].
 pub(super) fn is_node_answer(answer: &[u8]) -> bool {
     text::format_message(answer).contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n")
 }
@@ -33,7 +34,7 @@ pub(super) fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// A message as it stands on a stream.
+/// Prepends the two-byte length that frames a DNS message on TCP.
 pub(super) fn with_length_prefix(message: &[u8]) -> Vec<u8> {
     let length = u16::try_from(message.len()).unwrap();
     [&length.to_be_bytes()[..], message].concat()
@@ -47,7 +48,7 @@ pub(super) fn read_message(stream: &mut TcpStream) -> Vec<u8> {
     message
 }
 
-/// Longer than any answer takes; only a test that hangs waits for it.
+/// Only a hanging test reaches this timeout.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
@@ -58,7 +59,7 @@ fn malformed_streams_are_closed_harmlessly() {
     let long = with_length_prefix(&vec![0; 65_535]);
     for bytes in [&[0, 0][..], &[0, 1, 7], &[0], &long, &half, b"GET / HTTP/1.1\r\n\r\n"] {
         let mut stream = connect(agent.dns);
-        // It may hang up before it has read everything.
+        // Ignore errors: the agent may close the connection before reading everything.
         let _ = stream.write_all(bytes).and_then(|()| stream.shutdown(std::net::Shutdown::Write));
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest);
@@ -102,7 +103,7 @@ fn pipelined_queries_are_answered() {
 fn reply_source_matches_query_destination() {
     let agent = TestAgent::dev().args(["-client", "0.0.0.0"]).start();
     for host in [[127, 0, 0, 1], [127, 0, 0, 2], [127, 9, 8, 7]] {
-        // A connected socket takes only what comes from there.
+        // `query_udp` uses a connected socket, which only accepts replies from this address.
         let address = SocketAddr::from((host, agent.dns.port()));
         assert!(is_node_answer(&query_udp(address, &node_query()).unwrap()), "{address}");
     }
@@ -137,14 +138,15 @@ fn reflected_response_is_ignored() {
         node_query(),
         build_query("www.example.org", "A", &QueryOptions::default(), 1).unwrap(),
         build_query("consul", "SOA", &version, 2).unwrap(),
-        // An unknown opcode, and no question at all.
+        // A query with an unknown opcode, then one without a question.
         vec![0, 3, 0x78, 0, 0, 0, 0, 0, 0, 0, 0, 0],
         vec![0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0],
     ];
     for shape in shapes {
         let answer = exchange(&shape);
         assert_eq!(answer[..2], shape[..2]);
-        // As an echo service would, or another server that takes the answer for a question.
+        // Send the response back, as an echo service or a server that mistakes it for a query
+        // would.
         socket.send(&answer).unwrap();
         assert!(is_node_answer(&exchange(&node_query())), "{}", text::format_message(&answer));
     }
@@ -161,7 +163,8 @@ fn large_tcp_answer_is_not_truncated() {
     assert!(200 < count("additional "), "{} additional records", count("additional "));
 }
 
-/// An agent with so many instances of the service `big`, and the folder that they stand in.
+/// Starts an agent with `count` instances of the service `big`. Also returns its configuration
+/// directory.
 pub(super) fn start_with_instances(count: usize) -> (TestAgent, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let service = |n: usize| {
@@ -174,7 +177,7 @@ pub(super) fn start_with_instances(count: usize) -> (TestAgent, TempDir) {
     (TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start(), dir)
 }
 
-/// Well-formed questions of many shapes, to be damaged.
+/// Returns a variety of well-formed queries to mutate.
 fn seed_queries() -> Vec<Vec<u8>> {
     let edns = EdnsOptions {
         dnssec_ok: true,
@@ -200,7 +203,7 @@ fn seed_queries() -> Vec<Vec<u8>> {
     shapes.iter().flat_map(seed).collect()
 }
 
-/// One of them with a few bytes changed, gone, doubled or added.
+/// Returns a random seed query with a few bytes changed, removed, duplicated or inserted.
 fn mutated_query(seeds: &[Vec<u8>], rng: &mut fastrand::Rng) -> Vec<u8> {
     let mut packet = rng.choice(seeds).unwrap().clone();
     for _ in 0..=rng.usize(..4) {
@@ -215,7 +218,7 @@ fn mutated_query(seeds: &[Vec<u8>], rng: &mut fastrand::Rng) -> Vec<u8> {
             _ => packet.push(0xc0),
         }
     }
-    // The id of good questions stays theirs.
+    // Overwrite the first byte of the ID, so that it never collides with that of the valid query.
     packet.iter_mut().take(1).for_each(|byte| *byte = 0xdd);
     packet
 }
@@ -231,7 +234,7 @@ fn mutated_datagrams_do_not_affect_valid_queries() {
     let good = node_query();
     let mut answer = [0; 4_096];
     for _ in 0..DATAGRAMS / DATAGRAMS_IN_FLIGHT {
-        // Few enough to fit the kernel's buffers: every one of them is read.
+        // Send batches small enough for the socket buffers, so that no datagram is dropped.
         for _ in 0..DATAGRAMS_IN_FLIGHT {
             socket.send(&mutated_query(&seeds, &mut rng)).unwrap();
         }
@@ -259,7 +262,7 @@ fn mutated_streams_do_not_affect_valid_queries() {
             for _ in 0..STREAM_BATCH {
                 bytes.extend(with_length_prefix(&mutated_query(&seeds, &mut rng)));
             }
-            // Now and then the frame itself is wrong.
+            // Occasionally corrupt the stream itself, which may break the framing.
             if rng.u8(..4) == 0 {
                 let at = rng.usize(..bytes.len());
                 bytes[at] ^= 0x81;
@@ -273,23 +276,23 @@ fn mutated_streams_do_not_affect_valid_queries() {
     }
 }
 
-/// Damaged datagrams in all.
+/// The total number of mutated UDP queries.
 const DATAGRAMS: usize = 100_000;
 
-/// Damaged datagrams before a good one is waited for.
+/// The number of mutated UDP queries sent before each valid one.
 const DATAGRAMS_IN_FLIGHT: usize = 100;
 
-/// Damaged messages over TCP in all.
+/// The total number of mutated TCP queries.
 const STREAM_MESSAGES: usize = 10_000;
 
-/// Damaged messages on one connection.
+/// The number of mutated TCP queries per connection.
 const STREAM_BATCH: usize = 50;
 
 #[test]
 fn blocked_log_output_does_not_delay_queries() {
     let agent = TestAgent::dev().args(["-log-level", "trace"]).start();
     agent.stop_reading_log();
-    // A pipe holds 64 KiB; each connection leaves some lines of a hundred bytes.
+    // Fill the 64 KiB log pipe. Each connection logs a few lines of about 100 bytes.
     for _ in 0..2_000 {
         assert_answers(&agent);
     }

@@ -1,4 +1,4 @@
-//! Clients over TCP that are many, that do not read, or that do not leave: others are answered beside them.
+//! Tests that numerous, idle or stalled DNS-over-TCP clients do not block other clients.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -15,13 +15,13 @@ use super::robustness::{
 };
 use crate::harness::{AgentBuilder, TestAgent, wait_until};
 
-/// Asks on a connection that stays open.
+/// Sends a query on an open connection and returns whether it is answered correctly.
 fn is_answered(stream: &mut TcpStream) -> bool {
     stream.write_all(&with_length_prefix(&node_query())).is_ok()
         && is_node_answer(&read_message(stream))
 }
 
-/// Connects from an address of this machine's, with little room for what comes back.
+/// Connects from the local address `source`, with a small receive buffer.
 fn connect_from(source: [u8; 4], address: SocketAddr) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES).unwrap();
@@ -32,12 +32,11 @@ fn connect_from(source: [u8; 4], address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// An agent that may open so many files and no more.
+/// Configures an agent that is limited to `count` open files.
 fn agent_with_file_limit(count: usize) -> AgentBuilder {
     TestAgent::dev().with_wrapper(["sh", "-c", &format!("ulimit -n {count}; exec \"$@\""), "sh"])
 }
 
-/// What a number of the agent's stands at.
 fn metric_value(agent: &TestAgent, name: &str) -> usize {
     let text = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");
     let value = |line: &str| line.strip_prefix(name)?.trim().parse().ok();
@@ -46,21 +45,22 @@ fn metric_value(agent: &TestAgent, name: &str) -> usize {
 
 #[test]
 fn idle_connections_do_not_delay_other_clients() {
-    // Less than what the agent lets one client have of its own limit, which is the same.
+    // Stay below the agent's per-client connection limit, which it derives from the file limit
+    // inherited from this process.
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, files, files).unwrap();
     let count = usize::try_from(files / 20).unwrap_or(usize::MAX).min(IDLE_CONNECTIONS + 1) - 1;
     let agent = TestAgent::dev().start();
     let mut idle: Vec<TcpStream> = (0..count).map(|_| connect(agent.dns)).collect();
     assert_answers(&agent);
-    // The oldest was not thrown out for them.
+    // The oldest idle connection was not evicted for the new ones.
     assert!(is_answered(&mut idle[0]));
     assert!(is_answered(&mut idle[count - 1]));
 }
 
 #[test]
 fn client_with_too_many_connections_loses_only_its_own() {
-    // With so many files DNS has room for 200 connections, and one address may have half of them.
+    // This file limit allows 200 DNS connections, of which one address may use half.
     let agent = agent_with_file_limit(2_392).start();
     let mut others: Vec<TcpStream> =
         (0..20).map(|_| connect_from([127, 0, 0, 2], agent.dns)).collect();
@@ -74,7 +74,7 @@ fn client_with_too_many_connections_loses_only_its_own() {
     assert_eq!(metric_value(&agent, "lictor_dns_tcp_gave_way"), 50);
     assert!(others.iter_mut().all(is_answered));
     assert!(is_answered(&mut own[149]));
-    // What was thrown out counts no more.
+    // Evicted connections are no longer counted.
     own[0].read_to_end(&mut Vec::new()).unwrap();
     assert!(metric_value(&agent, "lictor_dns_tcp_connections") <= 120);
 }
@@ -87,7 +87,7 @@ fn shutdown_closes_idle_connections_at_once() {
     idle[0].write_all(&with_length_prefix(&node_query())[..9]).unwrap();
     agent.signal(Signal::SIGTERM);
     for stream in &mut idle {
-        // Half a message is left unread, which the system tells its sender.
+        // Closing a socket with an unread partial message makes the kernel send a reset.
         let end = stream.read_to_end(&mut Vec::new());
         assert!(
             matches!(&end, Ok(0)) || end.is_err_and(|f| f.kind() == ErrorKind::ConnectionReset)
@@ -106,7 +106,7 @@ fn stalled_reader_does_not_delay_other_clients() {
         let mut stream = connect_from([127, 0, 0, 1], agent.dns);
         stream.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
         let questions = with_length_prefix(&question).repeat(100);
-        // Both sides' buffers are full when it waits.
+        // A write only times out once the buffers on both sides are full.
         let mut error = None;
         wait_until("the server stops reading", || {
             error = (0..1_000).find_map(|_| stream.write_all(&questions).err());
@@ -120,8 +120,8 @@ fn stalled_reader_does_not_delay_other_clients() {
     assert_answers(&agent);
 }
 
-/// Idle connections that an agent has to bear, where it may open sixteen times as many files.
+/// The number of idle connections that an agent must support if its file limit is 16 times as high.
 const IDLE_CONNECTIONS: usize = 5_000;
 
-/// The least that a system grants is more.
+/// The requested receive buffer size. The kernel's minimum is larger.
 const RECEIVE_BUFFER_BYTES: usize = 4_096;

@@ -1,4 +1,4 @@
-//! Zone files and recursors that fail while the program runs: what is good of them goes on.
+//! Tests that a running agent keeps serving good data when zone files or recursors fail.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
@@ -29,7 +29,7 @@ fn dig(agent: &TestAgent, name: &str) -> String {
     text::format_message(&query_udp_and_wait(agent.dns, &query))
 }
 
-/// Asks until the answer holds a text.
+/// Queries `name` until the response contains `expected`.
 fn wait_for_answer(agent: &TestAgent, name: &str, expected: &str) {
     wait_until(&format!("the answer for {name} contains {expected:?}"), || {
         dig(agent, name).contains(expected)
@@ -64,7 +64,7 @@ fn failing_recursors_do_not_delay_local_names() {
     let garbage = FakeRecursor::start_raw(|received| {
         Some([&received.query.metadata.id.to_be_bytes()[..], &[0x84, 0, 0, 1, 0, 9, 7]].concat())
     });
-    // Nobody listens there, and no socket of another test comes to.
+    // Nothing listens on port 1, and no other test will bind it.
     let dead = SocketAddr::from(([127, 0, 0, 1], 1));
     for recursor in [silent.address, garbage.address, dead] {
         let config = json!({ "recursors": [recursor.to_string()] });
@@ -81,7 +81,8 @@ fn failing_recursors_do_not_delay_local_names() {
             let length = socket.recv(&mut answer).expect("both are answered");
             replies.push(answer[..length].to_vec());
         }
-        // A dead one may be found out at once; a silent one is waited for, and our own name is not.
+        // A dead recursor may fail at once, but a silent one has to time out, so the local answer
+        // must come first.
         let local =
             replies.iter().position(|answer| is_node_answer(answer)).expect("our own name is told");
         assert!(local == 0 || recursor != silent.address, "it was told behind the other");
@@ -90,7 +91,7 @@ fn failing_recursors_do_not_delay_local_names() {
     }
 }
 
-/// A server of somebody else's making, with one zone.
+/// Starts a hickory name server that is authoritative for `example.org`.
 fn start_hickory_server(runtime: &Runtime) -> (Server<Catalog>, SocketAddr) {
     let origin = Name::from_ascii("example.org.").unwrap();
     let record =
@@ -126,13 +127,14 @@ fn stale_answer_is_served_when_upstream_is_down() {
     assert!(answer.starts_with("status NOERROR, flags qr rd ra, "), "{answer}");
     assert!(answer.contains("\nanswer www.example.org. 1 IN A 192.0.2.7\n"), "{answer}");
     assert!(dig(&agent, "nobody.example.org").starts_with("status NXDOMAIN, flags qr rd ra, "));
-    // RFC 8767 §5: once its TTL is over and nobody answers any more, it is told for 30 seconds at a time.
+    // RFC 8767 §5: if the record has expired and the upstream is down, it is served stale with a
+    // TTL of 30 seconds.
     runtime.block_on(server.shutdown_gracefully()).unwrap();
     wait_for_answer(&agent, "www.example.org", "\nede 3 Stale Answer: this was true ");
     assert!(
         dig(&agent, "www.example.org").contains("\nanswer www.example.org. 30 IN A 192.0.2.7\n")
     );
-    // RFC 8914 §4.20: a "no" beyond its time has a code of its own.
+    // RFC 8914 §4.20: a stale NXDOMAIN has its own extended error code.
     wait_for_answer(&agent, "nobody.example.org", "\nede 19 Stale NXDOMAIN Answer: this was true ");
 }
 

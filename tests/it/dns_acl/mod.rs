@@ -1,4 +1,5 @@
-//! Every agent answers under its own DNS token and its own access lists, also where a server makes the answer.
+//! Tests that each agent applies its own DNS token and access lists, even if a server produces the
+//! answer.
 
 mod transports;
 
@@ -19,7 +20,8 @@ use serde_json::{Value, json};
 use self::transports::TestTransport;
 use crate::harness::{AgentBuilder, TestAgent, wait_until};
 
-/// Each kind of name that reveals the catalog, and a part of the answer that does.
+/// One query for each kind of name that exposes catalog data: the name, the type, and a substring
+/// of the answer that shows the data.
 const CATALOG_QUERIES: [(&str, &str, &str); 10] = [
     ("db.service.consul", "A", "A 192.0.2.7"),
     ("_db._tcp.service.consul", "SRV", "5432 vault.node"),
@@ -30,7 +32,7 @@ const CATALOG_QUERIES: [(&str, &str, &str); 10] = [
     ("_db._tcp.service.consul", "PTR", "vault._db._tcp"),
     ("cname.dyn.test", "A", "A 192.0.2.7"),
     ("srv.dyn.test", "SRV", "A 192.0.2.7"),
-    // In a reverse zone that takes updates.
+    // This name is in a dynamic reverse zone.
     ("8.0.0.10.in-addr.arpa", "PTR", "PTR cache.service"),
 ];
 
@@ -49,7 +51,8 @@ async fn queried_agent_enforces_acls_on_every_transport() {
     call_api(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
     fill_dynamic_zone(&server).await;
     let token = create_token(&server, "", false);
-    // Each agent allows the address that the other denies, and has a token while the other has none.
+    // Each agent allows the address that the other denies. Only one of them has a DNS token at a
+    // time.
     let agents = [
         ("server", &server, client_denies, server_denies),
         ("client", &client, server_denies, client_denies),
@@ -130,7 +133,7 @@ async fn remote_datacenter_applies_querying_agents_token() {
         ("", ROOT_TOKEN, false),
         (&*global, "", true),
         (&*global, ROOT_TOKEN, true),
-        // The second datacenter does not know this token, so its own must allow the name too.
+        // dc2 does not know this local token, so its own DNS token must also allow the name.
         (&*local, ROOT_TOKEN, true),
         (&*local, "", false),
     ] {
@@ -217,13 +220,14 @@ fn acl_config(default_policy: &str) -> String {
     format!(r#"acl {{ enabled = true default_policy = "{default_policy}" {tokens} }}"#)
 }
 
-/// Turns `agent` into a client agent of a server whose members only a token can list.
+/// Configures `agent` as a client agent of `server`. Unlike `TestAgent::client_agent`, this works
+/// with ACLs enabled.
 fn as_client_agent(server: &TestAgent, node: &str, agent: AgentBuilder) -> AgentBuilder {
     let port = &call_api(server, "GET", "/v1/agent/members", &Value::Null)[0]["Port"];
     agent.args(["-server=false", "-node", node, "-retry-join", &format!("127.0.0.1:{port}")])
 }
 
-/// An agent with ACLs, all transports and two dynamic zones.
+/// Enables ACLs, all DNS transports and two dynamic zones, and denies queries from `denied`.
 fn with_all_transports(agent: AgentBuilder, denied: IpAddr) -> AgentBuilder {
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example");
     let config = format!(
@@ -249,7 +253,8 @@ fn register_service(server: &TestAgent, name: &str, address: &str) {
     call_api(server, "PUT", "/v1/catalog/register", &node);
 }
 
-/// Returns the secret of a token that reads all nodes, and the services with a prefix.
+/// Creates a token that may read all nodes and the services that start with `prefix`. Returns its
+/// secret.
 fn create_token(server: &TestAgent, prefix: &str, is_local: bool) -> String {
     let rules = format!(
         r#"node_prefix "" {{ policy = "read" }} service_prefix "{prefix}" {{ policy = "read" }}"#
@@ -278,7 +283,8 @@ async fn fill_dynamic_zone(server: &TestAgent) {
     assert!(reply.starts_with("status NOERROR"), "{reply}");
 }
 
-/// An update of `dyn.test` with the id 0, signed with [`TSIG_KEY_CONFIG`].
+/// Builds a dynamic update of `dyn.test` with message ID 0, signed with the key in
+/// [`TSIG_KEY_CONFIG`].
 #[expect(
     clippy::disallowed_methods,
     reason = "the server compares the time of a signature with its clock"
@@ -311,7 +317,6 @@ async fn can_resolve(agent: &TestAgent, name: &str) -> bool {
     dig(agent, name).await.contains("A 192.0.2.7")
 }
 
-/// Whether a reply is a result and no failure.
 fn is_noerror_or_nxdomain(reply: &str) -> bool {
     reply.starts_with("status NOERROR") || reply.starts_with("status NXDOMAIN")
 }

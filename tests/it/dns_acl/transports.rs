@@ -25,7 +25,8 @@ pub(super) enum TestTransport {
 impl TestTransport {
     pub(super) const ALL: [Self; 5] = [Self::Udp, Self::Tcp, Self::Tls, Self::Https, Self::Quic];
 
-    /// Returns the reply. The message's id has to be zero, as QUIC demands.
+    /// Sends `message` from the address `from` and returns the reply. The message ID must be 0, as
+    /// DNS over QUIC requires.
     pub(super) async fn exchange(self, agent: &TestAgent, from: IpAddr, message: &[u8]) -> Vec<u8> {
         let to = self.address(agent);
         match self {
@@ -83,7 +84,7 @@ async fn exchange_over_stream(
     reply
 }
 
-/// The HTTP statuses of a query over HTTP/1.1 and over HTTP/2.
+/// Sends a DoH query over HTTP/1.1 and over HTTP/2, and returns both status codes.
 pub(super) async fn https_statuses(agent: &TestAgent, from: IpAddr, message: &[u8]) -> [u16; 2] {
     let to = TestTransport::Https.address(agent);
     let response = post_dns_query(connect_tls(from, to).await, message).await;

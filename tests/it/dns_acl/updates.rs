@@ -1,4 +1,4 @@
-//! Signed updates and `block_endpoints`, over each transport and at both kinds of agent.
+//! Tests signed updates and `block_endpoints` over each transport, on servers and client agents.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -59,7 +59,7 @@ async fn block_endpoints_covers_dns_over_https() {
     }
 }
 
-/// A server, and a client agent that denies [`DENIED_IP`].
+/// Starts a server, and a client agent that denies [`DENIED_IP`].
 fn start_server_and_client() -> (TestAgent, TestAgent) {
     let server = with_all_transports(TestAgent::dev(), [127, 0, 0, 2].into())
         .args(["-hcl", TSIG_KEY_CONFIG])

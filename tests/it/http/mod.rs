@@ -1,29 +1,37 @@
-//! `tests/http/*.http`: requests and the whole answers to them, over raw HTTP/1.1.
+//! Runs the files `tests/http/*.http`, which contain raw HTTP/1.1 requests and their complete
+//! expected responses.
 //!
-//! A file is a list of steps, each ended by a line `====` or the end of the file; lines that begin with `#`
-//! before a step's request are comments. A step is
+//! A file is a list of steps, separated by `====` lines. Lines that start with `#` before a step's
+//! request are comments. A step looks like this:
 //! ```text
-//! PUT /v1/kv/a?cas=$i          request line, with captures filled in
-//! X-Header: value              request headers, if any
-//!                              an empty line, if there is a body
-//! body                         as it stands, without a newline at its end; `<repeat x 524289>` repeats
+//! PUT /v1/kv/a?cas=$i    request line; captures are substituted
+//! X-Header: value        request headers, if any
+//!                        an empty line, if there is a body
+//! body                   sent as is, without a trailing newline; `<repeat x 524289>` repeats `x`
 //! ----
-//! 200                          status
-//! X-Consul-Index: $i           only the headers that are ours; `!Name` must be absent
-//!                              an empty line, if there is a body
-//! true                         the whole body; a newline at its end is not looked at, unless the
-//!                              pseudo-header `Newline: yes` or `Newline: no` stands above
+//! 200                    expected status
+//! X-Consul-Index: $i     only the listed headers are checked; `!Name` must be absent
+//!                        an empty line, if there is a body
+//! true                   the complete body; a trailing newline is ignored, unless the
+//!                        pseudo-header `Newline: yes` or `Newline: no` is given
 //! ```
-//! In headers and body lines `*` stands for any text, and a body line that is `*` alone for any lines.
-//! A header value `$name`, or one in a body line, captures at its first appearance and compares afterwards; `>$name` is a greater
-//! number. Other forms of a request: `& GET …` starts it in the background, on a connection that stays open, with no
-//! answer part; `wait` has the answer of the oldest of those; `raw` sends the bytes of its body, with
-//! `\r \n \\ \xNN` for what cannot be written, newlines between lines ignored, and reads until the other side is silent.
 //!
-//! A file says in a comment where Consul 1.8.7 and we differ, and wants only what both do.
+//! In expected headers and body lines, `*` matches any text, and a body line that is only `*`
+//! matches any number of lines. `$name` captures a value where it first appears and must match it
+//! afterwards. The header value `>$name` matches a number greater than the capture.
 //!
-//! `UPDATE_EXPECT=1` rewrites what differs. `LICTOR_HTTP_ADDR=127.0.0.1:8500` runs all files against a
-//! server that somebody else started: lictor or Consul, which must agree.
+//! There are three other forms of request:
+//! - `& GET …` sends a request in the background, on a connection that stays open. The step has no
+//!   response part.
+//! - `wait` checks the response to the oldest background request.
+//! - `raw` sends the bytes on the following lines and reads until the server falls silent. Line
+//!   breaks are ignored; use the escapes `\r \n \\ \xNN`.
+//!
+//! If lictor differs from Consul 1.8.7, the file notes it in a comment and only expects the
+//! behavior that they share.
+//!
+//! `UPDATE_EXPECT=1` rewrites mismatched expectations. `LICTOR_HTTP_ADDR=127.0.0.1:8500` runs all
+//! files against an external server, which may be lictor or Consul; both must pass.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -36,10 +44,10 @@ use std::time::Duration;
 
 use crate::harness::TestAgent;
 
-/// Runs one file against a server.
+/// Runs the `.http` file at `path` against the server at `address`.
 ///
 /// # Errors
-/// A text that names file and line and shows what was wanted and what came.
+/// Returns the file name, line number, and expected and actual response of each mismatch.
 pub(crate) fn run_http_file(path: &Path, address: SocketAddr) -> Result<(), String> {
     let text = fs_err::read_to_string(path).map_err(|error| error.to_string())?;
     let (rewritten, errors) = run_steps(&text, address);
@@ -52,7 +60,8 @@ pub(crate) fn run_http_file(path: &Path, address: SocketAddr) -> Result<(), Stri
     Err(errors.iter().map(|error| format!("{}:{error}\n", path.display())).collect())
 }
 
-/// Runs all steps; gives the text with what differs rewritten, and the differences.
+/// Runs all steps in `text`. Returns the text with mismatched responses rewritten, and the list of
+/// errors.
 fn run_steps(text: &str, address: SocketAddr) -> (String, Vec<String>) {
     let mut session = StepRunner { address, captures: BTreeMap::new(), background: Vec::new() };
     let (mut steps, mut errors) = (Vec::new(), Vec::new());
@@ -74,15 +83,14 @@ fn run_steps(text: &str, address: SocketAddr) -> (String, Vec<String>) {
     (steps.join("\n====\n"), errors)
 }
 
-/// What a run remembers from step to step.
+/// Runs the steps of one file, and holds the state that carries over between them.
 struct StepRunner {
     address: SocketAddr,
     captures: BTreeMap<String, String>,
-    /// Requests whose answer nobody has looked at yet.
+    /// Background requests that no `wait` step has consumed yet, oldest first.
     background: Vec<JoinHandle<Result<ParsedResponse, String>>>,
 }
 
-/// An answer, taken apart.
 #[derive(Clone, Debug, Default)]
 struct ParsedResponse {
     status: String,
@@ -91,7 +99,7 @@ struct ParsedResponse {
 }
 
 impl StepRunner {
-    /// Runs a step. What differs comes back as the rewritten step and a text.
+    /// Runs one step. On a mismatch, returns the rewritten step and an error message.
     fn run_step(&mut self, step: &str) -> Result<Option<(String, String)>, String> {
         let start = step.lines().take_while(|l| l.starts_with('#') || l.is_empty()).count();
         let comments: String = step.lines().take(start).fold(String::new(), |t, l| t + l + "\n");
@@ -135,7 +143,7 @@ impl StepRunner {
         Ok(Some((format!("{comments}{request}\n----\n{rendered}"), error)))
     }
 
-    /// The bytes of a request that stands in a file, with another header.
+    /// Encodes a step's request as HTTP/1.1, adding the header line `header`.
     fn encode_request(&self, text: &str, header: &str) -> Vec<u8> {
         let text = self.substitute_captures(text);
         let (head, body) = text.split_once("\n\n").unwrap_or((&text, ""));
@@ -152,15 +160,16 @@ impl StepRunner {
         format!("{bytes}\r\n{body}").into_bytes()
     }
 
-    /// Puts captures in the place of their names.
+    /// Replaces each `$name` in `text` with its captured value.
     fn substitute_captures(&self, text: &str) -> String {
-        // Longer names first, so that `$ab` is not read as `$a` and a `b`.
+        // Substitute longer names first, so that `$ab` is not read as `$a` followed by `b`.
         let mut names: Vec<_> = self.captures.iter().collect();
         names.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
         names.iter().fold(text.to_owned(), |t, (name, value)| t.replace(&format!("${name}"), value))
     }
 
-    /// Shows an answer the way that the file wants it, placeholders kept where they fit.
+    /// Compares `response` with `expected`. Returns the response in file format, with matching
+    /// placeholders preserved, and whether it matched.
     fn compare_response(&mut self, expected: &str, response: &ParsedResponse) -> (String, bool) {
         let (head, body) = expected.split_once("\n\n").unwrap_or((expected, ""));
         let mut lines = head.lines();
@@ -188,7 +197,7 @@ impl StepRunner {
         (rendered.trim_end_matches('\n').to_owned(), is_same)
     }
 
-    /// Whether a body fits; if so, captures what it has in the place of names.
+    /// Returns whether the body matches, and if so records its captures.
     fn compare_body(&mut self, expected: &str, actual: &[&str]) -> bool {
         let (mut lines, mut captures) = (Vec::new(), Vec::new());
         for line in expected.lines() {
@@ -243,7 +252,8 @@ impl ParsedResponse {
     }
 }
 
-/// Whether lines fit, where `*` alone stands for any number of them.
+/// Returns whether `actual` matches the patterns in `expected`, where a lone `*` matches any number
+/// of lines.
 fn matches_line_patterns(expected: &[&str], actual: &[&str]) -> bool {
     match expected.split_first() {
         None => actual.is_empty(),
@@ -256,7 +266,7 @@ fn matches_line_patterns(expected: &[&str], actual: &[&str]) -> bool {
     }
 }
 
-/// Parts a line at the `$name` in it.
+/// Splits `line` at its first `$name` into the prefix, the name and the suffix.
 fn split_capture(line: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = line.split_once('$')?;
     let end = rest.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(rest.len());
@@ -264,7 +274,7 @@ fn split_capture(line: &str) -> Option<(&str, &str, &str)> {
     (!name.is_empty()).then_some((before, name, after))
 }
 
-/// Whether a text fits, where `*` stands for any text.
+/// Returns whether `actual` matches the pattern `expected`, where `*` matches any text.
 fn matches_pattern(expected: &str, actual: &str) -> bool {
     match expected.split_once('*') {
         None => expected == actual,
@@ -277,7 +287,7 @@ fn matches_pattern(expected: &str, actual: &str) -> bool {
     }
 }
 
-/// Writes `<repeat x 3>` out.
+/// Expands a body of the form `<repeat TEXT COUNT>`. Returns any other body unchanged.
 fn expand_repeat(body: &str) -> String {
     let words = body.strip_prefix("<repeat ").and_then(|rest| rest.strip_suffix('>'));
     let words = words.and_then(|words| words.rsplit_once(' '));
@@ -287,7 +297,7 @@ fn expand_repeat(body: &str) -> String {
     }
 }
 
-/// The bytes of a `raw` step.
+/// Decodes the escape sequences in a `raw` step.
 fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut chars = text.chars().filter(|c| *c != '\n');
@@ -311,7 +321,8 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Sends bytes and reads what comes back, until it is enough, the end, or nothing comes any more.
+/// Sends `request` on a new connection, and reads until `is_complete` returns true, the server
+/// closes the connection, or a read times out.
 fn send_and_read(
     address: SocketAddr,
     request: &[u8],
@@ -321,7 +332,8 @@ fn send_and_read(
     let error = |e: std::io::Error| format!("{address}: {e}");
     let mut stream = TcpStream::connect(address).map_err(error)?;
     stream.set_read_timeout(Some(timeout)).map_err(error)?;
-    // A server that refuses a body early may close before all of it is sent; its answer counts.
+    // Ignore errors: the server may reject the body and close early, and its response must still be
+    // read.
     let _ = stream.write_all(request);
     let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
     while !is_complete(&bytes) {
@@ -334,12 +346,12 @@ fn send_and_read(
     parse_response(&bytes)
 }
 
-/// Of a connection that its server closes, nothing is enough but the end.
+/// Makes `send_and_read` read until EOF or a timeout.
 fn is_never_complete(_: &[u8]) -> bool {
     false
 }
 
-/// Whether an answer is there to its end. Nothing may follow: none was asked for.
+/// Returns whether `bytes` contains a complete response. Assumes that only one request was sent.
 fn is_complete_response(bytes: &[u8]) -> bool {
     let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { return false };
     let head = String::from_utf8_lossy(&bytes[..end]).to_ascii_lowercase();
@@ -352,7 +364,7 @@ fn is_complete_response(bytes: &[u8]) -> bool {
 
 fn parse_response(bytes: &[u8]) -> Result<ParsedResponse, String> {
     if bytes.is_empty() {
-        // A closed connection is an answer too.
+        // Report a connection that was closed without a response as the pseudo-status `closed`.
         return Ok(ParsedResponse { status: "closed".to_owned(), ..ParsedResponse::default() });
     }
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
@@ -385,23 +397,22 @@ fn decode_chunked(mut rest: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// A header: nothing is asked on the same connection afterwards.
 const CLOSE_HEADER: &str = "Connection: close\r\n";
 
-/// How a file begins that does not hold at an agent that is no server. The reason follows.
+/// The start of a file that does not apply to client agents. The rest of the line gives the reason.
 const SERVER_ONLY_PREFIX: &str = "# Only at a server: ";
 
-/// How a line begins that has the HCL for the file's agents.
+/// The prefix of a comment line that contains HCL configuration for the file's agents.
 const SETTINGS_PREFIX: &str = "# Settings: ";
 
-/// How long an answer may take, a blocking query's included.
+/// The response timeout, which is long enough for blocking queries.
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a server may be silent after bytes that may be no whole request.
+/// The read timeout for `raw` steps, whose request may be incomplete and never get a response.
 const RAW_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs a file against an agent of its own, since it may leave its mark on the cluster, and then against one that is no
-/// server: clients need not know which one they ask.
+/// Runs a file against a server and then against a client agent, which must behave the same. Each
+/// run gets fresh agents, because a file may modify the cluster.
 fn check_file(path: &Path) {
     static EXTERNAL_SERVER_LOCK: Mutex<()> = Mutex::new(());
     let run = |address| run_http_file(path, address).unwrap_or_else(|errors| panic!("\n{errors}"));
@@ -433,7 +444,7 @@ mod files {
     }
 }
 
-/// The flags for the configuration that a file asks for in a comment.
+/// Returns an `-hcl` flag for each `# Settings:` line in the file.
 fn settings_args(path: &Path) -> Vec<String> {
     let text = fs_err::read_to_string(path).unwrap();
     let fragments = text.lines().filter_map(|line| line.strip_prefix(SETTINGS_PREFIX));

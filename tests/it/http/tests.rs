@@ -1,10 +1,10 @@
-//! The runner itself: what fits, and that everything else is a fault.
+//! Tests that the `.http` file runner accepts matching responses and reports all others.
 
 use std::io::{Read, Write};
 
 use super::run_steps;
 
-/// Runs a file's text against a server that gives one answer, as often as it is asked.
+/// Runs the steps in `text` against a stub server that answers every request with `response`.
 fn run_against_stub(text: &str, response: &'static str) -> (String, Vec<String>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
