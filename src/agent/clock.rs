@@ -27,7 +27,7 @@ impl AgentClock {
 
     /// Returns the wall-clock time, for persisted timestamps. It must not be compared with
     /// [`now`](Self::now).
-    #[expect(clippy::disallowed_methods, reason = "this is where the agent's moments come from")]
+    #[expect(clippy::disallowed_methods, reason = "this is the agent's time source")]
     pub(crate) fn wall_time() -> Now {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now::default().after(since)

@@ -181,9 +181,9 @@ impl Proposer for FakeCluster {
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
         let is_agent = matches!(principal, Principal::Agent | Principal::Services);
-        assert!(is_agent, "an agent writes in its own name");
+        assert!(is_agent, "the agent must propose with its own principals");
         Box::pin(async move {
-            assert!(!self.should_panic.swap(false, Ordering::SeqCst), "a bug of the catalog");
+            assert!(!self.should_panic.swap(false, Ordering::SeqCst), "injected catalog panic");
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }
@@ -241,13 +241,13 @@ impl Prober for FakeProber {
     fn run(&self, definition: Arc<CheckDefinition>, _output_bytes_max: usize) -> ProbeFuture {
         let id = definition.id.to_string();
         self.runs.lock().unwrap().push((id.clone(), Instant::now()));
-        assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "a bug of the schedule");
+        assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "injected scheduler panic");
         let result = self.results.lock().unwrap().get(&id).cloned();
         Box::pin(async move {
             if id.starts_with("hang") {
                 std::future::pending::<()>().await;
             }
-            assert!(!id.starts_with("bug"), "a bug of the probe");
+            assert!(!id.starts_with("bug"), "injected probe panic");
             let (status, output) = result.unwrap_or((HealthStatus::Passing, String::new()));
             Some(ProbeResult { status, output })
         })
@@ -336,7 +336,7 @@ impl AgentHarness {
         while !condition(self) {
             assert!(
                 started.elapsed() < Duration::from_secs(3600),
-                "never {what}: {}",
+                "timed out waiting until {what}: {}",
                 self.format_local()
             );
             // Steps grow with the elapsed time, so short waits are precise and long waits are
@@ -373,5 +373,5 @@ pub(crate) async fn wait_for_exit(pids: &str) {
     };
     tokio::time::timeout(Duration::from_secs(20), exited)
         .await
-        .unwrap_or_else(|_| panic!("still there: {pids}"));
+        .unwrap_or_else(|_| panic!("processes still running: {pids}"));
 }

@@ -164,7 +164,7 @@ impl Agent {
     }
 
     /// Returns a watcher that reports changes to the local view made after this call.
-    #[must_use = "it only tells who waits for it"]
+    #[must_use = "a watcher does nothing unless `changed` is awaited"]
     pub fn watch_local_view(&self) -> LocalViewWatcher {
         let mut generation = self.generation.clone();
         generation.mark_unchanged();

@@ -151,7 +151,7 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = self.status();
         if let Self::Internal(text) = &self {
-            tracing::error!(error = text.as_str(), "a request met a bug");
+            tracing::error!(error = text.as_str(), "internal error while handling a request");
         }
         let plain = HeaderValue::from_static("text/plain; charset=utf-8");
         (status, [(header::CONTENT_TYPE, plain)], self.to_string()).into_response()

@@ -151,7 +151,7 @@ impl AgentBackend for StubBackend {
     }
     fn join(&self, address: String, _: bool) -> BackendFuture<'_> {
         Box::pin(async move {
-            if address == "10.0.0.2" { Ok(()) } else { Err("nobody answers".to_owned()) }
+            if address == "10.0.0.2" { Ok(()) } else { Err("no response".to_owned()) }
         })
     }
     fn force_leave(&self, _: NodeName, _: bool) -> BackendFuture<'_> {

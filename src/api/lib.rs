@@ -348,7 +348,7 @@ impl Api {
         if self.propose(call, command).await? {
             Ok(())
         } else {
-            Err(ApiError::Internal("what neither compares nor locks was not done".to_owned()))
+            Err(ApiError::Internal("an unconditional command was not applied".to_owned()))
         }
     }
 }

@@ -365,11 +365,11 @@ async fn recover_from_panic(
             path,
             reason,
             place = location,
-            "a request met a bug; please report it with this line"
+            "a request handler panicked; please report this bug and include this line"
         );
         ApiError::Panic(path).into_response()
     })
 }
 
-const CROSS_SITE_MESSAGE: &str = "A page of another website may not write. To allow it, set Access-Control-Allow-Origin in \
-    `http_config.response_headers` to that website";
+const CROSS_SITE_MESSAGE: &str = "Cross-site writes are not allowed. To allow them, set Access-Control-Allow-Origin in \
+     `http_config.response_headers` to that website";

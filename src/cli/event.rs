@@ -32,7 +32,7 @@ pub(super) struct Flags {
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let Some(name) = flags.name.as_deref().filter(|name| !name.is_empty()) else {
         let message = "Event name must be specified".to_owned();
-        return Err(CliError::WithHint { message, hint: "`-name deploy` calls it so".to_owned() });
+        return Err(CliError::WithHint { message, hint: "for example `-name deploy`".to_owned() });
     };
     let payload = match flags.payload.as_slice() {
         [] => Vec::new(),

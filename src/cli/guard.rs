@@ -28,7 +28,7 @@ pub(super) fn run(flags: Flags) -> Result<(), CliError> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime =
-        runtime.map_err(|source| CliError::System { context: "end the program", source })?;
+        runtime.map_err(|source| CliError::System { context: "terminate the program", source })?;
     runtime.block_on(ProcessTree { marker: flags.mark }.terminate(None));
     Ok(())
 }

@@ -58,13 +58,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let lists = usize::from(flags.list) + usize::from(flags.list_primary);
     match (change, lists, extra_changes) {
         (None, 0, _) => {
-            let text = "say what to do: -list, -list-primary, -install, -use or -remove";
+            let text = "specify an action: -list, -list-primary, -install, -use or -remove";
             Err(CliError::Message(text.to_owned()))
         }
         (None, 1, _) => list(flags, output),
-        (Some(_), 0, 0) if flags.local_only => {
-            Err(CliError::Message("-local-only goes with -list and -list-primary only".to_owned()))
-        }
+        (Some(_), 0, 0) if flags.local_only => Err(CliError::Message(
+            "-local-only can only be used with -list or -list-primary".to_owned(),
+        )),
         (Some((key, method, title)), 0, 0) => {
             output.print_text(&format!("==> {title}"))?;
             let body = json!({ "Key": key }).to_string().into_bytes();

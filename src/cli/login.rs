@@ -45,7 +45,7 @@ pub(super) struct LogoutFlags {
 }
 
 fn parse_meta_pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("it has no `=` between key and value")?;
+    let (key, value) = text.split_once('=').ok_or("expected `=` between key and value")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
@@ -116,6 +116,6 @@ fn post_request<'a>(context: &'a str, path: &'a str, body: Vec<u8>) -> ApiReques
 }
 
 const LOGIN_DENIED_HINT: &str =
-    "there is no such auth method, or none of its binding rules fits who you are";
+    "the auth method does not exist, or none of its binding rules matches your identity";
 
-const LOGOUT_DENIED_HINT: &str = "only a token that a login gave can be logged out, and only once";
+const LOGOUT_DENIED_HINT: &str = "only a token created by a login can be logged out, and only once";

@@ -269,8 +269,10 @@ enum TopCommand {
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Shows what needs attention: leader, nodes, services
-    #[command(after_help = "lictor status\nlictor status -since 8h\n\
-        The exit code is 0 whether all is well or not, and 1 where the agent cannot be asked.")]
+    #[command(
+        after_help = "lictor status\nlictor status -since 8h\nThe exit code is 0 even if the cluster is \
+         unhealthy, and 1 if the agent cannot be queried."
+    )]
     Status(status::Flags),
     /// Creates and checks certificates for TLS
     #[command(subcommand)]

@@ -62,9 +62,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 let warnings = loaded.warnings.iter().chain(&loaded.permission_warnings);
                 diagnostics.extend(warnings.map(|text| format!("warning: {text}")));
                 diagnostics.extend(
-                    notes
-                        .iter()
-                        .map(|text| format!("note: these files alone start no agent: {text}")),
+                    notes.iter().map(|text| {
+                        format!("note: these files alone cannot start an agent: {text}")
+                    }),
                 );
                 // Disabled checks are only a warning, because an agent flag may enable them.
                 diagnostics

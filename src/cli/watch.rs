@@ -98,8 +98,7 @@ async fn watch_loop(
                 failures += 1;
                 let wait = retry_delay(failures);
                 let text = error::format_error_chain(&error);
-                output
-                    .print_diagnostic(&format!("{text}; the next try is in {} s", wait.as_secs()));
+                output.print_diagnostic(&format!("{text}; retrying in {} s", wait.as_secs()));
                 tokio::select! {
                     // A signal takes priority over the retry delay.
                     biased;

@@ -111,8 +111,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
         // An agent with this setting predates ACL support, so its clients have no tokens.
-        let text =
-            format!("ACLs stay off, because of `{UNPROTECTED_KEY}`: remove it to switch them on");
+        let text = format!("ACLs are disabled by `{UNPROTECTED_KEY}`: remove it to enable them");
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         config.enabled = false;
     }

@@ -133,7 +133,7 @@ fn parse_access(
     configured.to_ascii_lowercase().parse().map_err(|()| {
         let location = &value.location;
         format!(
-            "Invalid {resource} policy: {configured:?} at {location} is none of read, write, deny and list"
+            "Invalid {resource} policy: {configured:?} at {location} must be read, write, deny or list"
         )
     })
 }
@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
     fn check(text: &str, expected: Expect) {
         let output = match parse_acl_rules(text) {
             Ok(rules) => {
@@ -210,7 +210,7 @@ mod tests {
         check(
             r#"service "x" { policy = "foo" }"#,
             expect![[
-                r#"Invalid service policy: "foo" at rules:1:13 is none of read, write, deny and list"#
+                r#"Invalid service policy: "foo" at rules:1:13 must be read, write, deny or list"#
             ]],
         );
         check(
@@ -226,7 +226,7 @@ mod tests {
         check(
             "operator = 1",
             expect![[
-                r#"Invalid operator policy: "" at rules:1:12 is none of read, write, deny and list"#
+                r#"Invalid operator policy: "" at rules:1:12 must be read, write, deny or list"#
             ]],
         );
         check("", expect![[r#""#]]);

@@ -131,7 +131,7 @@ fn read_initial_status(
             let status = HealthStatus::parse(&status_name.to_ascii_lowercase());
             if status.is_none() && !status_name.is_empty() {
                 let text = format!(
-                    "`{status_name}` is no status, so the check begins as critical; write `passing`, `warning` or `critical`"
+                    "`{status_name}` is not a valid status, so the check starts as critical; write `passing`, `warning` or `critical`"
                 );
                 diagnostics.warn(read::key_location(value, "status"), text);
             }
@@ -144,7 +144,7 @@ fn read_initial_status(
     };
     let status = HealthStatus::parse(status_name);
     if status.is_none() && !status_name.is_empty() {
-        let text = format!("`{status_name}` is no status");
+        let text = format!("`{status_name}` is not a valid status");
         diagnostics
             .report(ConfigError::at(read::key_location(value, "status"), text), consul_message);
     }
@@ -166,7 +166,7 @@ fn read_check_id(
     match CheckId::new(id) {
         Ok(id) => Some(id),
         Err(error) => {
-            let text = format!("the id of check `{name}` is unusable: {error}");
+            let text = format!("the id of check `{name}` is invalid: {error}");
             let consul_message = format!("Invalid check: {error}");
             diagnostics.report(ConfigError::at(&value.location, text), consul_message);
             None

@@ -182,8 +182,8 @@ impl Config {
     pub fn new(dev: bool) -> Self {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let datacenter = Datacenter::new("dc1");
-        #[expect(clippy::expect_used, reason = "a constant that is a legal name")]
-        let datacenter = datacenter.expect("`dc1` is a name");
+        #[expect(clippy::expect_used, reason = "the constant is a valid name")]
+        let datacenter = datacenter.expect("`dc1` is a valid datacenter name");
         Self {
             dev,
             settings: Settings::read(None),

@@ -58,7 +58,7 @@ fn read_json_files<T>(
         match serde_json::from_slice(&bytes).map_err(|it| it.to_string()).and_then(|it| parse(&it))
         {
             Ok(item) => found.push(item),
-            Err(error) => warnings.push(format!("`{}` is not taken over: {error}", path.display())),
+            Err(error) => warnings.push(format!("`{}` was not imported: {error}", path.display())),
         }
     }
     Ok(found)

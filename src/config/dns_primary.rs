@@ -55,7 +55,7 @@ pub(crate) fn read_primary_config(
         for zone in read.transfer.iter().filter(|zone| !is_served(zone)) {
             diagnostics.warn(
                 location,
-                format!("`{key}` may transfer `{zone}`, and there is no such zone"),
+                format!("`{key}` may transfer `{zone}`, but that zone does not exist"),
             );
         }
     }
@@ -67,7 +67,10 @@ pub(crate) fn read_primary_config(
         {
             diagnostics.warn(
                 &permission.location,
-                format!("`{}` takes no updates, unless `dns_zones` names it", permission.key),
+                format!(
+                    "`{}` does not accept updates unless it is listed in `dns_zones`",
+                    permission.key
+                ),
             );
         }
     }
@@ -79,9 +82,9 @@ fn parse_zone_block(block: &ConfigField, config: &Config) -> Result<String, Conf
     if is_catalog_domain(&apex, config) {
         let error = ConfigError::at(
             &block.location,
-            format!("`{apex}` is the catalog's domain, and takes no updates"),
+            format!("`{apex}` is the catalog's domain and does not accept updates"),
         );
-        return Err(error.with_hint("name a zone below it, or beside it"));
+        return Err(error.with_hint("use a subdomain or a different domain"));
     }
     Ok(apex)
 }
@@ -136,7 +139,7 @@ fn parse_update_permission(
 ) -> Result<(String, UpdatePermission), ConfigError> {
     let parse_type = |word: &str, location: &SourceLocation| {
         parse_type_mnemonic(word)
-            .ok_or_else(|| ConfigError::at(location, format!("`{word}` is no record type")))
+            .ok_or_else(|| ConfigError::at(location, format!("`{word}` is not a record type")))
     };
     let names =
         value.get("names").map(|_| parse_list(value, "names", |name, _| Ok(name.to_lowercase())));
@@ -169,12 +172,12 @@ fn parse_list<T, L: FromIterator<T>>(
 fn parse_domain_name(text: &str, location: &SourceLocation) -> Result<String, ConfigError> {
     let name = parse_zone_name(text).filter(|name| !name.is_root());
     name.map(|name| folded_name(&name))
-        .ok_or_else(|| ConfigError::at(location, format!("`{text}` is no domain name")))
+        .ok_or_else(|| ConfigError::at(location, format!("`{text}` is not a domain name")))
 }
 
 fn parse_socket_addr(text: &str, location: &SourceLocation) -> Result<SocketAddr, ConfigError> {
     text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, 53))).map_err(|_| {
-        ConfigError::at(location, format!("`{text}` is no IP address"))
+        ConfigError::at(location, format!("`{text}` is not an IP address"))
             .with_hint("write `10.0.0.53`, `10.0.0.53:5353` or `[2001:db8::1]:53`")
     })
 }

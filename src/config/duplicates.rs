@@ -39,13 +39,10 @@ impl fmt::Display for DuplicateKey {
         let Self { key, first_location, second_location, outcome } = self;
         let key: String = key.chars().take(KEY_PRINTED_CHARS_MAX).collect();
         let effect = match outcome {
-            MergeOutcome::Replaced => "only this one counts",
-            MergeOutcome::Appended | MergeOutcome::RepeatedBlock => "both count",
+            MergeOutcome::Replaced => "the later value wins",
+            MergeOutcome::Appended | MergeOutcome::RepeatedBlock => "both values are used",
         };
-        write!(
-            out,
-            "{second_location}: `{key}` is stated twice, first at {first_location}; {effect}"
-        )
+        write!(out, "{second_location}: `{key}` is set twice, first at {first_location}; {effect}")
     }
 }
 

@@ -32,8 +32,9 @@ pub(crate) fn read_encryption(
     }
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
         // An agent with this setting predates gossip encryption, and its peers still use plaintext.
-        let text =
-            format!("gossip stays open, because of `{UNPROTECTED_KEY}`: remove it to encrypt");
+        let text = format!(
+            "gossip encryption is disabled by `{UNPROTECTED_KEY}`: remove it to enable encryption"
+        );
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         return None;
     }

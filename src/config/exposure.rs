@@ -36,10 +36,10 @@ impl Config {
             (true, DefaultPolicy::Allow) => {
                 "set `acl.default_policy = \"deny\"` once all clients have tokens"
             }
-            (false, _) => "`lictor help security` says how to switch access control on",
+            (false, _) => "see `lictor help security` for how to enable ACLs",
         };
         Some(format!(
-            "everybody who reaches the HTTP API at {open} may write without a token: {advice}"
+            "any client that can reach the HTTP API at {open} can write without a token: {advice}"
         ))
     }
 
@@ -59,7 +59,7 @@ impl Config {
             let noun = if ports.len() == 1 { "port" } else { "ports" };
             let ports = ports.join(" and ");
             format!(
-                "other machines may join this server through {noun} {ports}: `bind_addr = \"127.0.0.1\"` keeps them out, and `encrypt` asks them for a key"
+                "other hosts can join this server on {noun} {ports}: set `bind_addr = \"127.0.0.1\"` to block them, or `encrypt` to require a key"
             )
         })
     }
@@ -82,9 +82,7 @@ pub(crate) fn readable_secrets_warning(path: &Path, document: &ConfigValue) -> O
 
 fn format_permission_warning(path: &Path, contents: &str) -> String {
     let path = path.display();
-    format!(
-        "{path} has {contents}, and its mode lets every user read it: `chmod o-r` takes that away"
-    )
+    format!("{path} contains {contents} and is world-readable: fix this with `chmod o-r`")
 }
 
 /// Returns the document's keys that contain secrets, in backticks.

@@ -83,7 +83,7 @@ impl HclParser {
                 Ok(ConfigValue { kind: ValueKind::Object(vec![entry]), location })
             }
             HclToken::End => {
-                Err(ConfigError::at(&location, "the file ends where `=` or `{` should stand"))
+                Err(ConfigError::at(&location, "expected `=` or `{`, found the end of the file"))
             }
             other => Err(ConfigError::at(
                 &location,
@@ -112,12 +112,16 @@ impl HclParser {
             HclToken::OpenBrace => return self.parse_object(location),
             HclToken::OpenBracket => return self.parse_list(location),
             HclToken::Identifier(word) => {
-                let text = format!("{} is no value", quote_if_short(&word, "this word"));
-                return Err(ConfigError::at(&location, text)
-                    .with_hint("strings are written in `\"`, booleans as `true` or `false`"));
+                let text = format!("{} is not a valid value", quote_if_short(&word, "this word"));
+                return Err(ConfigError::at(&location, text).with_hint(
+                    "enclose strings in `\"`, and write booleans as `true` or `false`",
+                ));
             }
             HclToken::End => {
-                return Err(ConfigError::at(&location, "the file ends where a value should stand"));
+                return Err(ConfigError::at(
+                    &location,
+                    "expected a value, found the end of the file",
+                ));
             }
             other => {
                 return Err(ConfigError::at(

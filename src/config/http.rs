@@ -85,11 +85,13 @@ pub(crate) fn read_http_addresses(
             return network::parse_ip(word).map(HttpAddress::Ip);
         };
         if path.is_empty() {
-            return Err(format!("`{word}` names no socket; write `{UNIX_SCHEME}/path/of/socket`"));
+            return Err(format!(
+                "`{word}` has no socket path; write `{UNIX_SCHEME}/path/of/socket`"
+            ));
         }
         if SOCKET_PATH_BYTES_MAX < path.len() {
             return Err(format!(
-                "the path of a socket has at most {SOCKET_PATH_BYTES_MAX} bytes, this one {}",
+                "a socket path is limited to {SOCKET_PATH_BYTES_MAX} bytes, but this one has {}",
                 path.len()
             ));
         }
@@ -135,13 +137,12 @@ pub(crate) fn read_http_config(
 fn read_blocked_endpoints(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec<String> {
     let blocked = read::get_strings(http, "block_endpoints");
     if HTTP_BLOCKED_ENDPOINTS_MAX < blocked.len() {
-        let text = format!(
-            "`block_endpoints` has more than {HTTP_BLOCKED_ENDPOINTS_MAX} beginnings of paths"
-        );
+        let text =
+            format!("`block_endpoints` has more than {HTTP_BLOCKED_ENDPOINTS_MAX} path prefixes");
         report_at_key(diagnostics, http, "block_endpoints", &text);
     }
     for prefix in blocked.iter().filter(|prefix| !prefix.starts_with('/')) {
-        let text = format!("`block_endpoints`: `{prefix}` begins no path, which starts with `/`");
+        let text = format!("`block_endpoints`: `{prefix}` must start with `/`");
         report_at_key(diagnostics, http, "block_endpoints", &text);
     }
     blocked
@@ -158,15 +159,15 @@ fn read_headers(
         let is_token =
             |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if name.is_empty() || !name.bytes().all(is_token) {
-            let text = format!("`{key}`: `{name}` is no name of a header");
+            let text = format!("`{key}`: `{name}` is not a valid header name");
             report_at_key(diagnostics, object, key, &text);
         }
         if value.chars().any(|ch| ch.is_control() && ch != '\t') {
-            let text = format!("`{key}`: the value of `{name}` holds control characters");
+            let text = format!("`{key}`: the value of `{name}` contains control characters");
             report_at_key(diagnostics, object, key, &text);
         }
         if RESERVED_HEADERS.iter().any(|reserved| name.eq_ignore_ascii_case(reserved)) {
-            let text = format!("`{key}`: `{name}` says how an answer is framed");
+            let text = format!("`{key}`: `{name}` controls response framing and cannot be set");
             report_at_key(diagnostics, object, key, &text);
         }
     }
@@ -185,7 +186,7 @@ fn read_write_networks(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec
         match text.parse() {
             Ok(network) => networks.push(network),
             Err(_) => {
-                let text = format!("`allow_write_http_from`: `{text}` is no network");
+                let text = format!("`allow_write_http_from`: `{text}` is not a network");
                 let error =
                     ConfigError::at(read::key_location(http, "allow_write_http_from"), text);
                 diagnostics
@@ -213,7 +214,7 @@ fn read_owner_id(
             diagnostics,
             sockets,
             key,
-            &format!("`unix_sockets.{key}`: this system has no `{text}`"),
+            &format!("`unix_sockets.{key}`: `{text}` does not exist on this system"),
         );
     }
     found
@@ -226,7 +227,7 @@ fn read_socket_mode(diagnostics: &mut Diagnostics, sockets: &ConfigValue) -> Opt
     }
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
     if mode.is_none() {
-        let text = format!("`unix_sockets.mode`: `{text}` is no octal number from 0 to 0777");
+        let text = format!("`unix_sockets.mode`: `{text}` is not an octal number from 0 to 0777");
         report_at_key(diagnostics, sockets, "mode", &text);
     }
     mode

@@ -80,8 +80,8 @@ impl SeedAddress {
         let text = text.trim();
         if text.starts_with("provider=") || text.contains(" provider=") {
             return Err(format!(
-                "`{text}` asks a cloud for addresses, which lictor does not do: write the addresses of some servers, or \
-                 a DNS name that has them all"
+                "`{text}` uses cloud auto-join, which lictor does not support: list the addresses \
+                 of some servers, or a DNS name that resolves to all of them"
             ));
         }
         let invalid = || format!("`{text}` is neither `host` nor `host:port`");
@@ -117,7 +117,7 @@ impl SeedAddress {
         }
         let port = port.map(|port| match port.parse::<u16>() {
             Ok(port) if port != 0 => Ok(port),
-            _ => Err(format!("`{text}`: `{port}` is no port")),
+            _ => Err(format!("`{text}`: `{port}` is not a valid port")),
         });
         Ok(Self { host: host.to_owned(), port: port.transpose()? })
     }
@@ -146,7 +146,7 @@ fn read_allowed_cidrs(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &s
         match text.parse() {
             Ok(network) => networks.push(network),
             Err(_) => {
-                let text = format!("`{key}`: `{text}` is no network such as `10.0.0.0/8`");
+                let text = format!("`{key}`: `{text}` is not a network such as `10.0.0.0/8`");
                 diagnostics.report(ConfigError::at(&item.location, text), "");
             }
         }
@@ -190,7 +190,7 @@ fn read_pool_settings(
     if let Some(time) = read::get_duration(root, keys.reconnect) {
         if time < RECONNECT_MIN {
             let text = format!(
-                "`{}` is taken as 8h, the shortest time: agents that are away for a night come back",
+                "`{}` is raised to the minimum of 8h, so that agents can reconnect after being down overnight",
                 keys.reconnect
             );
             diagnostics.warn(read::key_location(root, keys.reconnect), text);
@@ -220,7 +220,7 @@ fn read_seeds(
         {
             diagnostics.warn(
                 &item.location,
-                format!("`{key}`: `{text}` gives no address; it is left out"),
+                format!("`{key}`: `{text}` yields no address and is ignored"),
             );
             continue;
         }
@@ -274,7 +274,7 @@ mod tests {
 
     use super::*;
 
-    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
     fn check(text: &str, expected: Expect) {
         let parsed = SeedAddress::parse(text);
         let output = match &parsed {
@@ -283,7 +283,7 @@ mod tests {
         };
         expected.assert_eq(&output);
         if let Ok(seed) = parsed {
-            assert_eq!(SeedAddress::parse(&seed.to_string()), Ok(seed), "written and read again");
+            assert_eq!(SeedAddress::parse(&seed.to_string()), Ok(seed), "round trip");
         }
     }
 
@@ -298,13 +298,13 @@ mod tests {
         check("s1:8401", expect!["s1 Some(8401)"]);
         check("", expect!["`` is neither `host` nor `host:port`"]);
         check("[s1]:8401", expect!["`[s1]:8401` is neither `host` nor `host:port`"]);
-        check("http://s1:8301", expect!["`http://s1:8301`: `//s1:8301` is no port"]);
-        check("s1:0", expect!["`s1:0`: `0` is no port"]);
-        check("s1:99999", expect!["`s1:99999`: `99999` is no port"]);
+        check("http://s1:8301", expect!["`http://s1:8301`: `//s1:8301` is not a valid port"]);
+        check("s1:0", expect!["`s1:0`: `0` is not a valid port"]);
+        check("s1:99999", expect!["`s1:99999`: `99999` is not a valid port"]);
         check(
             "provider=aws tag_key=role tag_value=consul",
             expect![
-                "`provider=aws tag_key=role tag_value=consul` asks a cloud for addresses, which lictor does not do: write the addresses of some servers, or a DNS name that has them all"
+                "`provider=aws tag_key=role tag_value=consul` uses cloud auto-join, which lictor does not support: list the addresses of some servers, or a DNS name that resolves to all of them"
             ],
         );
     }

@@ -45,7 +45,7 @@ fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> Con
     let at = start + error.column().saturating_sub(1);
     let location = lines.locate(source, at);
     let hint = text.get(at..).and_then(|rest| match rest.chars().next()? {
-        '#' | '/' => Some("JSON has no comments: take them out"),
+        '#' | '/' => Some("JSON does not allow comments: remove them"),
         ch => hint_for_char(ch),
     });
     // Strip the position from serde_json's message, since `ConfigError` already prints it.
@@ -57,11 +57,13 @@ fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> Con
     }
     match text {
         "key must be a string" => {
-            error.with_hint("keys are written in `\"`, and JSON has no comments")
+            error.with_hint("enclose keys in `\"`; JSON does not allow comments")
         }
         "trailing comma" => error.with_hint("JSON allows no comma before `}` or `]`"),
-        "EOF while parsing a value" => error.with_hint("the file ends where a value should stand"),
-        _ if text.starts_with("EOF") => error.with_hint("the file seems to be cut off"),
+        "EOF while parsing a value" => {
+            error.with_hint("expected a value, found the end of the file")
+        }
+        _ if text.starts_with("EOF") => error.with_hint("the file seems to be truncated"),
         _ => error,
     }
 }

@@ -202,7 +202,7 @@ impl<'a> HclLexer<'a> {
                 .with_hint("HCL sets keys with `=`")),
             '\'' => Err(self
                 .error_at(start, "illegal character `'`")
-                .with_hint("write strings in `\"`")),
+                .with_hint("enclose strings in `\"`")),
             other => {
                 let error =
                     self.error_at(start, format!("illegal character `{}`", other.escape_debug()));
@@ -228,10 +228,8 @@ impl<'a> HclLexer<'a> {
         let raw = self.text.get(start..self.offset).unwrap_or_default();
         match normalize_number(raw) {
             Some(number) => Ok(HclToken::Number(number)),
-            None => {
-                Err(self
-                    .error_at(start, format!("{} is no number", quote_if_short(raw, "this word"))))
-            }
+            None => Err(self
+                .error_at(start, format!("{} is not a number", quote_if_short(raw, "this word")))),
         }
     }
 
@@ -322,7 +320,7 @@ impl<'a> HclLexer<'a> {
         if anchor.is_empty() || self.next_char() != Some('\n') {
             return Err(self
                 .error_at(start, "malformed heredoc")
-                .with_hint("write `<<EOF`, the text on lines of its own, then `EOF`"));
+                .with_hint("write `<<EOF`, the text and `EOF` on separate lines"));
         }
         let mut lines: Vec<&str> = Vec::new();
         while !self.rest().is_empty() {
@@ -340,7 +338,7 @@ impl<'a> HclLexer<'a> {
         }
         Err(self
             .error_at(start, "heredoc not terminated")
-            .with_hint(format!("close it with a line that holds only `{anchor}`")))
+            .with_hint(format!("close it with a line that contains only `{anchor}`")))
     }
 }
 

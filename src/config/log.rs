@@ -151,7 +151,7 @@ pub(crate) fn read_log_settings(
         Some(facility) => log.facility = facility,
         None if facility.is_empty() => {}
         None => {
-            let message = format!("`{facility}` is no facility of syslog; LOCAL0 is used");
+            let message = format!("`{facility}` is not a syslog facility; LOCAL0 is used");
             diagnostics.warn(read::key_location(root, "syslog_facility"), message);
         }
     }
@@ -162,8 +162,10 @@ pub(crate) fn read_log_settings(
             None => {
                 let message = format!("unknown log level `{level}`");
                 let error = ConfigError::at(read::key_location(root, "log_level"), message);
-                diagnostics
-                    .report(error.with_hint("known are trace, debug, info, warn, error"), "");
+                diagnostics.report(
+                    error.with_hint("valid levels are trace, debug, info, warn, error"),
+                    "",
+                );
             }
         }
     }

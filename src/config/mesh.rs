@@ -12,7 +12,7 @@ use crate::value::{ConfigValue, ValueKind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MeshError {
     /// The settings exceed the size limit. Holds their size in bytes.
-    #[error("the settings of its proxy have {0} bytes, {MESH_BYTES_MAX} are allowed")]
+    #[error("its proxy settings have {0} bytes, {MESH_BYTES_MAX} are allowed")]
     TooLong(usize),
     /// The named key does not have the type that filter expressions expect.
     #[error("`{0}` is of the wrong type")]
@@ -211,7 +211,7 @@ mod tests {
             &"x".repeat(70_000),
             json!({}),
             json!({}),
-            &expect!["the settings of its proxy have 70000 bytes, 65536 are allowed"],
+            &expect!["its proxy settings have 70000 bytes, 65536 are allowed"],
         );
     }
 }

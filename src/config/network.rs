@@ -76,7 +76,7 @@ fn read_address_lenient(
         Ok(address) => Some(address),
         Err(reason) => {
             diagnostics
-                .warn(read::key_location(root, key), format!("`{key}` does not count: {reason}"));
+                .warn(read::key_location(root, key), format!("`{key}` is ignored: {reason}"));
             None
         }
     }
@@ -97,7 +97,7 @@ fn read_advertise_addresses(
             && template::render_template(raw, diagnostics.interfaces())
                 .is_ok_and(|text| text.trim().is_empty())
         {
-            let text = format!("`{key}`: `{}` gives no address; it is left out", abbreviate(raw));
+            let text = format!("`{key}`: `{}` yields no address and is ignored", abbreviate(raw));
             diagnostics.warn(read::key_location(root, key), text);
             continue;
         }
@@ -187,8 +187,12 @@ fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Co
             Err(error) => {
                 let text = format!("ports.{key}: {error}");
                 let error = ConfigError::at(read::key_location(ports, key), text);
-                diagnostics
-                    .report(error.with_hint("ports go from 0 (any) to 65535; -1 switches off"), "");
+                diagnostics.report(
+                    error.with_hint(
+                        "valid ports are 0 (any free port) to 65535; -1 disables the listener",
+                    ),
+                    "",
+                );
             }
         }
     }
@@ -227,13 +231,13 @@ fn read_single_address(
     if 1 < addrs.len() {
         let label = addrs.iter().take(ADDRESSES_DISPLAYED_MAX).map(ToString::to_string);
         let text = format!(
-            "`{key}` must be one address, {} are stated: {}",
+            "`{key}` must be a single address, but has {}: {}",
             addrs.len(),
             label.collect::<Vec<_>>().join(" ")
         );
         let error = ConfigError::at(read::key_location(object, key), text);
         let is_template = template::is_template(read::get_str(object, key));
-        let hint = "choose one, as `{{ GetPrivateInterfaces | include \"name\" \"eth0\" | attr \"address\" }}`";
+        let hint = "choose one, as in `{{ GetPrivateInterfaces | include \"name\" \"eth0\" | attr \"address\" }}`";
         diagnostics.report(if is_template { error.with_hint(hint) } else { error }, "");
     }
     addrs.pop()
@@ -302,10 +306,9 @@ pub(crate) fn render_or_report<'a>(
         Ok(rendered) if !rendered.trim().is_empty() => return Some(Cow::Owned(rendered)),
         Ok(_) => {
             let (text, interfaces) = (abbreviate(text), diagnostics.interfaces());
-            let text =
-                format!("`{label}`: `{text}` gives no address; this machine has {interfaces}");
+            let text = format!("`{label}`: `{text}` yields no address; this host has {interfaces}");
             ConfigError::at(location, text)
-                .with_hint("choose from those, or write the address itself")
+                .with_hint("select one of these interfaces, or write a literal address")
         }
         Err(reason) => {
             ConfigError::at(location, format!("`{label}`: `{}`: {reason}", abbreviate(text)))
@@ -328,7 +331,7 @@ fn abbreviate(text: &str) -> String {
 /// Parses an IP address, optionally in brackets, or `localhost`.
 pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     if word.starts_with("unix://") {
-        return Err("only `addresses.http` may be a unix socket; state an IP address".to_owned());
+        return Err("only `addresses.http` may be a unix socket; use an IP address".to_owned());
     }
     if word.eq_ignore_ascii_case("localhost") {
         return Ok(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
@@ -336,13 +339,13 @@ pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     let bare = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')).unwrap_or(word);
     bare.parse().map_err(|_| {
         let advice = if word.contains(',') {
-            "; write a space between two"
+            "; separate addresses with spaces"
         } else if word.parse::<SocketAddr>().is_ok() {
             "; the port belongs in `ports`"
         } else {
             ""
         };
-        format!("`{word}` is no IP address{advice}")
+        format!("`{word}` is not an IP address{advice}")
     })
 }
 

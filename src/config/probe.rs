@@ -30,7 +30,8 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
     let probe_key = probe_keys.first().copied();
 
     if let (Some(_), Some(_)) = (ttl, interval) {
-        let hint = "a check either waits to be told (`ttl`) or asks by itself (`interval`)";
+        let hint =
+            "a check either waits for status updates (`ttl`) or probes periodically (`interval`)";
         report_invalid_check(
             diagnostics,
             value,
@@ -53,7 +54,7 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
             None
         }
         (Some(key), true) => {
-            let hint = "an alias runs nothing";
+            let hint = "an alias check does not run a probe";
             report_invalid_check(
                 diagnostics,
                 value,
@@ -64,7 +65,7 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
             None
         }
         (None, true) if ttl.is_some() => {
-            let hint = "an alias is never told anything";
+            let hint = "an alias check does not receive status updates";
             report_invalid_check(
                 diagnostics,
                 value,
@@ -92,7 +93,7 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
         (Some(key), false) => {
             if 1 < probe_keys.len() && diagnostics.origin == InputOrigin::Operator {
                 let text = format!(
-                    "the check states several of {}; `{key}` counts",
+                    "the check sets more than one of {}; `{key}` is used",
                     probe_keys.join(", ")
                 );
                 diagnostics.warn(&value.location, text);
@@ -125,7 +126,7 @@ fn read_alias_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Optio
                 value,
                 "alias_node",
                 &error.to_string(),
-                "name a node of the catalog",
+                "use the name of a node in the catalog",
             );
             None
         }
@@ -135,7 +136,7 @@ fn read_alias_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Optio
                 value,
                 "alias_service",
                 &error.to_string(),
-                "state a service's id",
+                "use the id of a service",
             );
             None
         }
@@ -193,7 +194,7 @@ fn read_interval_probe(
                 diagnostics,
                 value,
                 key,
-                "a check in a container names no program",
+                "a Docker check needs a command to run",
                 hint,
             );
             None
@@ -248,8 +249,8 @@ fn systemd_unit_probe(
     let is_legal = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     if UNIT_NAME_BYTES_MAX < name.len() || !name.chars().all(is_legal) {
         let displayed: String = name.chars().take(KEY_PRINTED_CHARS_MAX).collect();
-        let text = format!("`{displayed}` is no name of a systemd unit");
-        let hint = "name one unit, as in `os_service = \"nginx.service\"`";
+        let text = format!("`{displayed}` is not a valid systemd unit name");
+        let hint = "specify a single unit, as in `os_service = \"nginx.service\"`";
         report_invalid_check(diagnostics, value, "os_service", &text, hint);
         return None;
     }
@@ -275,11 +276,11 @@ fn warn_if_invalid_target(
         "http" if !lower.starts_with("http://") && !lower.starts_with("https://") => {
             diagnostics.warn(
                 location,
-                format!("`{displayed}` is no URL that begins with `http://` or `https://`"),
+                format!("`{displayed}` is not a URL that starts with `http://` or `https://`"),
             );
         }
         "tcp" | "udp" | "h2ping" | "grpc" if !has_port => {
-            diagnostics.warn(location, format!("`{displayed}` names no port; write `host:port`"));
+            diagnostics.warn(location, format!("`{displayed}` has no port; write `host:port`"));
         }
         _ => {}
     }

@@ -210,7 +210,7 @@ impl SchemaValidator {
             (SchemaType::Number, _) => self.report_wrong_type(value, "a number", "float64"),
             (SchemaType::Text, _) => self.report_wrong_type(value, "a string", "string"),
             (SchemaType::Duration, _) => {
-                self.report_wrong_type(value, "a duration as `10s`", "time.Duration")
+                self.report_wrong_type(value, "a duration such as `10s`", "time.Duration")
             }
             (SchemaType::Texts, _) => self.validate_strings(value),
             (SchemaType::Map, _) => self.validate_map(value, SchemaType::Text, "map[string]string"),
@@ -458,7 +458,7 @@ fn parse_integer(raw: &str, origin: InputOrigin) -> Option<i64> {
         || raw.parse::<f64>().ok().filter(|n| n.fract() == 0.0 && n.abs() < EXACT_INTEGER_MAX);
     match origin {
         InputOrigin::ApiClient => integer,
-        #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^53")]
+        #[expect(clippy::cast_possible_truncation, reason = "an integer below 2^53")]
         InputOrigin::Operator => integer.or_else(|| exact().map(|number| number as i64)),
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn read_service(
     }) {
         Ok(id) => id,
         Err(error) => {
-            let text = format!("the id of service `{name}` is unusable: {error}");
+            let text = format!("the id of service `{name}` is invalid: {error}");
             let consul_message = format!("Invalid service ID: {error}");
             diagnostics
                 .report(ConfigError::at(read::key_location(value, "id"), text), consul_message);
@@ -68,7 +68,7 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     if text.is_empty() {
         let error = ConfigError::at(read::key_location(value, "name"), "a service without a name");
         diagnostics.report(
-            error.with_hint("set `name`, which is what clients ask for"),
+            error.with_hint("set `name`, which clients use to look up the service"),
             "Missing service name",
         );
         return None;
@@ -95,9 +95,11 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
 fn dns_name_warning(name: &ServiceName) -> String {
     match name.as_str().rsplit_once('.') {
         Some((tag, service)) => format!(
-            "DNS finds service `{name}` only with `\\.` for each dot in its name: `{name}.service` asks for `{service}` with the tag `{tag}`"
+            "DNS queries for service `{name}` must escape each dot as `\\.`: `{name}.service` looks up `{service}` with the tag `{tag}`"
         ),
-        None => format!("service `{name}` cannot be found by DNS: its name has more than 63 bytes"),
+        None => format!(
+            "service `{name}` cannot be resolved through DNS: its name is longer than 63 bytes"
+        ),
     }
 }
 
@@ -125,7 +127,7 @@ fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceN
         Err(TagsError::Invalid(errors)) => {
             for (index, error) in errors {
                 let location = items.get(index).map_or(&value.location, |item| &item.location);
-                let text = format!("a tag of service `{name}` is unusable: {error}");
+                let text = format!("a tag of service `{name}` is invalid: {error}");
                 diagnostics.report(
                     ConfigError::at(location, text),
                     format!("Invalid service tag: {error}"),
@@ -149,7 +151,7 @@ fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Ad
         (Err(error), _) => {
             let hint = match error {
                 AddressError::Unspecified => {
-                    "state the address that clients shall use, or leave it out"
+                    "set the address that clients should connect to, or omit it"
                 }
                 AddressError::Empty | AddressError::InvalidHost(_) | AddressError::TooLong(_) => {
                     "write `10.0.0.5` or `db.example.com`"
@@ -223,7 +225,7 @@ fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
         // Treat a negative port as "no port", as Consul does for its own listeners.
         diagnostics.warn(
             read::key_location(value, "port"),
-            format!("a port of {configured} counts as none"),
+            format!("a port of {configured} is treated as unset"),
         );
         return 0;
     }
@@ -234,7 +236,7 @@ fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
         }
         let at = ConfigError::at(read::key_location(value, "port"), error.to_string());
         let consul_message = format!("Invalid service port: {}", error.0);
-        diagnostics.report(at.with_hint("ports go from 0 to 65535"), consul_message);
+        diagnostics.report(at.with_hint("valid ports are 0 to 65535"), consul_message);
         0
     })
 }
@@ -319,7 +321,8 @@ fn read_service_checks(
             // Consul's API registers the checks in order, so the last duplicate wins.
             (Some(previous), InputOrigin::ApiClient) => *previous = definition,
             (Some(_), InputOrigin::Operator) => {
-                let text = format!("service `{name}` has two checks of the id `{}`", definition.id);
+                let text =
+                    format!("service `{name}` has two checks with the id `{}`", definition.id);
                 let consul_message = format!("Invalid check: {text}");
                 diagnostics.report(ConfigError::at(&check.location, text), consul_message);
             }

@@ -3,7 +3,7 @@
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "a Fault's place names the path already, and the hints are ours"
+    reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
 use std::collections::BTreeSet;
@@ -122,8 +122,8 @@ impl MergedSources {
             Ok(_) => match format.or_else(|| format_from_extension(path)) {
                 Some(format) => self.add_file(path, format),
                 None => {
-                    let text = "the file's name ends neither in `.json` nor in `.hcl`";
-                    let hint = "rename it, or say `-config-format json` or `hcl`";
+                    let text = "the file name does not end in `.json` or `.hcl`";
+                    let hint = "rename it, or pass `-config-format json` or `hcl`";
                     self.errors.push(ConfigError::at(&file_location(path), text).with_hint(hint));
                 }
             },
@@ -144,7 +144,7 @@ impl MergedSources {
                 Err(error) => self.errors.push(io_error(path, &error)),
             }
             if CONFIG_FILES_MAX < files.len() {
-                let text = format!("more than {CONFIG_FILES_MAX} files in one folder");
+                let text = format!("more than {CONFIG_FILES_MAX} files in one directory");
                 return self.errors.push(ConfigError::at(&file_location(path), text));
             }
         }
@@ -153,12 +153,12 @@ impl MergedSources {
             match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
                 // Unrelated files in the directory are not an error, even if they are unreadable.
                 (None, _) => self.warnings.push(format!(
-                    "{}: skipped, its name ends neither in `.json` nor in `.hcl`",
+                    "{}: skipped, its name does not end in `.json` or `.hcl`",
                     file.display()
                 )),
                 (Some(_), Ok(metadata)) if metadata.is_dir() => self
                     .warnings
-                    .push(format!("{}: skipped, folders in folders are not read", file.display())),
+                    .push(format!("{}: skipped, subdirectories are not read", file.display())),
                 (Some(format), Ok(_)) => self.add_file(&file, format),
                 (Some(_), Err(error)) => self.errors.push(io_error(&file, &error)),
             }
@@ -204,7 +204,7 @@ impl MergedSources {
             (Ok(document), None) => self.add_document(document),
             (Ok(document), Some(ConfigError { location: Some(location), message: text, .. })) => {
                 self.warnings.push(format!(
-                    "{location}: {text}: what is no character is read as `\u{fffd}`; save the file as UTF-8"
+                    "{location}: {text}: invalid bytes are replaced with `\u{fffd}`; save the file as UTF-8"
                 ));
                 self.add_document(document);
             }
@@ -282,7 +282,7 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
             match (nearest, is_object, violation.path.as_slice()) {
                 (Some(nearest), _, _) => error.with_hint(format!("did you mean `{nearest}`?")),
                 (None, true, [block, label]) if is_definition_key(block) => error.with_hint(
-                    format!("a label is no name; write `{block} {{ name = \"{label}\" … }}`"),
+                    format!("a block label does not set the name; write `{block} {{ name = \"{label}\" … }}`"),
                 ),
                 (None, _, _) => error,
             }
@@ -304,7 +304,7 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
         }
         SchemaErrorKind::DuplicateKey(before) => ConfigError::at(
             &violation.location,
-            format!("`{path}` is stated twice, first at {before}"),
+            format!("`{path}` is set twice, first at {before}"),
         ),
         SchemaErrorKind::InvalidDuration { error, .. } => {
             ConfigError::at(&violation.location, format!("`{path}`: {error}"))
@@ -360,13 +360,13 @@ pub(super) fn file_location(path: &Path) -> SourceLocation {
 pub(super) fn io_error(path: &Path, error: &std::io::Error) -> ConfigError {
     let location = file_location(path);
     match error.kind() {
-        ErrorKind::NotFound => ConfigError::at(&location, "no such file or folder"),
+        ErrorKind::NotFound => ConfigError::at(&location, "no such file or directory"),
         ErrorKind::PermissionDenied => {
             ConfigError::at(&location, "cannot be read: permission denied")
-                .with_hint("let this user read it")
+                .with_hint("give this user read permission")
         }
         _ if error.raw_os_error() == Some(nix::libc::ELOOP) => {
-            ConfigError::at(&location, "cannot be read: its symbolic links lead in a circle")
+            ConfigError::at(&location, "cannot be read: too many levels of symbolic links")
         }
         _ => ConfigError::at(&location, format!("cannot be read: {error}")),
     }

@@ -52,7 +52,7 @@ pub(crate) fn read_metric_names(
             (Some(filter_prefix), _) => names.filters.push((filter_prefix.to_owned(), true)),
             (None, Some(filter_prefix)) => names.filters.push((filter_prefix.to_owned(), false)),
             (None, None) => {
-                let text = format!("`{rule}` begins with neither `+` nor `-`, and is left out");
+                let text = format!("`{rule}` does not start with `+` or `-` and is ignored");
                 diagnostics.warn(read::key_location(section, FILTER_KEY), text);
             }
         }

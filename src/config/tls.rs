@@ -32,11 +32,11 @@ pub(crate) fn read_tls_config(
         config.https_has_dns = true;
         let location = || read::key_location(section, "https");
         if ports.https.is_none() {
-            let text = "nothing answers DNS over HTTPS: it needs `ports.https`, `cert_file` and `key_file`";
+            let text =
+                "DNS over HTTPS is disabled: it needs `ports.https`, `cert_file` and `key_file`";
             diagnostics.warn(location(), text);
         } else if config.https.verify_incoming {
-            let text =
-                "HTTPS asks clients for a certificate, so browsers cannot use DNS over HTTPS";
+            let text = "HTTPS requires client certificates, so browsers cannot use DNS over HTTPS";
             diagnostics.warn(location(), text);
         }
     }
@@ -45,7 +45,7 @@ pub(crate) fn read_tls_config(
         .or(ports.dns_quic)
         .map(|_| TlsLayers::for_dns(root).read_tls_files(diagnostics));
     if config.dns.as_ref().is_some_and(|files| files.cert_file.is_none()) {
-        let text = "without `cert_file`, DNS over TLS and QUIC has a certificate that no client can verify";
+        let text = "without `cert_file`, DNS over TLS and QUIC use a certificate that clients cannot verify";
         diagnostics.warn(read::key_location(root, "ports"), text);
     }
     config
@@ -59,8 +59,7 @@ fn read_rpc_and_https(
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
         // An agent with this setting predates TLS support, and so do its peers.
         if TLS_KEYS.iter().any(|key| root.get(key).is_some()) {
-            let text =
-                format!("connections stay open, because of `{UNPROTECTED_KEY}`: remove it for TLS");
+            let text = format!("TLS is disabled by `{UNPROTECTED_KEY}`: remove it to enable TLS");
             diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         }
         *https = None;
@@ -80,11 +79,11 @@ fn read_rpc_and_https(
     };
     if config.verify_outgoing && !config.rpc.has_ca() {
         let key = if verify_server_hostname { "verify_server_hostname" } else { "verify_outgoing" };
-        let text = "needs `ca_file` or `ca_path`: who issues the certificates of servers";
+        let text = "needs `ca_file` or `ca_path` to verify server certificates";
         rpc.report_once(diagnostics, key, &format!("`{key}` {text}"));
     }
     if https.is_some() && config.https.cert_file.is_none() {
-        let text = "nothing answers HTTPS: `ports.https` needs `cert_file` and `key_file`";
+        let text = "HTTPS is disabled: `ports.https` needs `cert_file` and `key_file`";
         diagnostics.warn(read::key_location(root, "ports"), text);
         *https = None;
     }
@@ -156,15 +155,15 @@ impl<'a> TlsLayers<'a> {
         };
         if files.cert_file.is_some() != files.key_file.is_some() {
             let key = if files.cert_file.is_some() { "cert_file" } else { "key_file" };
-            self.report_once(diagnostics, key, "`cert_file` and `key_file` belong together");
+            self.report_once(diagnostics, key, "`cert_file` and `key_file` must be set together");
         }
         if let Some(key) = self.verify_incoming_key {
             if !files.has_ca() {
-                let text = "needs `ca_file` or `ca_path`: who issues the certificates of others";
+                let text = "needs `ca_file` or `ca_path` to verify client certificates";
                 self.report_once(diagnostics, key, &format!("`{key}` {text}"));
             }
             if files.cert_file.is_none() {
-                let text = "needs `cert_file` and `key_file`: this agent's own certificate";
+                let text = "needs `cert_file` and `key_file` for this agent's own certificate";
                 self.report_once(diagnostics, key, &format!("`{key}` {text}"));
             }
         }
@@ -180,7 +179,7 @@ impl<'a> TlsLayers<'a> {
                 false
             }
             _ => {
-                let text = format!("`{text}` is no version of TLS; write tls12 or tls13");
+                let text = format!("`{text}` is not a TLS version; write tls12 or tls13");
                 self.report_once(diagnostics, "tls_min_version", &text);
                 false
             }
@@ -203,12 +202,14 @@ impl<'a> TlsLayers<'a> {
                 Some(suite) => suites.push(suite.to_owned()),
                 None if name.starts_with("TLS_") => {
                     let location = read::key_location(object, key);
-                    let text = format!("`{name}` is left out: it is unknown, or not safe any more");
+                    let text = format!("`{name}` is ignored: it is unknown or no longer secure");
                     if !diagnostics.warnings.contains(&format!("{location}: {text}")) {
                         diagnostics.warn(location, text);
                     }
                 }
-                None => self.report_once(diagnostics, key, &format!("`{name}` is no cipher suite")),
+                None => {
+                    self.report_once(diagnostics, key, &format!("`{name}` is not a cipher suite"))
+                }
             }
         }
         suites

@@ -26,12 +26,12 @@ pub(crate) fn hint_for_char(ch: char) -> Option<&'static str> {
             Some("a word processor changed the quotes: write `\"`")
         }
         '\u{feff}' => {
-            Some("a byte order mark in the middle, as where files were joined: take it out")
+            Some("this is a byte order mark, perhaps from concatenating files: remove it")
         }
-        '\u{1a}' => Some("the sign that ended files in DOS: take it out"),
-        '\u{200b}'..='\u{200f}' | '\u{2060}' => Some("a character that nobody sees: take it out"),
+        '\u{1a}' => Some("this is a DOS end-of-file marker: remove it"),
+        '\u{200b}'..='\u{200f}' | '\u{2060}' => Some("this is an invisible character: remove it"),
         blank if blank.is_whitespace() && !blank.is_ascii() => {
-            Some("it looks like a space and is none: type a space")
+            Some("this is a non-ASCII space: replace it with a regular space")
         }
         _ => None,
     }

@@ -19,7 +19,7 @@ pub(crate) fn read_watches(
 ) -> Vec<WatchDefinition> {
     let read = |object: &ConfigValue| {
         let warn = |text: &String| {
-            diagnostics.warn(&object.location, format!("this watch does not run: {text}"))
+            diagnostics.warn(&object.location, format!("this watch is ignored: {text}"))
         };
         parse_watch(object).inspect_err(warn).ok()
     };
@@ -54,7 +54,7 @@ fn parse_watch(object: &ConfigValue) -> Result<WatchDefinition, String> {
         "http" => parse_http_handler(
             object.get("http_handler_config").ok_or("it has no `http_handler_config`")?,
         )?,
-        other => return Err(format!("`handler_type` is `script` or `http`, not `{other}`")),
+        other => return Err(format!("`handler_type` must be `script` or `http`, not `{other}`")),
     };
     let (token, timeout) =
         (text("token").unwrap_or_default(), read_timeout(object).unwrap_or(timeout));

@@ -47,12 +47,11 @@ pub(crate) fn read_ui_settings(
         if link.is_empty() || ["http", "https"].contains(&scheme.as_str()) {
             ui.dashboard_url = without_credentials(&link);
             if ui.dashboard_url != link {
-                let text = "credentials are removed from the dashboard link: the web page shows it without a token";
+                let text = "credentials are removed from the dashboard link, because the web UI shows it without a token";
                 diagnostics.warn(read::key_location(stanza, DASHBOARDS_KEY), text);
             }
         } else {
-            let text =
-                "the link to a dashboard is left out: it must begin with http:// or https://";
+            let text = "the dashboard link is ignored: it must start with http:// or https://";
             diagnostics.warn(read::key_location(stanza, DASHBOARDS_KEY), text);
         }
     }
@@ -74,8 +73,8 @@ fn read_ui_keys(
             ui.content_path = format!("/{text}/")
         }
         Some(_) => {
-            let rule = "takes letters, digits, `-` and `_` between slashes, and no part like `v1`";
-            let text = format!("the web page stays at {}: `{path}` {rule}", ui.content_path);
+            let rule = "may contain only letters, digits, `-` and `_` between slashes, and no segment like `v1`";
+            let text = format!("the web UI stays at {}: `{path}` {rule}", ui.content_path);
             diagnostics.warn(read::key_location(object, path), text);
         }
     }

@@ -75,9 +75,9 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
     let paths = match list_zone_files(dir) {
         Ok(ZoneFileListing { zones, misnamed }) => {
             loaded.warnings.extend(misnamed.iter().map(|path| {
-                let text = "this zone file is left out, since its name does not say that it is one";
+                let text = "this file seems to contain a zone, but is skipped because of its name";
                 ConfigError::at(&file_location(path), text)
-                    .with_hint("call it `example.com.zone` or `db.example.com`")
+                    .with_hint("name it like `example.com.zone` or `db.example.com`")
             }));
             zones
         }
@@ -164,7 +164,7 @@ fn list_zone_files(dir: &Path) -> Result<ZoneFileListing, ConfigError> {
             found.misnamed.push(path);
         }
         if CONFIG_FILES_MAX < found.zones.len() {
-            let text = format!("more than {CONFIG_FILES_MAX} zone files in one folder");
+            let text = format!("more than {CONFIG_FILES_MAX} zone files in one directory");
             return Err(ConfigError::at(&file_location(dir), text));
         }
     }

@@ -176,7 +176,8 @@ impl AgentBackend for RunningAgentHandle {
         Box::pin(async move {
             let seed = SeedAddress::parse(&address)?;
             let pool = if is_wan { self.wan_members.as_ref() } else { Some(&self.members) };
-            let not_a_server = "only servers join other datacenters, and this agent is none";
+            let not_a_server =
+                "only servers can join other datacenters, and this is a client agent";
             pool.ok_or(not_a_server)?.join(&[seed]).await.map(|_| ())
         })
     }
@@ -228,7 +229,7 @@ impl AgentBackend for RunningAgentHandle {
 
     fn metrics(&self, span: MetricsWindow) -> MetricsSnapshot {
         let cluster = self.proposer.cluster_status();
-        #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
+        #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
         let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
         set("consul.raft.applied_index", cluster.applied_index);
         set("consul.raft.last_index", cluster.last_log);

@@ -261,7 +261,7 @@ impl CatalogBackend {
         if let Self::Raft(raft) = self
             && let Err(error) = raft.shutdown().await
         {
-            tracing::error!(error = %error, "the state was not closed in order");
+            tracing::error!(error = %error, "the Raft state was not closed cleanly");
         }
     }
 }

@@ -20,7 +20,10 @@ pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationTok
                 warned_at = Some(Instant::now());
                 warn_if_expiring(&tls);
             }
-            #[expect(clippy::cast_precision_loss, reason = "seconds of a century are exact")]
+            #[expect(
+                clippy::cast_precision_loss,
+                reason = "an f64 represents a century in seconds exactly"
+            )]
             if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
                 // The metric has the same name and unit as in Consul.
                 metrics::gauge!("consul.agent.tls.cert.expiry").set(seconds as f64);

@@ -89,7 +89,7 @@ impl CoordinateReporter {
         let command = Command::UpdateCoordinate(Box::new(update));
         let reported = self.proposer.propose(&Principal::Agent, command).await;
         if let Err(error) = &reported {
-            tracing::debug!(error = %error, "the catalog was not told where this node is");
+            tracing::debug!(error = %error, "failed to update this node's coordinate in the catalog");
         }
         reported.is_ok()
     }

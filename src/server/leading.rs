@@ -160,7 +160,7 @@ impl LeaderLoop {
         match self.proposer.propose(&Principal::Agent, command).await {
             Ok(_) => true,
             Err(error) => {
-                tracing::warn!(error = %error, "the leader's own change was not accepted");
+                tracing::warn!(error = %error, "a command proposed by the leader was not accepted");
                 false
             }
         }

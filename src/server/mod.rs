@@ -155,8 +155,8 @@ pub enum ServerError {
     Config(#[from] ConfigLoadError),
     /// The data directory of the Consul agent cannot be read.
     #[error(
-        "cannot take over from `import_dir`: {0}. Name the data dir of Consul's agent and let this user read it, or leave the \
-         setting out on a new machine"
+        "cannot take over from `import_dir`: {0}. Set it to the Consul agent's data directory and \
+         make that readable by this user, or omit the setting on a new machine"
     )]
     Takeover(String),
     /// The Tokio runtime or the signal handlers cannot be set up.
@@ -177,10 +177,12 @@ pub enum ServerError {
     #[error(transparent)]
     File(io::Error),
     /// The hostname is not a valid node name.
-    #[error("this host's name cannot be used: {0}; name the node with -node")]
+    #[error("the hostname cannot be used as the node name: {0}; set one with -node")]
     HostName(String),
     /// The bind address is a wildcard, and the host has no private address to advertise.
-    #[error("no private IPv4 address found; say with -advertise where others reach this machine")]
+    #[error(
+        "no private IPv4 address found; use -advertise to set the address at which other agents can reach this one"
+    )]
     NoPrivateAddress,
     /// The bind address is a wildcard, and the host has several private addresses that could be
     /// advertised.
@@ -210,20 +212,21 @@ impl ServerError {
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         if let Self::UnixSocket { source, .. } = self {
-            return (source.kind() == io::ErrorKind::AddrInUse)
-                .then_some("another process listens there: stop it, or choose another path");
+            return (source.kind() == io::ErrorKind::AddrInUse).then_some(
+                "another process is listening on this socket: stop it, or choose another path",
+            );
         }
         let Self::Bind { source, .. } = self else { return None };
         match source.kind() {
             io::ErrorKind::AddrInUse => Some(
-                "another process listens there: stop it, or choose other ports with `-http-port`, `-dns-port`, `-server-port` \
-                 and `-serf-lan-port`",
+                "another process is listening on this address: stop it, or choose other ports \
+                 with `-http-port`, `-dns-port`, `-server-port` and `-serf-lan-port`",
             ),
             io::ErrorKind::PermissionDenied => {
                 Some("ports below 1024 need the capability CAP_NET_BIND_SERVICE")
             }
             io::ErrorKind::AddrNotAvailable => {
-                Some("this machine has no such address: `-client` and `-bind` say which to use")
+                Some("this machine has no such address: check `-client` and `-bind`")
             }
             _ => None,
         }

@@ -48,5 +48,5 @@ pub(in crate::server) fn send(states: &[NotifyState<'_>]) {
 }
 
 fn warn_send_failed(error: &io::Error) {
-    tracing::warn!(%error, "systemd could not be told what the agent does");
+    tracing::warn!(%error, "failed to notify systemd");
 }

@@ -37,8 +37,9 @@ impl OpenFileBudget {
         let limit = if is_raised { hard } else { soft };
         if limit < OPEN_FILES_MIN {
             tracing::warn!(
-                "this process may open {limit} files; with fewer than {OPEN_FILES_MIN}, writes may fail while there are \
-                 many connections (`ulimit -n`, or `LimitNOFILE=` of the systemd unit)"
+                "the open file limit is {limit}; below {OPEN_FILES_MIN}, writes may fail when \
+                 there are many connections (raise it with `ulimit -n`, or `LimitNOFILE=` in the \
+                 systemd unit)"
             );
         }
         Self::from_limit(limit)

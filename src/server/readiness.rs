@@ -58,7 +58,7 @@ pub(in crate::server) async fn wait_until_ready(
         || 1 < members.members().len();
     if config.server && has_peers {
         tracing::warn!(
-            "the servers have no leader yet that accepts this agent's services; the agent keeps trying"
+            "the cluster has no leader yet to accept this agent's services; the agent keeps trying"
         );
     } else if config.server {
         tracing::warn!(
@@ -72,8 +72,8 @@ pub(in crate::server) async fn wait_until_ready(
         tracing::warn!(error = %error, "this agent's services are not in the catalog yet; the agent keeps trying");
     } else {
         tracing::warn!(
-            "no server has accepted this agent's services yet; the agent keeps trying. `-retry-join ADDRESS` names an \
-             agent by which it finds the servers"
+            "no server has accepted this agent's services yet; the agent keeps trying. Use \
+             `-retry-join ADDRESS` to join an agent that knows the servers"
         );
     }
 }

@@ -296,7 +296,7 @@ fn build_leader_loop(
 }
 
 /// Creates the RNG that seeds all other RNGs in the process.
-#[expect(clippy::disallowed_methods, reason = "chance has to begin somewhere")]
+#[expect(clippy::disallowed_methods, reason = "this is the root source of randomness")]
 fn root_rng() -> fastrand::Rng {
     fastrand::Rng::new()
 }
@@ -368,7 +368,10 @@ fn start_log(
     }
     if let Some(error) = cluster_error {
         let reason = error.source().map(ToString::to_string);
-        tracing::warn!(reason, "{error}: this server works alone, and no other agent can join it");
+        tracing::warn!(
+            reason,
+            "{error}: this server runs standalone, and no other agent can join it"
+        );
     }
     Ok(handle)
 }

@@ -34,9 +34,7 @@ impl<'a> ConsulTakeover<'a> {
             let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
             if !names.any(|name| CONSUL_DIR_ENTRIES.iter().any(|known| name == *known)) {
                 let source = self.source.display();
-                return Err(io::Error::other(format!(
-                    "no Consul agent has kept anything in `{source}`"
-                )));
+                return Err(io::Error::other(format!("no Consul agent data found in `{source}`")));
             }
             for name in ["node-id", "acl-tokens.json", "serf/local.keyring", "serf/remote.keyring"]
             {

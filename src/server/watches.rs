@@ -89,11 +89,7 @@ impl WatchRunner {
                 }
                 Err(error) => {
                     if !was_failing {
-                        tracing::warn!(
-                            watch = watch.name,
-                            error,
-                            "A watch gets no data, and keeps asking"
-                        );
+                        tracing::warn!(watch = watch.name, error, "Watch query failed, retrying");
                     }
                     progress.index = 0;
                     sleep(RETRY_DELAY).await;
@@ -140,7 +136,7 @@ impl WatchRunner {
             Ok(result) => result,
             Err(_) => {
                 let timeout = GoDuration(definition.timeout);
-                tracing::warn!(watch, %timeout, "A watch handler still runs, and further changes wait for it");
+                tracing::warn!(watch, %timeout, "A watch handler is still running, and further changes wait for it");
                 running.await
             }
         };

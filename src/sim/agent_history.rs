@@ -92,21 +92,23 @@ impl AgentHistory {
                 && !is_covered
                 && elapsed < FIRST_EXCERPT_TIMEOUT
             {
-                violations.push(format!("an agent does not show what it wrote: {write}"));
+                violations.push(format!("an agent does not see its own write: {write}"));
             }
         }
         for (instance, writes) in by_instance {
             let actual = instance_state(catalog, instance);
             if !possible_states(&writes).contains(&actual) {
                 let last: Vec<_> = writes.iter().rev().take(3).map(ToString::to_string).collect();
-                violations
-                    .push(format!("a write was lost: {actual} is left of {}", last.join("; ")));
+                violations.push(format!(
+                    "a write was lost: the state is {actual} after {}",
+                    last.join("; ")
+                ));
             }
         }
         let absent = |read: &&AgentRead| read.service == STEADY_SERVICE && read.healthy == 0;
         for read in self.reads.iter().filter(absent) {
             violations
-                .push(format!("an agent misses a service that was there all the time: {read}"));
+                .push(format!("an agent is missing a service that was always healthy: {read}"));
         }
         violations
     }
@@ -198,7 +200,7 @@ impl fmt::Display for InstanceWrite {
         let Self { instance: (node, id), via, started, ended, state, result, is_visible } = self;
         let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
         write!(out, "{from} to {to}, at {via}: {id} on {node} becomes {state}: {result:?}")?;
-        if *is_visible { Ok(()) } else { write!(out, ", not shown") }
+        if *is_visible { Ok(()) } else { write!(out, ", not visible") }
     }
 }
 

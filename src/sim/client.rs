@@ -56,7 +56,7 @@ impl FromStr for KvRequestKind {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = REQUEST_KINDS.iter().find(|(word, _)| *word == text);
-        found.map(|(_, kind)| *kind).ok_or_else(|| format!("clients cannot do `{text}`"))
+        found.map(|(_, kind)| *kind).ok_or_else(|| format!("unknown request kind `{text}`"))
     }
 }
 
@@ -188,7 +188,7 @@ async fn write_key(server: &SimServer, set: KvSet) -> OperationResult {
     match server.call(proposed).await {
         Some(Ok(Reply::Done(version))) => OperationResult::Written(version),
         Some(Ok(Reply::CasMismatch)) => OperationResult::CasMismatch,
-        Some(Ok(reply)) => unreachable!("a key cannot be written: {reply:?}"),
+        Some(Ok(reply)) => unreachable!("unexpected reply to a KV write: {reply:?}"),
         Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }

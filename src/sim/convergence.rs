@@ -85,9 +85,11 @@ impl Simulation {
     /// Describes how a client agent's cache differs from the leader's catalog. Returns `None` if it
     /// is up to date.
     fn cache_differences(&self, number: u8) -> Option<String> {
-        let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
+        let Some(agent) = self.agents.agent(number) else {
+            return Some("it has exited".to_owned());
+        };
         let Some(leader) = current_leader(&self.servers) else {
-            return Some("nobody leads".to_owned());
+            return Some("there is no leader".to_owned());
         };
         let catalog = self.servers.reader(leader).load_full();
         let mut differences = find_differences(&agent.cache.reader().load(), &catalog);
@@ -126,8 +128,9 @@ impl Simulation {
                         break;
                     }
                     if deadline <= Instant::now() {
-                        let text =
-                            format!("DNS of {name} says of {service} {actual:?}, not {expected:?}");
+                        let text = format!(
+                            "DNS of {name} resolves {service} to {actual:?}, not {expected:?}"
+                        );
                         return Err(timeout_message(&text));
                     }
                     sleep(POLL_INTERVAL).await;
@@ -147,7 +150,9 @@ impl Simulation {
         for (name, agent, process) in self.running_agents() {
             while let Some(difference) = process.run(claims.find_difference(&agent)).await {
                 if deadline <= Instant::now() {
-                    return Err(timeout_message(&format!("DNS of {name} says that {difference}")));
+                    return Err(timeout_message(&format!(
+                        "DNS of {name} reports that {difference}"
+                    )));
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -175,7 +180,7 @@ impl Simulation {
         let expected = expected.chain(self.agents.numbers().map(|number| format!("a{number}")));
         let expected: BTreeSet<String> = expected.collect();
         if agents.len() < expected.len() {
-            return Some("not all agents run".to_owned());
+            return Some("not all agents are running".to_owned());
         }
         let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
         agents.iter().find_map(|(name, agent, _)| {

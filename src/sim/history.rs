@@ -87,7 +87,11 @@ pub(super) fn find_missing_writes(
     let missing = expected.iter().filter(is_missing);
     missing
         .map(|(at, within)| {
-            format!("no write from {} on within {}", GoDuration(*at), GoDuration(*within))
+            format!(
+                "no write sent after {} succeeded within {}",
+                GoDuration(*at),
+                GoDuration(*within)
+            )
         })
         .collect()
 }

@@ -64,7 +64,7 @@ impl InstanceWorkload {
                 &CancellationToken::new(),
             )
             .await;
-        assert!(is_acknowledged, "nobody stops it");
+        assert!(is_acknowledged, "the write is never cancelled");
     }
 
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.

@@ -52,24 +52,24 @@ impl<'a> KeyVersions<'a> {
             };
             let write = by_value.get(&value).filter(|write| write.key == operation.key);
             let Some(write) = write else {
-                violations.push(format!("nobody wrote what was read: {operation}"));
+                violations
+                    .push(format!("a read returned a value that was never written: {operation}"));
                 continue;
             };
             if matches!(write.result, OperationResult::NotApplied | OperationResult::CasMismatch) {
-                violations.push(format!("a write was made after all: {write}; {operation}"));
+                violations.push(format!("a rejected write was applied: {write}; {operation}"));
             }
             if operation.ended.sequence < write.started.sequence {
                 violations
                     .push(format!("a value was read before it was written: {operation}; {write}"));
             }
             if *version_by_value.entry(value).or_insert(version) != version {
-                violations.push(format!("a write has two places in the log: {write}; {operation}"));
+                violations.push(format!("a write has two log indexes: {write}; {operation}"));
             }
             let observed: &mut &ClientOperation =
                 versions.entry((operation.key, version)).or_insert(write);
             if observed.value != value {
-                violations
-                    .push(format!("two writes have one place in the log: {observed}; {write}"));
+                violations.push(format!("two writes have the same log index: {observed}; {write}"));
             }
         }
         Self { writes: versions }
@@ -86,12 +86,12 @@ impl<'a> KeyVersions<'a> {
     fn check_read(&self, read: &ClientOperation, violations: &mut Vec<String>) {
         let OperationResult::Read { index, version, .. } = read.result else { return };
         if index < version {
-            violations.push(format!("a read shows what comes later: {read}"));
+            violations.push(format!("a read returned a version beyond its index: {read}"));
         }
         if let Some((_, missed)) =
             self.next_write(read.key, version).filter(|(next, _)| *next <= index)
         {
-            violations.push(format!("a read lacks a write: {missed}; {read}"));
+            violations.push(format!("a read missed a write: {missed}; {read}"));
         }
     }
 
@@ -106,7 +106,7 @@ impl<'a> KeyVersions<'a> {
         match cas.result {
             OperationResult::Written(version) if next.map(|(next, _)| next) != Some(version) => {
                 violations
-                    .push(format!("a write was made though its condition was not met: {cas}"));
+                    .push(format!("a write was applied although its condition was not met: {cas}"));
             }
             OperationResult::CasMismatch
                 if next.is_none_or(|(_, write)| cas.ended.sequence < write.started.sequence) =>
@@ -118,8 +118,9 @@ impl<'a> KeyVersions<'a> {
                         && other.started.sequence < cas.ended.sequence
                 });
                 if others.next().is_none() {
-                    violations
-                        .push(format!("a write was refused though its condition was met: {cas}"));
+                    violations.push(format!(
+                        "a write was rejected although its condition was met: {cas}"
+                    ));
                 }
             }
             _ => {}
@@ -139,9 +140,9 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
         let (before, problem) = if operation.kind != KvRequestKind::Stale {
             (observed.latest_before(operation), "an operation missed another")
         } else if operation.started.time < operation.server_started + STARTUP_CATCH_UP {
-            (server.latest_before(operation), "a server shows less than before its restart")
+            (server.latest_before(operation), "a server's index is lower than before its restart")
         } else {
-            (start.latest_before(operation), "a server went back")
+            (start.latest_before(operation), "a server's index decreased")
         };
         let is_write = operation.kind.is_write();
         if before.is_some_and(|(before, _)| index < before || (is_write && index == before)) {

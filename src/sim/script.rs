@@ -190,7 +190,7 @@ impl SimScript {
                     request_kinds.iter().map(|kind| kind.parse()).collect::<Result<_, _>>()?;
             }
             ["agents", count] => self.agents = parse_count(count)?,
-            ["seed", seed] => self.seed = seed.parse().map_err(|_| "this is no seed")?,
+            ["seed", seed] => self.seed = seed.parse().map_err(|_| "the seed must be a number")?,
             ["forgetful"] => self.purges_logs_early = true,
             ["updates"] => self.has_updates = true,
             [at, ref action @ ..] => {
@@ -207,7 +207,7 @@ impl SimScript {
 }
 
 fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
-    let (verb, rest) = words.split_first().ok_or("nothing happens then")?;
+    let (verb, rest) = words.split_first().ok_or("an action is missing")?;
     match (*verb, rest) {
         ("split", groups) => {
             let groups = groups.split(|word| *word == "|").map(parse_selectors);
@@ -262,7 +262,7 @@ fn parse_selectors(words: &[&str]) -> Result<Vec<NodeSelector>, String> {
                 (Some('n'), Some(number)) => Ok(NodeSelector::Server(number)),
                 (Some('f'), Some(number)) => Ok(NodeSelector::Follower(number)),
                 (Some('a'), Some(number)) => Ok(NodeSelector::Agent(number)),
-                _ => Err(format!("`{word}` is no server")),
+                _ => Err(format!("`{word}` is not a server")),
             }
         }
     };
@@ -331,7 +331,7 @@ impl fmt::Display for ScriptStep {
                 | NodeAction::Pause(time)
                 | NodeAction::SkewClock(time)) = node_action
                 else {
-                    unreachable!("{node_action:?} has no word")
+                    unreachable!("{node_action:?} has no keyword")
                 };
                 let timed = TIMED_ACTIONS.iter().find(|(_, timed)| timed(*time) == *node_action);
                 let (word, _) = timed.unwrap();

@@ -62,7 +62,7 @@ pub(super) fn run(script: &SimScript) -> RunReport {
         let result = timeout(RUN_MAX, simulation.run_script(script, &mut report)).await;
         let result = result.unwrap_or_else(|_elapsed| {
             Err(format!(
-                "something waits for ever: the run has not ended after {}",
+                "possible deadlock: the run has not finished after {}",
                 GoDuration(RUN_MAX)
             ))
         });
@@ -127,7 +127,8 @@ impl Simulation {
         for number in &server_numbers {
             self.start_server(*number);
         }
-        self.wait_until("the servers run", |servers| servers.running() == server_numbers).await?;
+        self.wait_until("the servers are running", |servers| servers.running() == server_numbers)
+            .await?;
         self.wait_until("there is a first leader", |servers| current_leader(servers).is_some())
             .await?;
         let stop = CancellationToken::new();
@@ -280,8 +281,10 @@ impl Simulation {
             self.agents.repair(number).await;
         }
         let server_numbers: Vec<u8> = self.server_numbers.iter().copied().collect();
-        self.wait_until("all servers run again", |servers| servers.running() == server_numbers)
-            .await
+        self.wait_until("all servers are running again", |servers| {
+            servers.running() == server_numbers
+        })
+        .await
     }
 
     /// Returns whether the leader lists the server as a cluster member.
@@ -305,7 +308,7 @@ impl Simulation {
             |servers: &SimServers| members.iter().all(|number| servers.server(*number).is_some());
         for number in &members {
             // A server may be restarting after a fatal error.
-            let running = self.wait_until("all servers run again", are_running).await;
+            let running = self.wait_until("all servers are running again", are_running).await;
             report.violations.extend(running.err());
             if !checker.execute(*number, KvRequestKind::Consistent, 0).await {
                 report.violations.push(format!("n{number} does not answer a consistent read"));
@@ -321,12 +324,12 @@ impl Simulation {
             let revisions: Option<BTreeSet<_>> = revisions.collect();
             revisions.is_some_and(|revisions| revisions.len() <= 1)
         };
-        let mut compared = self.wait_until("all servers show the same", is_same).await;
+        let mut compared = self.wait_until("all servers have the same revision", is_same).await;
         for key in keys {
             checker.execute(members[0], KvRequestKind::Stale, key).await;
         }
         if compared.is_ok() {
-            compared = self.wait_until("all servers still show the same", is_same).await;
+            compared = self.wait_until("all servers still have the same revision", is_same).await;
         }
         report.violations.extend(compared.err());
         let views = members.iter().map(|number| self.servers.reader(*number).load_full());
@@ -335,7 +338,7 @@ impl Simulation {
             if !view.rows().eq(views[0].rows()) {
                 report
                     .violations
-                    .push(format!("n{number} has another catalog than n{}", members[0]));
+                    .push(format!("n{number} has a different catalog than n{}", members[0]));
             }
             let audited = view.audit();
             report

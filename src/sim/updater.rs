@@ -92,7 +92,9 @@ impl NameClaims {
             let owners: Vec<_> = reply.answers.iter().filter_map(|it| it.data.ip_addr()).collect();
             let is_consistent = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
             if !claims.iter().all(is_consistent) {
-                return Some(format!("{name} is {owners:?}, and clients were told {claims:?}"));
+                return Some(format!(
+                    "{name} is {owners:?}, but the clients' results were {claims:?}"
+                ));
             }
         }
         None

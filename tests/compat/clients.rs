@@ -30,7 +30,7 @@ fn debian_python_client_matches_transcript() {
     let installed = Path::new("/usr/lib/python3/dist-packages/consul");
     assert!(
         installed.is_dir(),
-        "Debian's package `python3-consul` is not here: .ci/run installs it"
+        "the Debian package `python3-consul` is missing: .ci/run installs it"
     );
     check_transcripts("python3-consul", |case| {
         let agent = agent_for_case(case, super::UNUSED_ADDRESS).start();
@@ -112,12 +112,16 @@ fn unexpected_outcomes(outcomes: &BTreeMap<&str, &str>, known_failures: &str) ->
     for (id, outcome) in outcomes {
         match (*outcome, listed.contains_key(id)) {
             ("PASSED", false) | ("FAILED", true) => {}
-            ("PASSED", true) => mismatches.push(format!("{id} passes, and is listed")),
-            (outcome, _) => mismatches.push(format!("{id}: {outcome}, and is not listed")),
+            ("PASSED", true) => {
+                mismatches.push(format!("{id} passes but is listed as a known failure"))
+            }
+            (outcome, _) => {
+                mismatches.push(format!("{id}: {outcome}, but not listed as a known failure"))
+            }
         }
     }
     let unknown = listed.keys().filter(|id| !outcomes.contains_key(**id));
-    mismatches.extend(unknown.map(|id| format!("{id} is listed, and is no test")));
+    mismatches.extend(unknown.map(|id| format!("{id} is listed but does not exist")));
     if outcomes.is_empty() {
         mismatches.push("no test ran".to_owned());
     }
@@ -127,7 +131,7 @@ fn unexpected_outcomes(outcomes: &BTreeMap<&str, &str>, known_failures: &str) ->
 /// Resolves `path` in `target/clients`. Panics with an installation hint if it does not exist.
 fn installed_client_path(path: &str) -> String {
     let path: PathBuf = repository_root().join("target/clients").join(path);
-    assert!(path.exists(), "{} is not here: .ci/run installs it", path.display());
+    assert!(path.exists(), "{} is missing: .ci/run installs it", path.display());
     path.display().to_string()
 }
 
@@ -145,16 +149,15 @@ fn unexpected_pytest_outcomes_are_reported() {
     let listed = "# why\n\ntests/a.py::two  the mesh\n";
     assert_eq!(
         unexpected_outcomes(&outcomes, listed),
-        "tests/b.py::T::three: SKIPPED, and is not listed"
+        "tests/b.py::T::three: SKIPPED, but not listed as a known failure"
     );
     assert_eq!(
         unexpected_outcomes(
             &outcomes,
             "tests/a.py::one  x\ntests/a.py::two  y\ntests/a.py::four  z\n"
         ),
-        "tests/a.py::one passes, and is listed\n\
-         tests/b.py::T::three: SKIPPED, and is not listed\n\
-         tests/a.py::four is listed, and is no test"
+        "tests/a.py::one passes but is listed as a known failure\ntests/b.py::T::three: SKIPPED, \
+         but not listed as a known failure\ntests/a.py::four is listed but does not exist"
     );
     assert_eq!(unexpected_outcomes(&BTreeMap::new(), ""), "no test ran");
 }

@@ -74,7 +74,7 @@ fn disk_filled_under_writes_recovers_once_space_is_freed() {
 fn limit_file_size(agent: &TestAgent, bytes: &str) {
     let (pid, limit) = (agent.pid().to_string(), format!("--fsize={bytes}:"));
     let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
-    assert!(status.expect("prlimit of util-linux is there").success());
+    assert!(status.expect("prlimit (util-linux) is installed").success());
 }
 
 #[test]
@@ -84,9 +84,9 @@ fn write_error_stops_writes_but_not_reads() {
     store_sample_data(&agent);
     limit_file_size(&agent, "1024");
     let refused = "this server does not accept writes: a write to the log failed: \
-                   File too large (os error 27); reads go on, writes only after a restart";
+                   File too large (os error 27); reads continue, writes resume only after a restart";
     let unconfirmed =
-        format!("this write may have been made or not, read before you repeat it: {refused}");
+        format!("this write may or may not have been applied, read before you retry: {refused}");
     let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
     // One of the agent's own writes may have hit the disk error first.
     let body = String::from_utf8_lossy(&body);

@@ -47,11 +47,11 @@
     clippy::expect_used,
     clippy::indexing_slicing,
     clippy::format_collect,
-    reason = "a test says what is wrong by panicking, and its texts are short"
+    reason = "tests report failures by panicking, and their strings are short"
 )]
 
 #[path = "../it/harness.rs"]
-#[expect(dead_code, reason = "the other tests need more of it")]
+#[expect(dead_code, reason = "the rest of the harness is used by tests/it")]
 mod harness;
 
 #[path = "../it/ports.rs"]
@@ -253,7 +253,7 @@ fn nsenter_command(agent: &TestAgent) -> String {
 fn systemd_resolved_root() -> PathBuf {
     let roots = [PathBuf::from("/"), repository_root().join("target/resolved")];
     let found = roots.into_iter().find(|root| root.join("lib/systemd/systemd-resolved").is_file());
-    found.expect("`systemd-resolved` is not here: .ci/run unpacks Debian's package of that name")
+    found.expect("`systemd-resolved` is missing: .ci/run unpacks the Debian package")
 }
 
 /// Returns the `nsenter` flags for the namespaces that [`unshare_command`] creates, including the

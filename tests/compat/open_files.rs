@@ -18,7 +18,7 @@ fn fd_exhaustion_delays_only_new_connections() {
     let limit_open_files = |count: &str| {
         let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
         let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
-        assert!(status.expect("prlimit of util-linux is there").success());
+        assert!(status.expect("prlimit (util-linux) is installed").success());
     };
     let mut early = connect(agent.dns);
     send_query(&mut early);

@@ -20,7 +20,7 @@ fn documented_operations_keep_cluster_available() {
     let blocks: Vec<&str> = page.split("```sh\n").skip(1).collect();
     let blocks = blocks.into_iter().map(|block| block.split("```").next().unwrap());
     let [restart, save, restore, replace] = blocks.collect::<Vec<_>>()[..] else {
-        panic!("the page has other steps than this test")
+        panic!("the manual page does not have the four scripts that this test expects")
     };
     let run = |server: &DevAgent, script: &str| {
         let data_dir = cluster.dir.path().join(&server.name);

@@ -107,10 +107,10 @@ impl RunningProgram {
                 return;
             }
             if let Some(status) = self.child.try_wait().unwrap() {
-                panic!("{name} ended ({status}) and said:\n{}", output());
+                panic!("{name} exited ({status}) with output:\n{}", output());
             }
         }
-        panic!("{name} does not answer, but says:\n{}", output());
+        panic!("{name} does not answer; its output:\n{}", output());
     }
 }
 
@@ -125,7 +125,7 @@ impl Drop for RunningProgram {
 pub(crate) fn require_program(name: &str, package: &str) -> PathBuf {
     find_program(name).unwrap_or_else(|| {
         panic!(
-            "`{name}` is not here: it is in Debian's package `{package}`, which .ci/run installs"
+            "`{name}` is missing: it is in the Debian package `{package}`, which .ci/run installs"
         )
     })
 }
@@ -175,7 +175,7 @@ fn missing_program_error_names_its_package() {
         std::panic::catch_unwind(|| require_program("no-such-program", "its-package")).unwrap_err();
     assert_eq!(
         panic.downcast_ref::<String>().unwrap(),
-        "`no-such-program` is not here: it is in Debian's package `its-package`, which .ci/run installs"
+        "`no-such-program` is missing: it is in the Debian package `its-package`, which .ci/run installs"
     );
 }
 
@@ -188,6 +188,6 @@ fn program_start_failure_includes_its_log() {
     let start = || drop(RunningProgram::start(&DNSMASQ, &case, free_address(), free_address()));
     let panic = std::panic::catch_unwind(start).unwrap_err();
     let output = panic.downcast_ref::<String>().unwrap();
-    assert!(output.starts_with("dnsmasq ended (exit status: 1) and said:\n"), "{output}");
+    assert!(output.starts_with("dnsmasq exited (exit status: 1) with output:\n"), "{output}");
     assert!(output.contains("bad option at line 1"), "{output}");
 }

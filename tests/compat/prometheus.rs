@@ -13,8 +13,9 @@ use crate::transcript::repository_root;
 
 #[test]
 fn documented_config_is_valid_and_alerts_fire() {
-    let [scrapes, rules] =
-        documented_yaml_blocks().try_into().expect("the page shows settings and alerts");
+    let [scrapes, rules] = documented_yaml_blocks()
+        .try_into()
+        .expect("the page has two YAML blocks: settings and alerts");
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("prometheus.yml"), scrapes).unwrap();
     fs::write(dir.path().join("rules.yml"), &rules).unwrap();
@@ -60,8 +61,9 @@ fn agent_exports_metrics_used_by_alerts() {
     assert!(matches!(output.status.code(), Some(0 | 3)), "{stderr}");
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let exported: BTreeSet<&str> = text.split(|c| !is_name_char(c)).collect();
-    let [_, rules] =
-        documented_yaml_blocks().try_into().expect("the page shows settings and alerts");
+    let [_, rules] = documented_yaml_blocks()
+        .try_into()
+        .expect("the page has two YAML blocks: settings and alerts");
     let referenced = rules.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
     let referenced = referenced.flat_map(|expression| expression.split(|c| !is_name_char(c)));
     let referenced =
@@ -84,7 +86,7 @@ fn promtool_command(dir: &Path) -> Command {
     let found =
         prefixes.iter().map(|prefix| prefix.join("bin/promtool")).find(|path| path.is_file());
     let path =
-        found.expect("`promtool` is not here: .ci/run unpacks Debian's package `prometheus`");
+        found.expect("`promtool` is missing: .ci/run unpacks the Debian package `prometheus`");
     let mut command = Command::new(path);
     command.current_dir(dir);
     command

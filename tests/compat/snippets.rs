@@ -12,7 +12,7 @@ fn documented_resolver_configs_are_tested() {
     let snippets = config_snippets(&page);
     assert!(!snippets.is_empty(), "the page quotes no configuration");
     let untested = untested_snippets(&snippets, &configs);
-    assert!(untested.is_empty(), "in no file of tests/compat stands:\n{}", untested.join("\n"));
+    assert!(untested.is_empty(), "not found in any file in tests/compat:\n{}", untested.join("\n"));
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn leave_command_stops_the_agent() {
     let agent = TestAgent::dev().start();
     let address = agent.http.to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
-    let leave = command.args(["leave", "-http-addr", &address]).output().expect("it starts");
+    let leave = command.args(["leave", "-http-addr", &address]).output().expect("lictor starts");
     assert_eq!(String::from_utf8_lossy(&leave.stdout), "Graceful leave complete\n");
     let (status, output) = agent.wait();
     assert_eq!((leave.status.code(), status.code()), (Some(0), Some(0)), "{output}");

@@ -138,7 +138,7 @@ fn just_failed_member_can_be_force_removed() {
     let members: Value = serde_json::from_slice(&members).unwrap();
     let members = members.as_array().unwrap();
     let removed = members.iter().find(|member| member["Name"] == client.name.as_str()).unwrap();
-    assert_eq!(removed["Status"], 3, "it left");
+    assert_eq!(removed["Status"], 3, "the member has left");
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl KvWriter {
             return Ok(false);
         }
         let text = String::from_utf8_lossy(&response.body).trim().to_owned();
-        assert_eq!(text, expected, "{method} {key}{query}, knowing {before:?}");
+        assert_eq!(text, expected, "{method} {key}{query}, previous state {before:?}");
         self.in_doubt = None;
         self.keys.insert(key.clone(), after);
         self.verify_key(connection, &key)?;
@@ -194,7 +194,7 @@ impl ServiceRegistrar {
             assert!(reported.contains("\"n1\""), "the catalog has no {name}: {reported}");
         }
         for name in services.as_object().unwrap().keys() {
-            assert!(self.requested.contains(name), "{name} was never asked for");
+            assert!(self.requested.contains(name), "{name} was never registered");
         }
     }
 }
@@ -233,7 +233,7 @@ fn acknowledged_writes_survive_repeated_kills() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "only a failure's message holds the time")]
+#[expect(clippy::disallowed_methods, reason = "the elapsed time only appears in a failure message")]
 fn ten_thousand_acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::server(dir.path()).start();
@@ -378,7 +378,7 @@ fn corrupt_data_dir_is_recovered_or_refused() {
                     .any(|advice| output.contains(advice));
                 assert!(has_advice, "{case}: {output}");
             }
-            (Ok(_), ExpectedStartup::Refused(_)) => panic!("{case}: it started"),
+            (Ok(_), ExpectedStartup::Refused(_)) => panic!("{case}: the server started"),
             (Err((_, output)), ExpectedStartup::Intact) => panic!("{case}: {output}"),
         }
     }

@@ -23,7 +23,7 @@ macro_rules! each_file {
             let mut found: Vec<_> =
                 files.map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()).collect();
             found.sort();
-            assert_eq!(found, [$(stringify!($name)),+], "the files, and the names in {}", file!());
+            assert_eq!(found, [$(stringify!($name)),+], "the files differ from the list in {}", file!());
         }
     };
 }

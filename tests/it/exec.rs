@@ -47,7 +47,7 @@ fn exec_runs_only_where_enabled_and_stops_with_the_cli() {
     let mut line = String::new();
     BufReader::new(long.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let program = Pid::from_raw(line.trim().strip_prefix("c1: ").unwrap().parse().unwrap());
-    assert_eq!(kill(program, None), Ok(()), "it runs");
+    assert_eq!(kill(program, None), Ok(()), "the remote program is running");
     kill(Pid::from_raw(i32::try_from(long.id()).unwrap()), Signal::SIGTERM).unwrap();
     assert_eq!(long.wait().unwrap().code(), Some(1));
     wait_until("the remote program has exited", || kill(program, None).is_err());

@@ -70,7 +70,8 @@ impl TestAgent {
     /// Configures a server that joins this agent's cluster and persists its state in `dir`.
     pub(crate) fn peer_server(&self, node: &str, dir: &Path) -> AgentBuilder {
         let members = self.http_ok("GET", "/v1/agent/members", "");
-        let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
+        let members: serde_json::Value =
+            serde_json::from_str(&members).expect("the response is JSON");
         let address = format!("127.0.0.1:{}", members[0]["Port"]);
         AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-server".into()] }
             .args(["-node", node, "-bind", "127.0.0.1", "-retry-join", &address, "-data-dir"])
@@ -81,7 +82,8 @@ impl TestAgent {
     /// Configures a client agent that joins this agent's cluster.
     pub(crate) fn client_agent(&self, node: &str) -> AgentBuilder {
         let members = self.http_ok("GET", "/v1/agent/members", "");
-        let members: serde_json::Value = serde_json::from_str(&members).expect("it is JSON");
+        let members: serde_json::Value =
+            serde_json::from_str(&members).expect("the response is JSON");
         let address = format!("127.0.0.1:{}", members[0]["Port"]);
         AgentBuilder { wrapper: Vec::new(), arguments: vec!["agent".into(), "-dev".into()] }
             .args(["-server=false", "-node", node, "-retry-join", &address])
@@ -92,7 +94,9 @@ impl TestAgent {
     pub(crate) fn wait_for_line(&self, text: &str) -> String {
         match self.log.wait_for(|line| line.contains(text)) {
             Ok(line) => line,
-            Err(full_output) => panic!("the agent ended without saying `{text}`:\n{full_output}"),
+            Err(full_output) => {
+                panic!("the agent exited without printing `{text}`:\n{full_output}")
+            }
         }
     }
 
@@ -106,27 +110,27 @@ impl TestAgent {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("process ids are small"));
-        kill(pid, signal).expect("our own child takes signals");
+        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a PID fits in an i32"));
+        kill(pid, signal).expect("the child can be signalled");
     }
 
     /// Suspends the agent with SIGSTOP and waits until all its threads have stopped.
     pub(crate) fn suspend(&self) {
         self.signal(Signal::SIGSTOP);
-        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("process ids are small"));
-        let status = waitpid(pid, Some(WaitPidFlag::WUNTRACED)).expect("our own child stops");
+        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a PID fits in an i32"));
+        let status = waitpid(pid, Some(WaitPidFlag::WUNTRACED)).expect("the child stops");
         assert_eq!(status, WaitStatus::Stopped(pid, Signal::SIGSTOP));
     }
 
     /// Kills the agent with SIGKILL, so that it cannot shut down cleanly.
     pub(crate) fn kill(mut self) {
-        self.child.kill().expect("our own child can be killed");
-        self.child.wait().expect("our own child can be waited for");
+        self.child.kill().expect("the child can be killed");
+        self.child.wait().expect("the child can be waited for");
     }
 
     /// Waits for the agent to exit, and returns its exit status and output.
     pub(crate) fn wait(mut self) -> (ExitStatus, String) {
-        let status = self.child.wait().expect("our own child can be waited for");
+        let status = self.child.wait().expect("the child can be waited for");
         (status, self.log.wait_for_full_output())
     }
 
@@ -182,7 +186,7 @@ impl AgentBuilder {
         match self.try_start() {
             Ok(agent) => agent,
             Err((status, full_output)) => {
-                panic!("the agent did not get ready ({status}):\n{full_output}")
+                panic!("the agent did not become ready ({status}):\n{full_output}")
             }
         }
     }
@@ -194,7 +198,7 @@ impl AgentBuilder {
         let line = match log.wait_for(|line| line.contains(READY_PREFIX)) {
             Ok(line) => line,
             Err(full_output) => {
-                return Err((child.wait().expect("our own child can be waited for"), full_output));
+                return Err((child.wait().expect("the child can be waited for"), full_output));
             }
         };
         let address = |name: &str| -> SocketAddr {
@@ -211,11 +215,11 @@ impl AgentBuilder {
         let full_output = match log.wait_for(|line| line.contains(READY_PREFIX)) {
             Ok(line) => {
                 let _ = child.kill();
-                panic!("the agent should have refused to start, but said: {line}");
+                panic!("the agent should have refused to start, but printed: {line}");
             }
             Err(full_output) => full_output,
         };
-        (child.wait().expect("our own child can be waited for"), full_output)
+        (child.wait().expect("the child can be waited for"), full_output)
     }
 
     fn spawn(self) -> (Child, Arc<CapturedLog>) {
@@ -232,8 +236,8 @@ impl AgentBuilder {
             .spawn()
             .expect("the program starts");
         let log = Arc::new(CapturedLog::default());
-        let stdout = child.stdout.take().expect("it is piped");
-        let stderr = child.stderr.take().expect("it is piped");
+        let stdout = child.stdout.take().expect("the stream is piped");
+        let stderr = child.stderr.take().expect("the stream is piped");
         // Mark the log as finished only after both streams have closed, since the final error may
         // be on either.
         let copy = Arc::clone(&log);
@@ -281,7 +285,7 @@ impl CapturedLog {
             }
             let (next, timeout) =
                 self.changed.wait_timeout(state, LOG_TIMEOUT).expect("no reader panics");
-            assert!(!timeout.timed_out(), "the agent hangs; it said:\n{}", next.text());
+            assert!(!timeout.timed_out(), "the agent hangs; its output:\n{}", next.text());
             state = next;
         }
     }
@@ -388,9 +392,9 @@ impl HttpConnection {
     /// Returns whether the server sends nothing within `timeout`, as is the case while it is
     /// suspended.
     pub(crate) fn is_silent_for(&mut self, timeout: Duration) -> bool {
-        self.stream.get_ref().set_read_timeout(Some(timeout)).expect("a time is set");
+        self.stream.get_ref().set_read_timeout(Some(timeout)).expect("the timeout is set");
         let is_silent = self.stream.fill_buf().is_err();
-        self.stream.get_ref().set_read_timeout(None).expect("a time is set");
+        self.stream.get_ref().set_read_timeout(None).expect("the timeout is set");
         is_silent
     }
 
@@ -426,7 +430,7 @@ pub(crate) fn http_exchange(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    stream.write_all(head.as_bytes()).expect("the API reads");
+    stream.write_all(head.as_bytes()).expect("the request is sent");
     // Ignore errors: the server may reject the body and close the connection before reading all of
     // it.
     let _ = stream.write_all(body);
@@ -512,7 +516,7 @@ fn start_and_start_failure_are_distinguished() {
     assert_eq!(status.code(), Some(1), "{output}");
     let result =
         std::panic::catch_unwind(|| TestAgent::dev().args(["-dns-port", "no-number"]).start());
-    assert!(result.is_err(), "a start that fails must fail the test");
+    assert!(result.is_err(), "a failed start must panic");
     let result = std::panic::catch_unwind(|| TestAgent::dev().expect_start_failure());
-    assert!(result.is_err(), "a start that should fail and does not must fail the test");
+    assert!(result.is_err(), "an unexpectedly successful start must panic");
 }

@@ -448,6 +448,6 @@ fn panic_logs_one_line_and_exits_with_error() {
     let (status, output) =
         TestAgent::dev().with_wrapper(["env", "TOKIO_WORKER_THREADS=0"]).expect_start_failure();
     assert_eq!(status.code(), Some(101), "{output}");
-    let message = "[ERROR] agent: the program met a bug and ends; please report it with this line, and start it again: ";
+    let message = "[ERROR] agent: the program panicked and is exiting; please report it with this line, and start it again: ";
     assert!(output.contains(message) && output.lines().count() == 1, "{output}");
 }

@@ -10,7 +10,7 @@
     clippy::expect_used,
     clippy::indexing_slicing,
     clippy::format_collect,
-    reason = "a test says what is wrong by panicking, and its texts are short"
+    reason = "tests report failures by panicking, and their strings are short"
 )]
 
 #[macro_use]

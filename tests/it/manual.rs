@@ -49,7 +49,7 @@ fn documented_configs_are_valid() {
     let mut count = 0;
     for (page, text) in manual_pages() {
         for block in text.split("```hcl\n").skip(1) {
-            let (config, _) = block.split_once("```").expect("a fence ends");
+            let (config, _) = block.split_once("```").expect("the code fence is closed");
             let file = dir.path().join(format!("{count}.hcl"));
             fs::write(&file, config.replace("/etc/lictor/", &certificates)).unwrap();
             // Restrict the permissions, because some examples contain secrets.
@@ -77,7 +77,7 @@ fn relative_links_resolve() {
             }
         }
     }
-    assert!(errors.is_empty(), "these links lead nowhere:\n{}", errors.join("\n"));
+    assert!(errors.is_empty(), "broken links:\n{}", errors.join("\n"));
 }
 
 #[test]
@@ -161,7 +161,10 @@ fn api_page_lists_every_path() {
     };
     let obsolete: Vec<_> =
         documented.iter().filter(|documented| !is_implemented(documented)).collect();
-    assert!(missing.is_empty() && obsolete.is_empty(), "missing: {missing:?}\ngone: {obsolete:?}");
+    assert!(
+        missing.is_empty() && obsolete.is_empty(),
+        "missing: {missing:?}\nobsolete: {obsolete:?}"
+    );
 }
 
 /// Appends the contents of all files under `dir`, except tests, to `text`.

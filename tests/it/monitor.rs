@@ -52,7 +52,7 @@ impl LogMonitor {
             }
             skipped.push(line);
         }
-        panic!("the log does not say `{expected}`, but:\n{}", skipped.join("\n"));
+        panic!("the log does not contain `{expected}`:\n{}", skipped.join("\n"));
     }
 }
 

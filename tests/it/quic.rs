@@ -55,11 +55,11 @@ async fn protocol_violation_closes_connection() {
     let (_agent, server, endpoint) = start_agent_and_endpoint();
     let good = framed_query(0, &[]);
     for (case, bytes) in [
-        ("an id", framed_query(7, &[])),
+        ("nonzero ID", framed_query(7, &[])),
         ("keepalive", framed_query(0, &[0, 11, 0, 0])),
         ("half a query", good[..20].to_vec()),
         ("two queries", good.repeat(2)),
-        ("no end", vec![255; 100_000]),
+        ("oversized stream", vec![255; 100_000]),
     ] {
         let connection = connect(&endpoint, server).await;
         assert_answers(&connection).await;
@@ -89,7 +89,7 @@ async fn stalled_handshakes_and_reset_streams_do_not_block() {
         sending.reset(3_u8.into()).unwrap();
         assert_answers(&connection).await;
     }
-    agent.wait_for_line("the handshake did not end in time");
+    agent.wait_for_line("the handshake timed out");
 }
 
 /// Starts a handshake through a relay that stops forwarding packets once the client has passed the
@@ -104,7 +104,7 @@ async fn stall_handshake(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
         // Detect a Retry packet (RFC 9000 §17.2.5), ignoring the second bit, which may be greased.
         let is_retry = packet[0] & 0xB0 == 0xB0;
         if from == server && !is_retry {
-            assert!(has_retried, "the server believed an address");
+            assert!(has_retried, "the server did not validate the client's address");
             return relay;
         }
         has_retried |= is_retry;

@@ -40,13 +40,18 @@ fn reload_applies_settings_documented_as_reloadable() {
     agent.signal(Signal::SIGTERM);
     let (_, log) = agent.wait();
     for (number, (key, [_, _, reload])) in tried.iter().enumerate() {
-        let (_, rest) =
-            log.split_once(&format!("service=try-{number}-")).expect("it is registered");
-        let (reload_log, _) = rest.split_once("configuration reloaded").expect("it was reloaded");
+        let (_, rest) = log
+            .split_once(&format!("service=try-{number}-"))
+            .expect("the marker service is registered");
+        let (reload_log, _) =
+            rest.split_once("configuration reloaded").expect("the reload is logged");
         let needs_restart = reload_log.contains("takes effect at the next start");
         if needs_restart != (*reload == "no") {
-            writeln!(errors, "`{key}`: the manual says {reload}, and the agent the opposite")
-                .unwrap();
+            writeln!(
+                errors,
+                "`{key}`: documented as reloadable = {reload}, but the agent disagrees"
+            )
+            .unwrap();
         }
     }
     assert!(errors.is_empty(), "\n{errors}");

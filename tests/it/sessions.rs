@@ -29,7 +29,7 @@ fn lock_holder(agent: &TestAgent) -> Option<String> {
 fn lock_is_released_when_session_ttl_expires() {
     let agent = TestAgent::dev().args(["-hcl", "session_ttl_min = \"100ms\""]).start();
     let owner = create_session(&agent, r#"{"TTL": "300ms", "LockDelay": 0}"#);
-    #[expect(clippy::disallowed_methods, reason = "it measures what a client would")]
+    #[expect(clippy::disallowed_methods, reason = "the test measures real time, as a client would")]
     let started = std::time::Instant::now();
     assert!(try_lock_action(&agent, "acquire", &owner));
     let other = create_session(&agent, r#"{"LockDelay": 0}"#);
@@ -39,8 +39,8 @@ fn lock_is_released_when_session_ttl_expires() {
     let freed = waiting.exchange("GET", &format!("/v1/kv/lock?index={index}&wait=30s"), "");
     let held = started.elapsed();
     assert!(freed.unwrap().index.unwrap() > index);
-    assert!(Duration::from_millis(300) <= held, "not before the TTL: {held:?}");
-    assert!(held < Duration::from_secs(20), "not at the end of the wait: {held:?}");
+    assert!(Duration::from_millis(300) <= held, "released before the TTL expired: {held:?}");
+    assert!(held < Duration::from_secs(20), "the blocking query was not woken: {held:?}");
     assert_eq!(lock_holder(&agent), None);
     assert!(try_lock_action(&agent, "acquire", &other));
     assert_eq!(lock_holder(&agent), Some(other));

@@ -225,7 +225,10 @@ fn kill_during_restore_leaves_old_or_new_state() {
         let agent = TestAgent::server(dir.path()).start();
         let found = list_keys(&agent);
         let is_new = found == names("saved");
-        assert!(is_new || (found == names("current") && !is_acknowledged), "a mixture: {found:?}");
+        assert!(
+            is_new || (found == names("current") && !is_acknowledged),
+            "neither the old nor the new state: {found:?}"
+        );
         let mut connection = HttpConnection::open(agent.http).unwrap();
         let index = connection.exchange("GET", "/v1/kv/?keys", "").unwrap().index.unwrap();
         assert!(reported <= index, "the index went from {reported} back to {index}");

@@ -75,7 +75,7 @@ fn terminal_output_error(command: &str, output: &str) -> Option<String> {
         }
     }
     let has_marker = ESCAPED_MARKERS.iter().any(|marker| output.contains(marker));
-    (!has_marker).then(|| format!("nothing hostile in {output:?}"))
+    (!has_marker).then(|| format!("no escaped marker in {output:?}"))
 }
 
 /// Returns an error if piped output does not contain the marker verbatim, or JSON-escaped if the

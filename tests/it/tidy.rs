@@ -189,11 +189,11 @@ fn forbidden_import_is_reported() {
 
 #[test]
 fn every_module_is_on_the_map() {
-    let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is there");
+    let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is readable");
     let mut violations = Vec::new();
     for (module, _) in ALLOWED_IMPORTS {
         if !map.contains(&format!("| `{module}` |")) {
-            violations.push(format!("src/lib.rs: the map lacks `{module}`"));
+            violations.push(format!("src/lib.rs: `{module}` is missing from the module map"));
         }
     }
     for Source { path, .. } in sources("src") {
@@ -210,12 +210,12 @@ fn every_module_is_on_the_map() {
 #[test]
 fn missing_path_is_reported() {
     let map = "//! | a `word` | `dns/responder/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
-    assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` is not there"]);
+    assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` does not exist"]);
 }
 
 #[test]
 fn every_glossary_term_is_one_type() {
-    let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is there");
+    let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is readable");
     assert_none(&ambiguous_terms(&map, &sources("src")));
 }
 
@@ -232,7 +232,7 @@ fn ambiguous_or_missing_glossary_type_is_reported() {
         ambiguous_terms(map, &sources),
         [
             "src/lib.rs:2: `Twice` is a type in src/a.rs, src/b.rs",
-            "src/lib.rs:2: `Gone` is no type"
+            "src/lib.rs:2: `Gone` is not a type"
         ]
     );
 }
@@ -261,7 +261,7 @@ fn files_begin_with_a_module_comment() {
         .into_iter()
         .filter(|source| !is_test(source) && !source.text.starts_with("//! "));
     let violations =
-        violations.map(|source| format!("{}: the first line is no `//! `", source.path));
+        violations.map(|source| format!("{}: the first line is not a `//! ` comment", source.path));
     assert_none(&violations.collect::<Vec<_>>());
 }
 
@@ -283,7 +283,7 @@ fn mark_of_unfinished_work_is_reported() {
 
 #[test]
 fn every_dependency_has_a_reason() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("Cargo.toml is there");
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("Cargo.toml is readable");
     assert_none(&unexplained_dependencies(&manifest));
 }
 
@@ -407,7 +407,7 @@ fn missing_paths(map: &str) -> Vec<String> {
     let rows = map.lines().filter(|line| line.starts_with("//! |"));
     let paths = rows.flat_map(quoted).filter(|text| text.contains('/'));
     let missing = paths.filter(|path| !root().join("src").join(path).exists());
-    missing.map(|path| format!("src/lib.rs: `{path}` is not there")).collect()
+    missing.map(|path| format!("src/lib.rs: `{path}` does not exist")).collect()
 }
 
 /// Returns a message for each type in the glossary of `src/lib.rs` that is not defined exactly once
@@ -426,7 +426,7 @@ fn ambiguous_terms(map: &str, sources: &[Source]) -> Vec<String> {
         for word in words.filter(|word| identifier(word) == *word) {
             match types.get(word).map(Vec::as_slice) {
                 Some([_]) => {}
-                None => violations.push(format!("src/lib.rs:{number}: `{word}` is no type")),
+                None => violations.push(format!("src/lib.rs:{number}: `{word}` is not a type")),
                 Some(paths) => {
                     let paths = paths.join(", ");
                     violations.push(format!("src/lib.rs:{number}: `{word}` is a type in {paths}"));
@@ -558,19 +558,22 @@ pub(crate) fn sources(dir: &str) -> Vec<Source> {
     let mut found = BTreeMap::new();
     let mut dirs: Vec<PathBuf> = vec![root().join(dir)];
     while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(&dir).expect("a folder of ours can be read") {
-            let path = entry.expect("a folder of ours can be read").path();
+        for entry in fs::read_dir(&dir).expect("the source directory is readable") {
+            let path = entry.expect("the source directory is readable").path();
             if path.is_dir() {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = fs::read_to_string(&path).expect("a source is text");
-                let relative =
-                    path.strip_prefix(root()).expect("it is below").display().to_string();
+                let text = fs::read_to_string(&path).expect("the source file is UTF-8");
+                let relative = path
+                    .strip_prefix(root())
+                    .expect("the path is inside the repository")
+                    .display()
+                    .to_string();
                 found.insert(relative.clone(), Source { path: relative, text });
             }
         }
     }
-    assert!(!found.is_empty(), "no sources below {dir}");
+    assert!(!found.is_empty(), "no sources in {dir}");
     found.into_values().collect()
 }
 

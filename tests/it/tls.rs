@@ -150,7 +150,7 @@ fn tls_rollout_and_ca_rotation_cause_no_outage() {
     });
     assert!(
         100 < written.len() && 100 < query_count.load(Ordering::Relaxed),
-        "clients were at work"
+        "the clients made progress"
     );
     for server in &servers {
         // A restarted server needs time to catch up.
@@ -171,7 +171,7 @@ fn write_until_stopped(is_done: &AtomicBool, servers: &[DevAgent]) -> BTreeSet<S
                 .and_then(|mut to| to.exchange("PUT", &format!("/v1/kv/{key}"), "x"));
             response.is_ok_and(|response| response.status == 200)
         });
-        assert!(is_accepted, "no server takes {key}");
+        assert!(is_accepted, "no server accepts {key}");
         written.insert(key);
     }
     written

@@ -110,7 +110,7 @@ impl Transcript {
                     "$ {command}\n  expected, exit {}:\n    {expected}\n  got, exit {}:\n    {got}",
                     codes.0, codes.1
                 )
-                .expect("a String takes all");
+                .expect("writing to a String cannot fail");
             }
             step.render(&printed, code, &mut text);
         }
@@ -122,7 +122,7 @@ impl TranscriptStep {
     /// Runs the command and returns its output and exit code, or -1 if it was killed by a signal.
     fn run(&self, dir: &Path, env: &[(&str, &str)]) -> (String, i32) {
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_lictor"));
-        let binaries = binary.parent().expect("a binary is in a folder").display();
+        let binaries = binary.parent().expect("the binary has a parent directory").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let tools = repository_root().join("tests/cli/tools");
         let script = format!("exec 2>&1\n{}", self.command.join("\n"));
@@ -139,8 +139,8 @@ impl TranscriptStep {
             .envs(env.iter().copied());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
         let mut child = command.spawn().expect("sh starts");
-        let group = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
-        let mut stdout = child.stdout.take().expect("it is piped");
+        let group = Pid::from_raw(i32::try_from(child.id()).expect("a PID fits in an i32"));
+        let mut stdout = child.stdout.take().expect("stdout is piped");
         let (sender, receiver) = mpsc::channel();
         let reader = std::thread::spawn(move || {
             let mut bytes = Vec::new();
@@ -256,12 +256,12 @@ fn placeholder_regex(line: &str) -> Regex {
         text = text.replace(&format!("{placeholder} "), &format!("{pattern} +"));
         text = text.replace(&placeholder, pattern);
     }
-    Regex::new(&format!("^{text}$")).expect("an escaped line with known patterns is a pattern")
+    Regex::new(&format!("^{text}$")).expect("an escaped line with known patterns is a valid regex")
 }
 
 /// Replaces UUIDs with `<uuid>`, because they differ in every run.
 fn redact_uuids(line: &str) -> String {
-    let uuid = Regex::new(UUID_PATTERN).expect("it is a pattern");
+    let uuid = Regex::new(UUID_PATTERN).expect("the regex is valid");
     uuid.replace_all(line, "<uuid>").into_owned()
 }
 
@@ -326,7 +326,7 @@ fn placeholders_match_only_their_patterns() {
 #[test]
 fn update_keeps_placeholders_and_redacts_uuids() {
     let text = "$ echo n1 7; echo 6678a70d-c5a0-bf71-3cfb-2141a1b92345; exit 1\nn1 <n>\nold\n";
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (actual, _) = parse_transcript(text).run(dir.path(), &[]);
     let expected =
         "$ echo n1 7; echo 6678a70d-c5a0-bf71-3cfb-2141a1b92345; exit 1\nn1 <n>\n<uuid>\n? 1\n";
@@ -346,7 +346,7 @@ fn only_plain_console_fences_are_run() {
 
 /// Runs the transcript `text` and asserts that its mismatch report equals `errors`.
 fn check(text: &str, errors: &Expect) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (actual, differences) = parse_transcript(text).run(dir.path(), &[]);
     if differences.is_empty() {
         assert_eq!(actual, text);

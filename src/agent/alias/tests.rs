@@ -37,7 +37,7 @@ fn check(
     let mut index = AliasIndex::default();
     update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
     let is_changed = update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
-    assert!(!is_changed, "it does not settle: {}", format_local(&local));
+    assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
     expected.assert_eq(&lines.join("\n"));

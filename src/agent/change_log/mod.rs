@@ -101,7 +101,7 @@ impl ChangeLog {
                 // The check no longer exists, and its removal was logged separately.
                 (None, Some(_)) => {}
                 (None, None) => {
-                    tracing::warn!(changes = count, during = %GoDuration(span), "Many checks change");
+                    tracing::warn!(changes = count, during = %GoDuration(span), "Many checks are changing status");
                 }
             }
         }
@@ -118,7 +118,7 @@ impl ChangeLog {
             });
             tracing::info!(
                 service, check, changes = count, %during, registered = is_registered,
-                "Registrations change again and again"
+                "Registrations change repeatedly"
             );
         }
     }

@@ -163,14 +163,14 @@ async fn frequent_changes_are_summarized() {
         Changed service: service="loops" changed="port" by="api"
         Synced service: service="loops"
         Check is now critical: check="flaps" status="critical" changes=601 during="10m0s"
-        Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
-        Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
+        Registrations change repeatedly: service="loops" changes=600 during=10m0s registered=true
+        Registrations change repeatedly: service="loops" changes=600 during=10m0s registered=true
         Check is now passing: check="flaps" status="passing" changes=601 during="10m0s"
-        Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
+        Registrations change repeatedly: service="loops" changes=600 during=10m0s registered=true
         Check is now critical: check="flaps" status="critical" changes=601 during="10m0s"
-        Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
+        Registrations change repeatedly: service="loops" changes=600 during=10m0s registered=true
         Check is now passing: check="flaps" status="passing" changes=601 during="10m0s"
-        Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
+        Registrations change repeatedly: service="loops" changes=600 during=10m0s registered=true
         Check is now critical: check="flaps" status="critical" changes=601 during="10m0s"
     "#]]);
     harness.shutdown().await;

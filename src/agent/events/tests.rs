@@ -94,5 +94,5 @@ fn remote_job_is_dispatched_only_if_filters_match() {
     let (matching, filtered) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
     assert!(matches!(events.receive(matching, &LocalView::default()), EventOutcome::RemoteJob(_)));
     assert!(matches!(events.receive(filtered, &LocalView::default()), EventOutcome::Filtered));
-    assert!(events.list().is_empty(), "clients do not see it");
+    assert!(events.list().is_empty(), "remote job events are hidden from clients");
 }

@@ -309,7 +309,7 @@ fn ensure_capacity(count: usize, exists: bool, kind: &str) -> Result<(), AgentEr
         return Ok(());
     }
     Err(AgentError::Storage(format!(
-        "this agent has {count} {kind} already, as many as one agent may have; deregister some first"
+        "this agent has reached its limit of {count} {kind}; deregister some first"
     )))
 }
 

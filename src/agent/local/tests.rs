@@ -80,7 +80,7 @@ fn file_definitions_override_and_are_removed() {
     let orphan = CheckDefinition { service_id: Some(service_id("no")), ..ttl_check("own", 3) };
     let orphans = apply_file_definitions(&mut local, files(vec![orphan]), policy).unwrap();
     assert_eq!(orphans, [OrphanedCheck { check: check_id("own"), service: "no".to_owned() }]);
-    assert!(!format_local(&local).contains("own"), "a check that is about another service now");
+    assert!(!format_local(&local).contains("own"), "the check now refers to a missing service");
     apply_file_definitions(&mut local, FileDefinitions::default(), policy).unwrap();
     // The service's checks must be removed too, or the catalog would reject them on every sync.
     expect![""].assert_eq(&format_local(&local));
@@ -105,7 +105,7 @@ fn definition_count_is_limited() {
         )
     };
     assert!(matches!(put("more"), Err(AgentError::Storage(_))));
-    assert_eq!(put("0"), Ok(()), "one that is there already may change");
+    assert_eq!(put("0"), Ok(()), "an existing service can still be updated");
     remove_service(&mut local, &service_id("0")).unwrap();
     let definition = service("more", Vec::new());
     put_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)

@@ -108,7 +108,8 @@ impl DockerClient {
             decoder.push(&chunk, tail);
         }
         let state: ExecState = self.read_json(self.inspect_exec(&root, &id).await?).await?;
-        let code = state.final_exit_code().ok_or("its output ended before the program did")?;
+        let code =
+            state.final_exit_code().ok_or("the output stream closed before the program exited")?;
         self.replace_exec_id(job, None);
         Ok(code)
     }
@@ -123,7 +124,7 @@ impl DockerClient {
             return Ok(());
         }
         self.replace_exec_id(job, Some(id));
-        Err("the program of an earlier run has not ended yet".to_owned())
+        Err("the program from an earlier run is still running".to_owned())
     }
 
     /// Sets or clears the ID of the job's running exec, and returns the previous ID.
@@ -187,10 +188,11 @@ impl DockerClient {
         {
             bytes.extend_from_slice(&chunk);
             if CHECK_BODY_READ_BYTES_MAX < bytes.len() {
-                return Err("an answer that is too long to be Docker's".to_owned());
+                return Err("the response is too large for a Docker API response".to_owned());
             }
         }
-        serde_json::from_slice(&bytes).map_err(|_| "an answer that is not Docker's".to_owned())
+        serde_json::from_slice(&bytes)
+            .map_err(|_| "the response is not a valid Docker API response".to_owned())
     }
 
     fn describe_error(&self, error: &reqwest::Error) -> String {
@@ -248,7 +250,11 @@ fn parse_docker_host(host: &str) -> Result<DockerAddress, String> {
     }
     let tcp = ["tcp://", "http://"].into_iter().find_map(|scheme| host.strip_prefix(scheme));
     tcp.map(|address| DockerAddress::Tcp(address.trim_end_matches('/').to_owned())).ok_or_else(
-        || format!("DOCKER_HOST `{host}` cannot be used; give `unix:///PATH` or `tcp://HOST:PORT`"),
+        || {
+            format!(
+                "DOCKER_HOST `{host}` is not supported; use `unix:///PATH` or `tcp://HOST:PORT`"
+            )
+        },
     )
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(
             ProbeResult { status: HealthStatus::Passing, output }
         }
         Ok(Ok(state)) => {
-            let state = SERVING_STATUS_NAMES.get(state).copied().unwrap_or("an unknown one");
+            let state = SERVING_STATUS_NAMES.get(state).copied().unwrap_or("unrecognized");
             ProbeResult::critical(format!(
                 "gRPC application didn't report service healthy: its state is {state}"
             ))
@@ -70,7 +70,7 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
         .header("grpc-timeout", format!("{}m", time_limit.as_millis().min(99_999_999)))
         .body(())
         .map_err(|error| {
-            format_rpc_error(13, &format!("`{}` cannot be asked: {error}", target.address))
+            format_rpc_error(13, &format!("invalid gRPC address `{}`: {error}", target.address))
         })
 }
 
@@ -107,7 +107,7 @@ async fn read_body(body: &mut RecvStream) -> Result<Bytes, String> {
         let chunk = chunk.map_err(|error| describe_error(&error))?;
         bytes.extend_from_slice(&chunk);
         if GRPC_ANSWER_BYTES_MAX < bytes.len() {
-            return Err(format!("an answer of more than {GRPC_ANSWER_BYTES_MAX} bytes"));
+            return Err(format!("the response is larger than {GRPC_ANSWER_BYTES_MAX} bytes"));
         }
     }
     Ok(bytes.freeze())
@@ -119,7 +119,7 @@ fn parse_response(response: &GrpcResponse) -> Result<usize, String> {
     let code = trailer("grpc-status").and_then(|code| code.parse().ok());
     match code {
         Some(0) => decode_serving_status(&response.body)
-            .ok_or_else(|| format_rpc_error(13, "the answer is no message of the health service")),
+            .ok_or_else(|| format_rpc_error(13, "the response is not a valid HealthCheckResponse")),
         Some(code) => {
             let message = trailer("grpc-message").unwrap_or_default();
             Err(format_rpc_error(code, &percent_decode_str(message).decode_utf8_lossy()))

@@ -63,7 +63,7 @@ pub(super) async fn with_connection<T>(
     exchange: impl AsyncFnOnce(SendRequest<Bytes>, PingPong) -> Result<T, String>,
 ) -> Result<T, String> {
     let (sender, mut connection) = handshake(connect(target).await?).await?;
-    let pings = connection.ping_pong().ok_or("the connection has no PING to give")?;
+    let pings = connection.ping_pong().ok_or("PING is not available on the connection")?;
     let mut connection = pin!(connection);
     let mut exchanging = pin!(exchange(sender, pings));
     tokio::select! {

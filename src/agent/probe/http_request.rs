@@ -119,7 +119,7 @@ fn headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     for (name, values) in probe.header {
         let header = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| format!("`{name}` is no name of a header"))?;
+            .map_err(|_| format!("`{name}` is not a valid header name"))?;
         headers.remove(&header);
         for value in values {
             let value = HeaderValue::from_str(value)

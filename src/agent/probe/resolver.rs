@@ -95,7 +95,7 @@ impl Default for ProbeResolver {
 
 impl fmt::Debug for ProbeResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AddressLookup").finish_non_exhaustive()
+        f.debug_struct("ProbeResolver").finish_non_exhaustive()
     }
 }
 
@@ -116,7 +116,7 @@ pub(super) fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     let (host, port) = address
         .rsplit_once(':')
         .ok_or_else(|| invalid("missing port in address, write `host:port`"))?;
-    let port = port.parse().map_err(|_| invalid("the port is no number from 0 to 65535"))?;
+    let port = port.parse().map_err(|_| invalid("the port must be a number from 0 to 65535"))?;
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Ok((if bare.is_empty() { DEFAULT_HOST } else { bare }, port))
 }

@@ -52,7 +52,7 @@ pub(super) async fn execute(
     output_bytes_max: usize,
 ) -> Result<ProgramExit, ProgramError> {
     let Some((program, args)) = args.split_first() else {
-        return Err(ProgramError::Failed("the check names no program".to_owned()));
+        return Err(ProgramError::Failed("the check has no program to run".to_owned()));
     };
     let failed =
         |error: io::Error| ProgramError::Failed(format!("cannot run `{program}`: {error}"));

@@ -63,14 +63,14 @@ impl RemoteJobRunner {
         let call: RemoteJobEvent = match serde_json::from_slice(&event.payload) {
             Ok(call) => call,
             Err(error) => {
-                tracing::warn!(fault = %error, "ignored a remote job: its event cannot be read");
+                tracing::warn!(fault = %error, "ignored a remote job: its event cannot be parsed");
                 return;
             }
         };
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             tracing::warn!(
                 session = %call.session, running = REMOTE_JOBS_RUNNING_MAX,
-                "ignored a remote job: too many of them run"
+                "ignored a remote job: too many jobs are running"
             );
             return;
         };
@@ -96,12 +96,12 @@ impl RemoteJobRunner {
                     program::EXIT_CODE_NOT_RUN
                 }
             };
-            tracing::debug!(session = %call.session, exit_code, "a remote job ended");
+            tracing::debug!(session = %call.session, exit_code, "a remote job finished");
             reporter.write_exit_code(exit_code).await
         };
         let result: Result<(), JobReportError> = result.await;
         if let Err(error) = result {
-            tracing::warn!(session = %call.session, fault = %error, "gave a remote job up");
+            tracing::warn!(session = %call.session, fault = %error, "aborted a remote job");
         }
     }
 }

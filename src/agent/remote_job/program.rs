@@ -59,7 +59,7 @@ pub(super) async fn run(
                     return Ok(status.code().unwrap_or(EXIT_CODE_KILLED));
                 }
                 Err(error) => {
-                    output.push(format!("the program was lost: {error}\n").as_bytes());
+                    output.push(format!("cannot read from or wait for the program: {error}\n").as_bytes());
                     reporter.write_output(output.take()).await?;
                     return Ok(EXIT_CODE_NOT_RUN);
                 }

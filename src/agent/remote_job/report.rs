@@ -28,7 +28,7 @@ pub(super) struct JobReporter<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JobReportError {
     /// The client's session has ended, so the job's output has no reader.
-    #[error("its caller is gone")]
+    #[error("the caller's session has ended")]
     CallerGone,
     /// The servers rejected the write for a reason other than an ended session.
     #[error("{0}")]
@@ -37,7 +37,7 @@ pub(super) enum JobReportError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The key prefix chosen by the client does not form a valid KV key.
-    #[error("its keys cannot be used: {0}")]
+    #[error("the job's key prefix is invalid: {0}")]
     Key(#[from] NameError),
 }
 

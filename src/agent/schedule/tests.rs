@@ -52,7 +52,7 @@ fn checks_are_spread_over_their_interval() {
         // On average, 33 checks start per second.
         let fullest = bins.values().max().unwrap();
         assert!(*fullest <= 66, "{fullest} checks start in one second");
-        assert!(bins.len() == 60, "some seconds have none");
+        assert!(bins.len() == 60, "no check starts in some seconds");
     }
 }
 
@@ -87,10 +87,10 @@ fn result_of_redefined_check_is_discarded() {
     schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(0));
     let old = schedule.poll(Now(1_000)).remove(0);
     schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(1_000));
-    assert_eq!(schedule.poll(Now(5_000)), [], "the old run is under way");
+    assert_eq!(schedule.poll(Now(5_000)), [], "the old run is still in progress");
     assert!(!schedule.finish_run(&old));
     let new = schedule.poll(Now(7_000)).remove(0);
-    assert!(!schedule.finish_run(&old), "a run ends once");
+    assert!(!schedule.finish_run(&old), "a run can finish only once");
     assert!(schedule.finish_run(&new));
     schedule.remove(&check_id("c"));
     assert_eq!(schedule.next_deadline(), None);
@@ -107,7 +107,7 @@ fn concurrency_is_limited_and_most_overdue_runs_next() {
         }
         let running: Vec<DueRun> = schedule.poll(Now(10_000));
         assert_eq!(running.len(), running_max);
-        assert_eq!(schedule.next_deadline(), None, "only an end makes room");
+        assert_eq!(schedule.next_deadline(), None, "the lane is full until a run finishes");
         assert_eq!(schedule.poll(Now(11_000)), []);
         assert!(schedule.finish_run(&running[0]));
         let next = schedule.poll(Now(11_000));
@@ -129,9 +129,9 @@ fn hung_runs_do_not_block_other_lane() {
         let starts = schedule.poll(Now(10_000));
         let due = starts.iter().find(|due| due.id == check_id("other")).unwrap();
         assert!(schedule.finish_run(due));
-        assert!(schedule.next_deadline().is_some(), "{other:?} has room");
+        assert!(schedule.next_deadline().is_some(), "{other:?} has free capacity");
         let starts = schedule.poll(Now(20_000));
-        assert_eq!(starts.len(), 1, "all the rest is hung");
+        assert_eq!(starts.len(), 1, "all other checks are hung");
         // A run occupies its original lane until it finishes, even if its check has moved to the
         // other lane.
         schedule.insert(&check_id("other"), seconds(10), hung, Now(20_000));

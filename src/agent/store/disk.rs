@@ -55,7 +55,7 @@ pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     file.take(PERSISTED_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if PERSISTED_FILE_BYTES_MAX < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
         let message = format!(
-            "`{}` has more than the {PERSISTED_FILE_BYTES_MAX} bytes that are allowed",
+            "`{}` exceeds the size limit of {PERSISTED_FILE_BYTES_MAX} bytes",
             path.display()
         );
         return Err(io::Error::other(message));
@@ -68,8 +68,8 @@ pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
 pub(super) fn quarantine(path: &Path) -> String {
     let aside = path.with_extension("json.damaged");
     match fs::rename(path, &aside) {
-        Ok(()) => format!("it was set aside as `{}`", aside.display()),
-        Err(error) => format!("it could not be set aside: {error}"),
+        Ok(()) => format!("it was renamed to `{}`", aside.display()),
+        Err(error) => format!("it could not be renamed: {error}"),
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn apply_writes(writes: &[FileWrite]) -> Result<(), AgentError> {
 }
 
 /// Converts an I/O error, whose message already includes the path, to an `AgentError`.
-#[expect(clippy::needless_pass_by_value, reason = "it is what `map_err` hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "`map_err` passes the error by value")]
 pub(super) fn storage_error(error: io::Error) -> AgentError {
     AgentError::Storage(error.to_string())
 }

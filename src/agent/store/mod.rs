@@ -290,8 +290,9 @@ fn definition_file(dir: &Path, number: u64) -> PathBuf {
 }
 
 fn encode_versioned<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
-    serde_json::to_vec(&VersionedFile { version: FORMAT_VERSION, kept: persisted })
-        .map_err(|error| AgentError::Storage(format!("cannot encode what is to be kept: {error}")))
+    serde_json::to_vec(&VersionedFile { version: FORMAT_VERSION, kept: persisted }).map_err(
+        |error| AgentError::Storage(format!("cannot serialize the agent's state: {error}")),
+    )
 }
 
 /// Reads and parses a versioned file. Returns `None` if the file is missing, or after logging why
@@ -300,7 +301,7 @@ fn read_versioned<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let bytes = match disk::read_file(path) {
         Ok(bytes) => bytes?,
         Err(error) => {
-            tracing::error!("going on without a kept file: {error}");
+            tracing::error!("skipping an unreadable state file: {error}");
             return None;
         }
     };
@@ -314,8 +315,8 @@ fn read_versioned<T: DeserializeOwned>(path: &Path) -> Option<T> {
         Ok(Ok(persisted)) => Some(persisted),
         Ok(Err(version)) => {
             tracing::error!(
-                "`{}` is of format {version}, newer than {FORMAT_VERSION}, which this version reads; it is \
-                 left alone",
+                "`{}` has format version {version}, but this release supports only up to \
+                 {FORMAT_VERSION}; the file is ignored",
                 path.display()
             );
             None

@@ -71,7 +71,7 @@ async fn planned_writes_round_trip() {
     );
     put_service(&mut other, service("../evil/\u{e9}", Vec::new()), DefinitionSource::File);
     let writes = store.plan_writes(&one, &other).unwrap();
-    assert_eq!(writes.len(), 2, "one written, one removed, the others left alone: {writes:?}");
+    assert_eq!(writes.len(), 2, "expected one write and one removal: {writes:?}");
     apply_writes_blocking(&writes).unwrap();
     check(
         dir.path(),

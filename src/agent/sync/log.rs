@@ -95,8 +95,9 @@ pub(crate) fn acl_denial_hint(principal: &Principal) -> &'static str {
             "ACLs keep this out of the catalog: the token `acl.tokens.agent` lacks `node:write` for this node"
         }
         _ => {
-            "ACLs keep this out of the catalog: no token with `service:write` for it was found. State one as `token` of the \
-             service, as `acl.tokens.config_file_service_registration` or as `acl.tokens.default`"
+            "ACLs keep this out of the catalog: no token with `service:write` for it was found. \
+             Set one as the service's `token`, as `acl.tokens.config_file_service_registration` \
+             or as `acl.tokens.default`"
         }
     }
 }

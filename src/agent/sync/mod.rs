@@ -161,7 +161,7 @@ impl SyncScope {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is what `map` hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "`map` passes the item by value")]
 fn diff_key<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
     match diff {
         DiffItem::Add(key, _)

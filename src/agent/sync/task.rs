@@ -292,7 +292,7 @@ impl CatalogSyncer {
                 // neither.
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
-                    tracing::warn!(error = %reject, "the catalog refuses what this agent states");
+                    tracing::warn!(error = %reject, "the catalog rejected an update from this agent");
                     SyncOutcome::Refused
                 }
             },
@@ -311,7 +311,7 @@ impl CatalogSyncer {
                 SyncOutcome::Refused
             }
             Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
-                tracing::warn!(subject, error = %error, "cannot tell the catalog what this agent states");
+                tracing::warn!(subject, error = %error, "cannot sync this agent's state to the catalog");
                 SyncOutcome::Refused
             }
         }
@@ -368,7 +368,7 @@ impl CatalogSyncer {
         match self.proposer.propose(&Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
-                Ok(false) => Err("the catalog refused".to_owned()),
+                Ok(false) => Err("the catalog rejected the deregistration".to_owned()),
                 Err(reject) => Err(reject.to_string()),
             },
             Err(error) => Err(error.to_string()),

@@ -103,7 +103,11 @@ fn check(before: &LocalView, after: &LocalView, expected: &Expect) {
         let remaining = plan_full_sync(&View::new(catalog.clone()), &desired);
         let remaining =
             (remaining.node_registration, remaining.commands, remaining.overflow_commands);
-        assert_eq!(remaining, (None, Vec::new(), Vec::new()), "told, but still different");
+        assert_eq!(
+            remaining,
+            (None, Vec::new(), Vec::new()),
+            "the catalog still differs after the sync"
+        );
         if std::ptr::eq(local, after) {
             expected.assert_eq(&rendered);
         }

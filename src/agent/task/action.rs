@@ -175,7 +175,7 @@ impl AgentTask {
 /// Builds the error for a service ID that exceeds the length limit once the maintenance check's
 /// prefix is added.
 fn id_too_long_error(error: &NameError) -> AgentError {
-    AgentError::Storage(format!("no check can stand for the maintenance: {error}"))
+    AgentError::Storage(format!("cannot create the maintenance check: {error}"))
 }
 
 /// Maximum delay before the new expiry time of an updated TTL check is persisted.

@@ -110,7 +110,10 @@ struct FinishedRun {
 
 impl AgentTask {
     /// Creates the task from the persisted state and the definitions in the configuration files.
-    #[expect(clippy::too_many_arguments, reason = "called once, by the handle that owns the ends")]
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "called once, by the handle that creates the channels"
+    )]
     pub(crate) fn open(
         prober: Arc<dyn Prober>,
         options: Arc<AgentOptions>,
@@ -272,7 +275,9 @@ impl AgentTask {
         self.states_write = Some(self.tasks.spawn(async move {
             let result = store::write_check_states(path, local, expiries).await;
             if let Err(error) = &result {
-                tracing::error!("what checks say may be lost with this agent: {error}");
+                tracing::error!(
+                    "cannot persist check states, which may be lost on restart: {error}"
+                );
             }
             result
         }));
@@ -288,7 +293,7 @@ impl AgentTask {
         let result =
             store::write_check_states(path, self.local.clone(), self.ttl_expiry_times()).await;
         if let Err(error) = result {
-            tracing::error!("what checks say is lost with this agent: {error}");
+            tracing::error!("cannot persist check states at shutdown: {error}");
         }
     }
 
@@ -344,7 +349,7 @@ fn restore_services(
         let id = service.id.clone();
         if view.services.contains_key(&id) {
             tracing::info!(
-                "service `{id}` is stated by a file now; what the API stated is dropped"
+                "service `{id}` is now defined in a configuration file; dropping its API registration"
             );
             continue;
         }
@@ -356,7 +361,7 @@ fn restore_services(
             options.script_policy,
         );
         if let Err(error) = put {
-            tracing::warn!("service `{id}` is dropped: {error}");
+            tracing::warn!("cannot restore service `{id}`: {error}");
         }
     }
 }
@@ -365,13 +370,15 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
     for check in checks {
         let id = check.id.clone();
         if view.checks.contains_key(&id) {
-            tracing::info!("check `{id}` is stated by a file now; what the API stated is dropped");
+            tracing::info!(
+                "check `{id}` is now defined in a configuration file; dropping its API registration"
+            );
             continue;
         }
         if let Err(error) =
             local::put_check(view, check, DefinitionSource::Http, options.script_policy)
         {
-            tracing::warn!("check `{id}` is dropped: {error}");
+            tracing::warn!("cannot restore check `{id}`: {error}");
         }
     }
 }
@@ -380,8 +387,8 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
 fn warn_about_orphans(orphans: &[OrphanedCheck]) {
     for OrphanedCheck { check, service } in orphans {
         tracing::warn!(
-            "check `{check}` of the configuration files is left out until the next reload: there is no \
-             service `{service}` on this agent"
+            "check `{check}` from the configuration files is skipped until the next reload: there \
+             is no service `{service}` on this agent"
         );
     }
 }

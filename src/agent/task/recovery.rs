@@ -28,7 +28,7 @@ impl AgentTask {
                 tracing::error!(
                     reason = panic.reason,
                     place = panic.location,
-                    "a change of services or checks met a bug; please report it with this line"
+                    "internal error while updating services or checks; please report it with this line"
                 );
                 self.recover_from_panic();
                 Err(AgentError::Storage(INTERNAL_ERROR_MESSAGE.to_owned()))
@@ -60,11 +60,11 @@ pub(super) async fn catch_probe_panic(
             check = check.as_str(),
             reason = panic.reason,
             place = panic.location,
-            "a check met a bug of the agent; please report it with this line"
+            "internal error while running a check; please report it with this line"
         );
         Some(ProbeResult::critical(INTERNAL_ERROR_MESSAGE))
     })
 }
 
 /// Generic error message for API clients and check output. The details are only logged.
-const INTERNAL_ERROR_MESSAGE: &str = "the agent met a bug; its log says which";
+const INTERNAL_ERROR_MESSAGE: &str = "internal error; see the agent's log for details";

@@ -85,15 +85,15 @@ fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
     };
     let transport = params.non_empty("transport").map_or(Ok(DnsTransport::Udp), |label| {
         DnsTransport::parse_plaintext(label)
-            .ok_or_else(|| invalid("transport", label, "it is udp or tcp"))
+            .ok_or_else(|| invalid("transport", label, "expected udp or tcp"))
     })?;
     let udp_size =
         params.non_empty("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
-            text.parse().map_err(|_| invalid("size", text, "it is a number from 0 to 65535"))
+            text.parse().map_err(|_| invalid("size", text, "expected a number from 0 to 65535"))
         })?;
     let client =
         params.non_empty("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
-            text.parse().map_err(|_| invalid("client", text, "it is an IP address"))
+            text.parse().map_err(|_| invalid("client", text, "expected an IP address"))
         })?;
     Ok(ExplainRequest {
         name: name.to_owned(),

@@ -35,7 +35,9 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
             }
             let body = axum::body::to_bytes(response.into_body(), CLIENT_BODY_BYTES_MAX).await;
             let report = body.ok().and_then(|body| serde_json::from_slice(&body).ok());
-            report.ok_or_else(|| ApiError::Refused("The server's answer broke off".to_owned()))?
+            report.ok_or_else(|| {
+                ApiError::Refused("The server's response was incomplete".to_owned())
+            })?
         }
     };
     // TTLs are configured per agent, and resolvers may query this agent or the servers, so report

@@ -110,7 +110,7 @@ fn counter_json(metric: &Metric) -> SampleJson<'_> {
 }
 
 fn sample_json(sample: &MetricSample) -> SampleJson<'_> {
-    #[expect(clippy::cast_precision_loss, reason = "a count of one interval is far below 2^53")]
+    #[expect(clippy::cast_precision_loss, reason = "the count for one interval is far below 2^53")]
     let count = sample.count as f64;
     SampleJson {
         name: &sample.name,
@@ -153,7 +153,10 @@ pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
                 *value,
             ));
         }
-        #[expect(clippy::cast_precision_loss, reason = "a count of one interval is far below 2^53")]
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "the count for one interval is far below 2^53"
+        )]
         let count = sample.count as f64;
         lines.push_str(&format_prometheus_line(&name, "_sum", &sample.labels, None, sample.sum));
         lines.push_str(&format_prometheus_line(&name, "_count", &sample.labels, None, count));

@@ -67,7 +67,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
         }
         Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
-            Err(ApiError::Internal(format!("a transaction was answered with {reply:?}")))
+            Err(ApiError::Internal(format!("unexpected reply to a transaction: {reply:?}")))
         }
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, Coordinate
     let node = NodeName::new(node).map_err(|fault| ApiError::Invalid(format!("Node: {fault}")))?;
     if NAME_BYTES_MAX < segment.len() || segment.chars().any(char::is_control) {
         let message = format!(
-            "Segment: a name of a segment has at most {NAME_BYTES_MAX} bytes and no control characters"
+            "Segment: a segment name must have at most {NAME_BYTES_MAX} bytes and no control characters"
         );
         return Err(ApiError::Invalid(message));
     }

@@ -59,7 +59,7 @@ impl Serialize for GoNumber {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_integer = self.0.fract() == 0.0 && self.0.abs() < EXACT_INTEGER_MAX;
         if is_integer {
-            #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^53")]
+            #[expect(clippy::cast_possible_truncation, reason = "an integer below 2^53")]
             serializer.serialize_i64(self.0 as i64)
         } else {
             serializer.serialize_f64(if self.0.is_finite() { self.0 } else { 0.0 })

@@ -188,7 +188,11 @@ fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
 /// Truncates a float to an integer. Returns `None` if it is out of range for a duration in
 /// nanoseconds.
 fn truncate_to_u64(number: f64) -> Option<u64> {
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the range is checked"
+    )]
     (0.0..9e18).contains(&number).then_some(number as u64)
 }
 

@@ -86,11 +86,11 @@ impl HttpsClient {
         {
             body.extend_from_slice(&chunk);
             if RESPONSE_BYTES_MAX < body.len() {
-                let reason = format!("its answer has more than {RESPONSE_BYTES_MAX} bytes");
+                let reason = format!("the response is larger than {RESPONSE_BYTES_MAX} bytes");
                 return Err(FetchError { reason, is_unavailable: false });
             }
         }
-        serde_json::from_slice(&body).map_err(|_| "its answer is no JSON".into())
+        serde_json::from_slice(&body).map_err(|_| "the response is not valid JSON".into())
     }
 
     async fn client(&self) -> Result<&Client, String> {

@@ -92,7 +92,7 @@ impl KubernetesVerifier {
             .await;
         response.map_err(|FetchError { reason, .. }| {
             let hint = if reason.contains("403") { FORBIDDEN_HINT } else { "" };
-            LoginError::Unreachable(format!("cannot ask Kubernetes: {reason}{hint}"))
+            LoginError::Unreachable(format!("cannot query Kubernetes: {reason}{hint}"))
         })
     }
 }
@@ -107,5 +107,4 @@ fn is_valid_name(name: &str) -> bool {
 const SERVICE_NAME_ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
 /// Appended to the error if the API server responds with 403.
-const FORBIDDEN_HINT: &str =
-    ": may the account of `ServiceAccountJWT` create token reviews and read service accounts?";
+const FORBIDDEN_HINT: &str = ": check that the account of `ServiceAccountJWT` can create token reviews and read service accounts";

@@ -17,7 +17,7 @@ impl AuthMethodSettings {
         match serde_json::from_str(text) {
             Ok(Value::Object(fields)) => Ok(Self(fields)),
             Ok(Value::Null) => Ok(Self(Map::new())),
-            Ok(_) | Err(_) => Err(decode_error("it is no JSON object")),
+            Ok(_) | Err(_) => Err(decode_error("it is not a JSON object")),
         }
     }
 
@@ -36,7 +36,7 @@ impl AuthMethodSettings {
         match self.take_value(key) {
             None => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
-            Some(_) => Err(decode_error(&format!("'{key}' is no text"))),
+            Some(_) => Err(decode_error(&format!("'{key}' is not a string"))),
         }
     }
 
@@ -53,8 +53,8 @@ impl AuthMethodSettings {
         };
         let text = |value| match value {
             Value::String(text) if !text.trim().is_empty() => Ok(text),
-            Value::String(_) => Err(decode_error(&format!("'{key}' has an empty text"))),
-            _ => Err(decode_error(&format!("'{key}' is no list of texts"))),
+            Value::String(_) => Err(decode_error(&format!("'{key}' contains an empty string"))),
+            _ => Err(decode_error(&format!("'{key}' is not a list of strings"))),
         };
         values.into_iter().map(text).collect()
     }
@@ -63,7 +63,7 @@ impl AuthMethodSettings {
         &mut self,
         key: &str,
     ) -> Result<BTreeMap<String, String>, LoginError> {
-        let invalid = || decode_error(&format!("'{key}' has something else than texts by name"));
+        let invalid = || decode_error(&format!("'{key}' is not a map of strings"));
         let fields = match self.take_value(key) {
             None => Map::new(),
             Some(Value::Object(fields)) => fields,
@@ -83,7 +83,7 @@ impl AuthMethodSettings {
         key: &str,
         default: Duration,
     ) -> Result<Duration, LoginError> {
-        let invalid = || decode_error(&format!("'{key}' is no duration"));
+        let invalid = || decode_error(&format!("'{key}' is not a duration"));
         let nanos = match self.take_value(key) {
             None => 0,
             Some(Value::Number(number)) => number.as_i64().ok_or_else(invalid)?,

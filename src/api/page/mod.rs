@@ -84,7 +84,7 @@ fn root_response(api: &Api, head: &Parts) -> Response {
         return redirect(ui.content_path.trim_start_matches('/'));
     }
     let hint = if ui.is_enabled {
-        &format!("the web page is at {}", ui.content_path)
+        &format!("the web UI is at {}", ui.content_path)
     } else {
         UI_DISABLED_MESSAGE
     };
@@ -164,7 +164,7 @@ const METHODS: &str = "OPTIONS,GET,HEAD";
 const NO_CACHE: &str = "no-cache";
 const CACHE_FOREVER: &str = "max-age=31536000, immutable";
 const UI_DISABLED_MESSAGE: &str =
-    "the web page is off: start the agent with `-ui`, or set `ui_config.enabled`";
+    "the web UI is disabled: start the agent with `-ui`, or set `ui_config.enabled`";
 
 /// Trusted Types prevent a script from turning a string into HTML, even by mistake.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \

@@ -247,7 +247,10 @@ pub(crate) async fn wait_for_change(
 }
 
 /// Lengthens a wait by up to 1/16, so that clients that started together do not return together.
-#[expect(clippy::disallowed_methods, reason = "it only spreads clients: no answer depends on it")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the jitter only spreads out clients; no response depends on it"
+)]
 fn with_jitter(wait: Duration) -> Duration {
     wait + (wait / JITTER_FRACTION).mul_f64(fastrand::f64())
 }

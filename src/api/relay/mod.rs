@@ -70,11 +70,11 @@ pub enum RelayError {
     NoServers,
     /// The connection was lost after the server received the request.
     #[error(
-        "the server was lost before it answered: a write may have been made or not, read before you repeat it"
+        "the connection to the server was lost before it responded: a write may or may not have been applied, read before you retry"
     )]
     ConnectionLost,
     /// Too many forwarded requests are in flight.
-    #[error("This agent waits for as many answers of servers as it may")]
+    #[error("Too many requests on this agent are waiting for a server")]
     Busy,
 }
 

@@ -5,7 +5,7 @@ use expect_test::{Expect, expect};
 use super::*;
 
 /// Checks the request head that is forwarded to a server.
-#[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+#[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
 fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
     let mut request = Request::get(target);
     for (name, value) in headers {

@@ -162,7 +162,7 @@ impl ApiCall {
 
     fn decode_path_string(&self, encoded: &str) -> Result<String, ApiError> {
         String::from_utf8(self.decode_path(encoded)?).map_err(|_| {
-            ApiError::Invalid("Invalid path: the decoded bytes are no UTF-8".to_owned())
+            ApiError::Invalid("Invalid path: the decoded bytes are not valid UTF-8".to_owned())
         })
     }
 
@@ -170,7 +170,9 @@ impl ApiCall {
         let bytes = decode_percent_bytes(encoded, "path")?;
         let has_control = |chunk: Utf8Chunk<'_>| chunk.valid().chars().any(char::is_control);
         if !self.allows_unprintable && bytes.utf8_chunks().any(has_control) {
-            return Err(ApiError::Invalid("Invalid path: it holds control characters".to_owned()));
+            return Err(ApiError::Invalid(
+                "Invalid path: it contains control characters".to_owned(),
+            ));
         }
         Ok(bytes)
     }

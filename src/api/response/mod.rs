@@ -133,8 +133,9 @@ pub(crate) fn json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
 }
 
 pub(crate) fn to_json_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec<u8>, ApiError> {
-    let internal_error =
-        |error: serde_json::Error| ApiError::Internal(format!("an answer is no JSON: {error}"));
+    let internal_error = |error: serde_json::Error| {
+        ApiError::Internal(format!("cannot serialize the response as JSON: {error}"))
+    };
     if !pretty {
         let mut bytes = Vec::with_capacity(BODY_CAPACITY_BYTES);
         serde_json::to_writer(&mut bytes, value).map_err(internal_error)?;

@@ -91,12 +91,12 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
         line.split(|character: char| !character.is_ascii_alphanumeric() && character != '-');
     let echoed = echoed.filter(|word| output.contains("lacks permission") && leaks_secret(word));
     if leaks_secret(&echoed.fold(output.clone(), |text, word| text.replace(word, ""))) {
-        return Err(format!("{line}: tells a secret\n{output}"));
+        return Err(format!("{line}: leaks a secret\n{output}"));
     }
     let unfiltered = send(&server, line, Some("master")).await;
     let master = Principal::from_secret(Some("master"));
     if server.principals.lock().unwrap().iter().any(|principal| *principal != master) {
-        return Err(format!("{line}: is not proposed for the client that asks"));
+        return Err(format!("{line}: was not proposed on behalf of the caller"));
     }
     if !is_answered {
         return Ok(());
@@ -145,7 +145,7 @@ async fn drain_does_not_reveal_whether_an_instance_exists() {
 
 #[tokio::test]
 async fn leak_and_write_are_detected() {
-    for (line, error) in [("GET /v1/catalog/nodes", "tells a secret"), ("PUT /v1/kv/b", "changed")]
+    for (line, error) in [("GET /v1/catalog/nodes", "leaks a secret"), ("PUT /v1/kv/b", "changed")]
     {
         assert!(
             check_no_leak_or_write(line, Some("master")).await.unwrap_err().contains(error),

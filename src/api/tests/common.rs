@@ -177,9 +177,9 @@ async fn bad_parameters_are_refused() {
         GET /v1/kv/
           400 Missing key name
         GET /v1/catalog/service/%ff
-          400 Invalid path: the decoded bytes are no UTF-8
+          400 Invalid path: the decoded bytes are not valid UTF-8
         GET /v1/kv/a%00b
-          400 Invalid path: it holds control characters
+          400 Invalid path: it contains control characters
         PUT /v1/kv/a?flags=-1
           500 strconv.ParseUint: parsing "-1": invalid syntax
         PUT /v1/kv/a?cas=+1

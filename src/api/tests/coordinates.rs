@@ -35,7 +35,7 @@ async fn bad_coordinates_are_refused() {
             PUT /v1/coordinate/update {"Node":"n","Coord":{"Height":"x"}
               400 Request decode failed: json: cannot unmarshal string into Go struct field Coordinate.Height of type float64
             PUT /v1/coordinate/update {"Node":"n","Segment":"\u0001","Co
-              400 Segment: a name of a segment has at most 255 bytes and no control characters
+              400 Segment: a segment name must have at most 255 bytes and no control characters
             PUT /v1/coordinate/update {"Node":1,"Coord":{}}
               400 Request decode failed: json: cannot unmarshal number into Go struct field CoordinateUpdateRequest.Node of type string
         "#]],
@@ -83,7 +83,7 @@ async fn prepared_query_sorts_by_rtt() {
         first_chars_after(&output, r#""Node":{"ID":"","Node":""#)
     };
     let unknown_ip = [127, 0, 0, 1];
-    assert_eq!(order("", unknown_ip).await, "nadcb", "the query's own wish");
+    assert_eq!(order("", unknown_ip).await, "nadcb", "the query's own Near setting applies");
     assert_eq!(order("?limit=2", unknown_ip).await, "na");
     assert_eq!(order("?near=_ip", [192, 0, 2, 3]).await, "cbdna");
     assert_eq!(order("?near=B", unknown_ip).await, "bcdna");
@@ -115,8 +115,8 @@ async fn near_ip_sorts_by_client_address() {
     };
     assert_eq!(order([192, 0, 2, 3], None).await, "cba");
     let proxied = order([192, 0, 2, 3], Some("192.0.2.1, 10.0.0.1")).await;
-    assert_eq!(proxied, "acb", "a proxy says who asks");
-    assert_eq!(order([127, 0, 0, 1], None).await, "abc", "nobody's address");
+    assert_eq!(proxied, "acb", "X-Forwarded-For identifies the client");
+    assert_eq!(order([127, 0, 0, 1], None).await, "abc", "no node has this address");
     check_on(
         &server,
         &["GET /v1/coordinate/node/none"],

@@ -118,7 +118,11 @@ async fn a_blocking_query_is_woken_by_its_key_only() {
     };
     let started = tokio::time::Instant::now();
     let (response, _) = tokio::join!(waiting, writing);
-    assert_eq!(started, tokio::time::Instant::now(), "the wait was not run out");
+    assert_eq!(
+        started,
+        tokio::time::Instant::now(),
+        "the query must return before its wait expires"
+    );
     expect![[r#"
         200
         content-security-policy: sandbox

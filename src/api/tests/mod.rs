@@ -1,4 +1,4 @@
-#![allow(clippy::needless_raw_string_hashes, reason = "expect-test writes its strings so")]
+#![allow(clippy::needless_raw_string_hashes, reason = "expect-test generates these raw strings")]
 
 mod common;
 

@@ -32,7 +32,11 @@ async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
     let later = after.headers()["x-consul-index"].to_str().unwrap().parse::<u64>().unwrap();
     assert!(index.parse::<u64>().unwrap() < later);
     let body = |text: &str| text.lines().last().unwrap().to_owned();
-    assert_ne!(body(&render_response(after).await), body(&before), "{query} answers the same");
+    assert_ne!(
+        body(&render_response(after).await),
+        body(&before),
+        "{query} returned an unchanged response"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -101,7 +101,7 @@ async fn accept<L: Accept>(
             }
             // Other errors affect only this connection, so retry immediately (see accept(2)).
             Err(error) => {
-                tracing::debug!(error = %error, "a connection of {protocol} was gone before it was accepted");
+                tracing::debug!(error = %error, "incoming {protocol} connection failed before it was accepted");
             }
         }
     }

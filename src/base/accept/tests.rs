@@ -60,7 +60,7 @@ async fn panic_drops_only_one_connection() {
     let mut streams = Vec::new();
     let accepting =
         accept_until_stopped(&listener, "test", &mut connections, &stop, |open, stream, ()| {
-            assert!(stream != 2, "a bug of the second connection");
+            assert!(stream != 2, "simulated bug in the second connection");
             streams.push(stream);
             open.spawn(served.clone().cancelled_owned());
         });
@@ -73,7 +73,6 @@ async fn stop_takes_priority_over_pending_connections() {
     let (listener, stop) = (ScriptedListener(Mutex::new([Ok(1)].into())), CancellationToken::new());
     stop.cancel();
     let mut connections = JoinSet::new();
-    let on_connection =
-        |_: &mut JoinSet<()>, _, ()| panic!("a connection was taken after the stop");
+    let on_connection = |_: &mut JoinSet<()>, _, ()| panic!("accepted a connection after shutdown");
     accept_until_stopped(&listener, "test", &mut connections, &stop, on_connection).await;
 }

@@ -42,10 +42,10 @@ pub struct MemberKeyringReport {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GossipKeyError {
-    #[error("a gossip key is written in base64, as `lictor keygen` prints it")]
+    #[error("a gossip key must be in base64, as printed by `lictor keygen`")]
     Base64,
     /// The decoded key has an invalid length, given in bytes.
-    #[error("a gossip key has 16 or 32 bytes, and this one {0}; `lictor keygen` prints one")]
+    #[error("a gossip key must have 16 or 32 bytes, not {0}; `lictor keygen` generates one")]
     Length(usize),
 }
 

@@ -44,10 +44,10 @@ impl fmt::Display for TagsError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooMany(count) => {
-                write!(out, "there are {count} tags, {SERVICE_TAGS_MAX} are allowed")
+                write!(out, "there are {count} tags, the limit is {SERVICE_TAGS_MAX}")
             }
             Self::TooLong(bytes) => {
-                write!(out, "the tags have {bytes} bytes, {SERVICE_TAGS_BYTES_MAX} are allowed")
+                write!(out, "the tags have {bytes} bytes, the limit is {SERVICE_TAGS_BYTES_MAX}")
             }
             Self::Invalid(errors) => match errors.first() {
                 Some((index, error)) => write!(out, "tag {}: {error}", index + 1),

@@ -25,7 +25,7 @@ impl fmt::Display for UuidError {
         match self {
             Self::Length => out.write_str("UUID must be 36 characters"),
             Self::MisplacedHyphens => {
-                out.write_str("Invalid UUID: hyphens must stand behind 8, 12, 16 and 20 digits")
+                out.write_str("Invalid UUID: expected hyphens after 8, 12, 16 and 20 digits")
             }
             Self::InvalidDigit(character) => write!(
                 out,

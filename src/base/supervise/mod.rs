@@ -96,7 +96,7 @@ impl TaskSupervisor {
         let CaughtPanic { reason, location } = panic;
         tracing::error!(
             part = self.task.name, reason, place = location, next_start = %GoDuration(backoff),
-            "a part of the agent met a bug and is started again; please report it with this line"
+            "a component of the agent panicked and will be restarted; please report this bug with this line"
         );
         backoff
     }

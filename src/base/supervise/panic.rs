@@ -45,7 +45,7 @@ pub async fn catch_panic_async<T>(work: impl Future<Output = T>) -> Result<T, Ca
 
 /// Records a panic from within the panic hook. Returns it for the hook to report, or `None` if
 /// [`catch_panic`] will return it to its caller.
-#[must_use = "nobody else tells of it"]
+#[must_use = "the caller must report the panic"]
 pub fn intercept_panic(info: &PanicHookInfo<'_>) -> Option<CaughtPanic> {
     let panic = CaughtPanic::new(
         info.payload(),

@@ -139,12 +139,12 @@ fn non_server_reason(
         };
         verify_server_name(&certificate, &name).is_ok()
     });
-    (!is_server).then(|| format!("only servers do so, whose certificates are for {expected}"))
+    (!is_server).then(|| format!("this requires a server certificate for {expected}"))
 }
 
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
-const PLAINTEXT_REFUSAL: &str = "this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours";
+const PLAINTEXT_REFUSAL: &str = "this agent accepts only encrypted connections (`verify_incoming`); set `verify_outgoing` on yours";
 
 impl AgentConnection {
     fn as_stream(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncStream + '_)> {

@@ -48,7 +48,7 @@ pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
     let identity = match files::load_identity(files) {
         Ok(Some(identity)) => identity,
         Ok(None) => {
-            let message = "this agent has no certificate: those with `verify_incoming` refuse it";
+            let message = "this agent has no certificate: agents with `verify_incoming` refuse it";
             return vec![TlsFinding::new("certificate", Ok(message.to_owned()))];
         }
         Err(error) => return vec![TlsFinding::new("certificate", Err(error.to_string()))],
@@ -101,7 +101,7 @@ pub async fn check_peer(
     if chain.is_empty() {
         let reason = connected.err().map(|error| error.to_string()).unwrap_or_default();
         let message =
-            format!("it does not speak TLS: {reason}. Has it `cert_file` and `key_file`?");
+            format!("it does not use TLS: {reason}. Does it have `cert_file` and `key_file`?");
         return Ok(vec![TlsFinding::new("connection", Err(message))]);
     }
     let mut findings = inspect_chain(&chain, authorities, name);
@@ -115,7 +115,7 @@ async fn check_client_auth(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {
     let refused = |error: io::Error| {
-        Err(format!("it refuses this agent's certificate, or misses one: {error}"))
+        Err(format!("it rejects this agent's certificate, or requires one: {error}"))
     };
     let mut stream = match connected {
         Ok(stream) => stream,
@@ -153,7 +153,7 @@ fn inspect_chain(
     let error = find_certificate_error(leaf, intermediates, authorities, name);
     let issuer = match &error {
         Some(CertificateError::UnknownIssuer | CertificateError::BadSignature) => Err(format!(
-            "{}, which is not in `ca_file`: all agents need certificates of one authority",
+            "{}, which is not in `ca_file`: all agents need certificates from the same CA",
             parsed.issuer()
         )),
         _ => Ok(parsed.issuer().to_string()),
@@ -161,10 +161,10 @@ fn inspect_chain(
     let (from, until) = (parsed.validity().not_before, parsed.validity().not_after);
     let validity = match &error {
         Some(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            Err(format!("ended at {until}: issue a new one with `lictor tls cert create`"))
+            Err(format!("expired at {until}: issue a new one with `lictor tls cert create`"))
         }
         Some(CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. }) => {
-            Err(format!("begins at {from}: is the clock of this machine right?"))
+            Err(format!("starts at {from}: is this host's clock correct?"))
         }
         _ => Ok(format!("until {until}")),
     };
@@ -175,7 +175,7 @@ fn inspect_chain(
     );
     let name_result = match name {
         Some(name) if is_name_mismatch => {
-            Err(format!("{listed}: not {name}, which `verify_server_hostname` asks for"))
+            Err(format!("{listed}: not {name}, which `verify_server_hostname` requires"))
         }
         _ => Ok(listed),
     };

@@ -21,7 +21,7 @@ impl TlsError {
         Self::InvalidContent { path: path.to_owned(), reason: reason.into() }
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "so that `map_err` takes it")]
+    #[expect(clippy::needless_pass_by_value, reason = "allows passing this function to `map_err`")]
     pub(in crate::tls) fn unusable(error: impl ToString) -> Self {
         Self::Unusable(error.to_string())
     }

@@ -62,13 +62,13 @@ impl CertificateExpiry {
         let advice = if self.is_identity {
             "issue a new one, as `lictor tls cert create` does, and reload the agent"
         } else {
-            "all certificates that it issued end with it: `lictor help security` says how to change it"
+            "all certificates that it issued expire with it: see `lictor help security` for how to replace it"
         };
         Some(if seconds < 0 {
-            format!("the certificate in {path} has ended at {date}: {advice}")
+            format!("the certificate in {path} expired at {date}: {advice}")
         } else {
             let days = seconds / DAY_SECS;
-            format!("the certificate in {path} ends in {days} days, at {date}: {advice}")
+            format!("the certificate in {path} expires in {days} days, at {date}: {advice}")
         })
     }
 }

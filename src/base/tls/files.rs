@@ -67,7 +67,7 @@ fn unsupported_reason(certificate: &CertificateDer<'_>) -> Option<String> {
     let hint = "`lictor tls cert create` makes one that works";
     if parsed.version() != X509Version::V3 {
         return Some(format!(
-            "it is a certificate of version 1, which cannot say whom it is for: give `openssl x509` an `-extfile`; {hint}"
+            "it is a version 1 certificate, which cannot have subject alternative names: pass `-extfile` to `openssl x509`; {hint}"
         ));
     }
     let key = match parsed.public_key().parsed().ok()? {

@@ -20,7 +20,7 @@ use crate::model::tls_config::TlsFiles;
 /// A temporary directory with two CAs, `ca` and `other-ca`, and certificates issued by them.
 struct CertFixture(tempfile::TempDir);
 
-#[expect(clippy::disallowed_methods, reason = "certificates are judged by the real time")]
+#[expect(clippy::disallowed_methods, reason = "certificates are verified against the real clock")]
 fn valid_for_days(days: u32) -> ValidityPeriod {
     ValidityPeriod { now: SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), days }
 }
@@ -134,8 +134,8 @@ async fn handshake_follows_both_agents_settings() {
     check(&plain, &ready, &expect!["in clear text"]).await;
     check(&fixture.agent("server", "out"), &ready, &expect!["encrypted"]).await;
     check(&strict, &strict, &expect!["encrypted"]).await;
-    check(&ready, &strict, &expect!["in clear text, and refused: this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours"]).await;
-    check(&client, &strict, &expect!["encrypted, but not as a server: only servers do so, whose certificates are for server.dc1.consul"]).await;
+    check(&ready, &strict, &expect!["in clear text, and refused: this agent accepts only encrypted connections (`verify_incoming`); set `verify_outgoing` on yours"]).await;
+    check(&client, &strict, &expect!["encrypted, but not as a server: this requires a server certificate for server.dc1.consul"]).await;
     check(
         &fixture.agent("", "out"),
         &strict,
@@ -253,25 +253,25 @@ async fn peer_check_reports_certificate_problems() {
         ok names: server.dc1.consul, 127.0.0.1
         ok its answer: accepts this agent's certificate, or needs none
         stranger
-        WRONG issued by: CN=other-ca, which is not in `ca_file`: all agents need certificates of one authority
+        WRONG issued by: CN=other-ca, which is not in `ca_file`: all agents need certificates from the same CA
         ok valid: until…
         ok names: server.dc1.consul, 127.0.0.1
         ok its answer: accepts this agent's certificate, or needs none
         old
         ok issued by: CN=ca
-        WRONG valid: ended
+        WRONG valid: expired
         ok names: server.dc1.consul, 127.0.0.1
         ok its answer: accepts this agent's certificate, or needs none
         client
         ok issued by: CN=ca
         ok valid: until…
-        WRONG names: client.dc1.consul, 127.0.0.1: not server.dc1.consul, which `verify_server_hostname` asks for
+        WRONG names: client.dc1.consul, 127.0.0.1: not server.dc1.consul, which `verify_server_hostname` requires
         ok its answer: accepts this agent's certificate, or needs none
         without a certificate
         ok issued by: CN=ca
         ok valid: until…
         ok names: server.dc1.consul, 127.0.0.1
-        WRONG its answer: it refuses this agent's certificate, or misses one: received fatal alert: CertificateRequired
+        WRONG its answer: it rejects this agent's certificate, or requires one: received fatal alert: CertificateRequired
         own
         ok issued by: CN=ca
         ok valid: until…

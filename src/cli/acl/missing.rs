@@ -27,7 +27,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         client.fetch_json(&ApiRequest::get("Error listing missing rules", "/v1/acl/missing"))?;
     if !missing.enabled {
         return Err(CliError::WithHint {
-            message: "The server does not note which rules are missing".to_owned(),
+            message: "The server does not record missing rules".to_owned(),
             hint: "set `acl { log_missing_rules = true }` on all agents, and restart them"
                 .to_owned(),
         });
@@ -44,7 +44,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let id = if id == "anonymous" { ANONYMOUS_ACCESSOR } else { id };
         if !id.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
             return Err(CliError::Message(format!(
-                "`{id}` is neither `anonymous` nor the start of an accessor id"
+                "`{id}` is neither `anonymous` nor an accessor ID prefix"
             )));
         }
         missing.tokens.retain(|token| token.accessor.starts_with(id));

@@ -225,10 +225,9 @@ fn whoami(flags: &AclOutputFlags, output: &mut Output) -> Result<(), CliError> {
 fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), CliError> {
     let [kind, token] = flags.words.as_slice() else {
         return Err(CliError::WithHint {
-            message:
-                "This command requires exactly two arguments: what the token is for, and the token"
-                    .to_owned(),
-            hint: "as in `lictor acl set-agent-token agent TOKEN`".to_owned(),
+            message: "This command requires exactly two arguments: the token kind and the token"
+                .to_owned(),
+            hint: "for example `lictor acl set-agent-token agent TOKEN`".to_owned(),
         });
     };
     let client = AgentClient::open(&flags.client, output)?;
@@ -367,10 +366,10 @@ const UUID_CHARS: usize = 36;
 
 /// Instructions that `lictor acl bootstrap -explain` prints.
 const NEXT_STEPS: &str = "
-Keep the SecretID: nobody can show it again without it. Then
+Save the SecretID: it cannot be shown again without it. Then
 
   export CONSUL_HTTP_TOKEN=<SecretID>
   lictor acl policy create -name dns -rules 'service_prefix \"\" { policy = \"read\" } node_prefix \"\" { policy = \"read\" }'
   lictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns
 
-lets everybody see nodes and services, over DNS too. `lictor help security` goes on from there.";
+lets all clients read nodes and services, including over DNS. See `lictor help security` for more.";

@@ -97,7 +97,7 @@ impl GrantFlags {
 }
 
 fn parse_template_variable(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once(':').ok_or("it has no `:` between variable and value")?;
+    let (name, value) = text.split_once(':').ok_or("expected `:` between variable and value")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 

@@ -29,7 +29,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     };
     let Some((resource, access)) = permission.split_once(':') else {
         return Err(CliError::WithHint {
-            message: format!("`{permission}` says nothing that a token may do"),
+            message: format!("`{permission}` is not a permission"),
             hint: "write `service:write web`, `key:read app/config` or `operator:read`".to_owned(),
         });
     };

@@ -99,10 +99,11 @@ fn check(command_line: &str, expected: &Expect) {
     let Ok(CommandLine::Run(arguments)) =
         rewrite_for_clap(arguments.map(OsString::from).collect(), &tree)
     else {
-        panic!("`{command_line}` is no command")
+        panic!("`{command_line}` is not a valid command")
     };
-    let matches = tree.try_get_matches_from_mut(arguments).expect("clap takes it");
-    let TopCommand::Agent(flags) = Cli::from_arg_matches(&matches).expect("it is whole").command
+    let matches = tree.try_get_matches_from_mut(arguments).expect("clap accepts the arguments");
+    let TopCommand::Agent(flags) =
+        Cli::from_arg_matches(&matches).expect("the arguments are complete").command
     else {
         panic!("`{command_line}` is for another command")
     };

@@ -116,7 +116,7 @@ pub(super) fn reject_extra_args<T>(positionals: &[T]) -> Result<(), CliError> {
 pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
     if !positionals.is_empty() {
         output.print_diagnostic(&format!(
-            "warning: ignored: {}: this takes only flags",
+            "warning: ignored: {}: this command takes only flags",
             positionals.join(" ")
         ));
     }

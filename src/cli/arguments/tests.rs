@@ -148,7 +148,7 @@ fn non_utf8_arguments_pass_through() {
         [command_line.to_vec(), vec![bytes(b"-token=\xFF"), bytes(b"k"), bytes(b"\xFE")]];
     let Ok(CommandLine::Run(rewritten)) = rewrite_for_clap(arguments.concat(), &command_tree())
     else {
-        panic!("it is a command")
+        panic!("the command line is valid")
     };
     let rest = [bytes(b"--token=\xFF"), bytes(b"--"), bytes(b"k"), bytes(b"\xFE")];
     assert_eq!(rewritten.get(3..), Some(rest.as_slice()));

@@ -10,7 +10,7 @@ impl AgentClient {
     pub(in crate::cli) fn warn_if_filtered(&self, output: &mut Output) {
         if self.is_filtered.get() {
             output.print_diagnostic(
-                "note: this is not all: the token may not see some nodes or services; `lictor acl whoami` shows it",
+                "note: results are incomplete: the token cannot read some nodes or services; `lictor acl whoami` shows the token",
             );
         } else if self.endpoint.token.is_none() && self.is_catalog_restricted() {
             output.print_diagnostic("note: without a token, some nodes or services may be hidden");

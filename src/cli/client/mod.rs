@@ -161,7 +161,7 @@ impl AgentClient {
     ) -> Result<Self, CliError> {
         if flags.rpc_addr.is_some() {
             output.print_diagnostic(
-                "warning: -rpc-addr is ignored: agents are asked over HTTP (-http-addr)",
+                "warning: -rpc-addr is ignored: commands use the HTTP API (-http-addr)",
             );
         }
         // An environment file with Windows line endings leaves a `\r` after each value.
@@ -356,14 +356,14 @@ impl AgentClient {
         let (context, address) =
             (context.to_owned(), redact(&self.endpoint.display_address).into_owned());
         if error.is_builder() {
-            let message = format!("{context}: {address} is no address of an agent");
+            let message = format!("{context}: {address} is not a valid agent address");
             return CliError::WithHint { message, hint: endpoint::ADDRESS_FORMS_HINT.to_owned() };
         }
         let reason =
             if error.is_timeout() { "no answer in time".to_owned() } else { root_cause(error) };
         let matching_hint = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
         let hint = matching_hint.map_or(
-            "is the agent running? start one with `lictor agent -dev`, or say where it is with `-http-addr` or CONSUL_HTTP_ADDR",
+            "is the agent running? start one with `lictor agent -dev`, or set its address with `-http-addr` or CONSUL_HTTP_ADDR",
             |(_, hint)| hint,
         );
         CliError::Unreachable { context, address, reason, hint }

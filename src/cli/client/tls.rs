@@ -51,7 +51,7 @@ fn configure_tls(
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
             return Err(CliError::Message(
-                "-client-cert and -client-key (or CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY) belong together".to_owned(),
+                "-client-cert and -client-key (or CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY) must be set together".to_owned(),
             ));
         }
     };
@@ -70,30 +70,30 @@ fn configure_tls(
 pub(super) const TLS_HINTS: [(&str, &str); 7] = [
     (
         "CertificateRequired",
-        "the agent wants a certificate: name one with -client-cert and -client-key",
+        "the agent requires a client certificate: set -client-cert and -client-key",
     ),
     (
         "received fatal alert",
-        "the agent does not trust the certificate of -client-cert: use one of its authority",
+        "the agent does not trust the certificate of -client-cert: use one issued by the agent's CA",
     ),
     (
         "not valid for name",
-        "say for whom the agent's certificate is, as in -tls-server-name server.dc1.consul",
+        "set the name in the agent's certificate, as in -tls-server-name server.dc1.consul",
     ),
     (
         "certificate expired",
-        "the agent's certificate has ended: `lictor tls cert create` makes a new one, and `lictor reload` on that agent takes it",
+        "the agent's certificate has expired: create a new one with `lictor tls cert create`, then run `lictor reload` on that agent",
     ),
     (
         "invalid peer certificate",
-        "say which authority to trust with -ca-file or CONSUL_CACERT, or set CONSUL_HTTP_SSL_VERIFY=false",
+        "set the CA to trust with -ca-file or CONSUL_CACERT, or set CONSUL_HTTP_SSL_VERIFY=false",
     ),
     (
         "received corrupt message",
-        "the agent speaks no TLS there: ask it by http:// and without CONSUL_HTTP_SSL",
+        "the agent does not use TLS on that port: use http:// and unset CONSUL_HTTP_SSL",
     ),
     (
         "invalid HTTP version",
-        "the agent speaks HTTPS there: ask it by https:// or with CONSUL_HTTP_SSL=true",
+        "the agent uses HTTPS on that port: use https:// or set CONSUL_HTTP_SSL=true",
     ),
 ];

@@ -71,5 +71,5 @@ fn parent(path: &Path) -> &Path {
 }
 
 fn write_error(source: io::Error) -> CliError {
-    CliError::System { context: "write the bundle (`-output` names another place)", source }
+    CliError::System { context: "write the bundle (`-output` sets another path)", source }
 }

@@ -69,7 +69,7 @@ impl ClusterDir {
         if fs_err::exists(&file).map_err(CliError::File)? {
             let text = fs_err::read(&file).map_err(CliError::File)?;
             let agents: Vec<ListenAddresses> = serde_json::from_slice(&text).map_err(|error| {
-                CliError::Message(format!("{} cannot be understood: {error}", file.display()))
+                CliError::Message(format!("{} cannot be parsed: {error}", file.display()))
             })?;
             self.check_size_matches(requested, ClusterSize::from_agents(&agents))?;
             return Ok(agents);
@@ -106,7 +106,7 @@ impl ClusterDir {
                 "{dir} has the data of {datacenters} datacenters, each of {servers} servers and {clients} clients"
             ),
         };
-        let hint = "leave out `-servers` and `-clients`, or name another folder with `-dir`";
+        let hint = "omit `-servers` and `-clients`, or choose another directory with `-dir`";
         Err(CliError::WithHint { message: text, hint: hint.to_owned() })
     }
 
@@ -130,7 +130,7 @@ impl ClusterDir {
         // user could control the agents.
         let found = fs_err::symlink_metadata(&self.path)?;
         if self.is_temporary && (!found.is_dir() || found.uid() != Uid::current().as_raw()) {
-            let text = format!("{} belongs to somebody else", self.path.display());
+            let text = format!("{} belongs to another user", self.path.display());
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         Ok(())

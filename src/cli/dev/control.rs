@@ -33,8 +33,8 @@ pub(super) fn send_request(
     request: &ControlRequest,
 ) -> Result<Vec<ServerReport>, CliError> {
     let Ok(stream) = UnixStream::connect(cluster_dir.control_socket_path()) else {
-        let message = format!("no cluster runs in {}", cluster_dir.path.display());
-        let hint = "`lictor dev` starts one; `-dir DIR` names another folder".to_owned();
+        let message = format!("no cluster is running in {}", cluster_dir.path.display());
+        let hint = "`lictor dev` starts one; `-dir DIR` selects another directory".to_owned();
         return Err(CliError::WithHint { message, hint });
     };
     let response = exchange(&stream, request).map_err(|source| {

@@ -36,7 +36,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     } else {
         ClusterSecurity::load(&cluster_dir)
     };
-    let context = "take the servers' addresses";
+    let context = "reserve the servers' addresses";
     let _reserved = addresses::reserve_addresses(&agents)
         .map_err(|source| CliError::System { context, source })?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -92,8 +92,8 @@ pub(super) fn ensure_not_running(cluster_dir: &ClusterDir) -> Result<(), CliErro
     if UnixStream::connect(cluster_dir.control_socket_path()).is_err() {
         return Ok(());
     }
-    let message = format!("a cluster runs in {} already", cluster_dir.path.display());
-    let hint = "`lictor dev stop` ends it; `-dir DIR` starts another one beside it".to_owned();
+    let message = format!("a cluster is already running in {}", cluster_dir.path.display());
+    let hint = "`lictor dev stop` stops it; `-dir DIR` starts a second cluster".to_owned();
     Err(CliError::WithHint { message, hint })
 }
 
@@ -104,7 +104,7 @@ pub(super) fn validate_flags(flags: &Flags) -> Result<(), CliError> {
         None => Ok(()),
         Some(word) => Err(CliError::WithHint {
             message: format!("unexpected argument: {}", word.display()),
-            hint: "`status`, `start` and `stop` come before all flags; after `--` stand flags for every agent".to_owned(),
+            hint: "`status`, `start` and `stop` come before all flags; flags for the agents come after `--`".to_owned(),
         }),
     }
 }
@@ -115,7 +115,7 @@ fn bind_control_socket(cluster_dir: &ClusterDir) -> Result<UnixListener, CliErro
         fs_err::remove_file(&socket).map_err(CliError::File)?;
     }
     UnixListener::bind(&socket)
-        .map_err(|source| CliError::System { context: "take orders", source })
+        .map_err(|source| CliError::System { context: "bind the control socket", source })
 }
 
 /// Serves control requests and prints state changes, until a signal or a stop request arrives.
@@ -245,7 +245,7 @@ impl ClusterReporter<'_> {
                 let lines = format::format_example_commands(&report, self.cluster_dir, self.dir);
                 self.output
                     .print_text(&format!("{}\n\n{lines}\n", format::format_table(&report)))?;
-                self.output.print_line("Ctrl-C ends the cluster.")?;
+                self.output.print_line("Ctrl-C stops the cluster.")?;
                 self.last = Some(report);
             }
         }

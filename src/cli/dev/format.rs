@@ -72,7 +72,7 @@ pub(super) fn describe_changes(
     let lines = pairs.filter_map(|(_, after)| match &after.role {
         AgentRole::Leader => {
             let seconds = leaderless_for.as_secs_f64();
-            Some(format!("{} leads, after {seconds:.1} s without a leader", after.name))
+            Some(format!("{} is the leader, after {seconds:.1} s without a leader", after.name))
         }
         AgentRole::Follower => Some(format!("{} follows", after.name)),
         AgentRole::Client => Some(format!("{} reaches the servers", after.name)),
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(describe_changes(&before, &before, GAP), Vec::<String>::new());
         assert_eq!(
             describe_changes(&before, &after, GAP),
-            ["s1 has ended: signal: killed", "s2 leads, after 0.6 s without a leader"]
+            ["s1 has ended: signal: killed", "s2 is the leader, after 0.6 s without a leader"]
         );
         let after = [server("s1", AgentRole::Silent), server("s2", AgentRole::Leaderless)];
         assert_eq!(describe_changes(&before, &after, GAP), Vec::<String>::new());

@@ -154,7 +154,7 @@ impl DevCluster {
             });
             let missing = || match name.as_str() {
                 "leader" => "there is no leader at the moment".to_owned(),
-                _ => format!("there is no server {name}: `lictor dev status` lists them"),
+                _ => format!("unknown server {name}: `lictor dev status` lists the servers"),
             };
             chosen.push(found.next().ok_or_else(missing)?.0);
         }

@@ -20,9 +20,8 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     if flags.dns_addr.is_some() || flags.p.is_some() {
         return Err(CliError::WithHint {
-            message: "-explain asks no DNS server".to_owned(),
-            hint: "say which agent explains itself with `-http-addr` or CONSUL_HTTP_ADDR"
-                .to_owned(),
+            message: "-explain does not query a DNS server".to_owned(),
+            hint: "select the agent with `-http-addr` or CONSUL_HTTP_ADDR".to_owned(),
         });
     }
     let client = AgentClient::open(&flags.http, output)?;

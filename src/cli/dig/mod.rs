@@ -77,7 +77,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         return explain::run(flags, name, rtype, output);
     }
     if flags.client.is_some() || flags.format.is_some() {
-        let message = "-client and -format are for -explain: DNS has no such thing".to_owned();
+        let message = "-client and -format can only be used with -explain".to_owned();
         return Err(CliError::Message(message));
     }
     let server = server::find_dns_server(flags, output)?;
@@ -87,7 +87,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let options = QueryOptions { edns, ..QueryOptions::default() };
     #[expect(
         clippy::disallowed_methods,
-        reason = "the edge of a process of its own: nothing replays it"
+        reason = "the CLI is a separate process that is never replayed"
     )]
     let id = fastrand::u16(..);
     let query = query::build_query(name, rtype, &options, id)
@@ -99,7 +99,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             query_udp(server, &query).map_err(|error| unreachable_error(server, "UDP", &error))?;
         if is_truncated(&answer) && !flags.ignore {
             output.print_diagnostic(&format!(
-                "truncated over UDP ({} bytes): asking over TCP",
+                "truncated over UDP ({} bytes): retrying over TCP",
                 answer.len()
             ));
             over_tcp = true;
@@ -189,15 +189,15 @@ fn is_timeout(error: &std::io::Error) -> bool {
 fn unreachable_error(server: SocketAddr, transport: &str, error: &std::io::Error) -> CliError {
     let reason = match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "no answer in time".to_owned(),
-        ErrorKind::InvalidData => "it answered another question".to_owned(),
+        ErrorKind::InvalidData => "the response does not match the query".to_owned(),
         ErrorKind::UnexpectedEof => "it closed the connection without an answer".to_owned(),
         _ => error.to_string(),
     };
     CliError::Unreachable {
-        context: format!("Error asking over {transport}"),
+        context: format!("Error querying over {transport}"),
         address: server.to_string(),
         reason,
-        hint: "is the agent running? start one with `lictor agent -dev`, or say where its DNS is with `-dns-addr` or LICTOR_DNS_ADDR",
+        hint: "is the agent running? start one with `lictor agent -dev`, or set its DNS address with `-dns-addr` or LICTOR_DNS_ADDR",
     }
 }
 

@@ -53,8 +53,8 @@ pub(in crate::cli) fn resolve_address(text: &str, port: u16) -> Result<SocketAdd
         Err(_) => first_socket_addr((text, port)),
     };
     found.ok_or_else(|| CliError::WithHint {
-        message: format!("`{text}` is no address of a DNS server"),
-        hint: "it looks like 127.0.0.1:8600, [::1]:8600 or dns.example.com".to_owned(),
+        message: format!("`{text}` is not a valid DNS server address"),
+        hint: "use an address such as 127.0.0.1:8600, [::1]:8600 or dns.example.com".to_owned(),
     })
 }
 

@@ -12,25 +12,25 @@ fn udp_replies_to_other_queries_are_ignored() {
         let stray = [&[!query[0], query[1], 0x80][..], &query[3..]].concat();
         vec![stray, query.to_vec(), reply(query, 0x80)]
     });
-    let answer = query_udp(server, QUERY).expect("it answers");
+    let answer = query_udp(server, QUERY).expect("the server responds");
     assert_eq!(answer, reply(QUERY, 0x80));
-    thread.join().expect("the server is well");
+    thread.join().expect("the server thread does not panic");
 }
 
 #[test]
 fn truncated_reply_is_detected() {
     let (server, thread) = serve_udp(|query| vec![reply(query, 0x82)]);
-    let answer = query_udp(server, QUERY).expect("it answers");
+    let answer = query_udp(server, QUERY).expect("the server responds");
     assert!(is_truncated(&answer));
     assert!(!is_truncated(&reply(QUERY, 0x80)));
-    thread.join().expect("the server is well");
+    thread.join().expect("the server thread does not panic");
 }
 
 #[test]
 fn tcp_messages_are_length_prefixed() {
     let (server, thread) = serve_tcp(|query| framed(&reply(query, 0x80)));
-    assert_eq!(query_tcp(server, QUERY).expect("it answers"), reply(QUERY, 0x80));
-    thread.join().expect("the server is well");
+    assert_eq!(query_tcp(server, QUERY).expect("the server responds"), reply(QUERY, 0x80));
+    thread.join().expect("the server thread does not panic");
 }
 
 #[test]
@@ -40,17 +40,17 @@ fn short_tcp_reply_is_an_error() {
         bytes.pop();
         bytes
     });
-    let error = query_tcp(server, QUERY).expect_err("it is cut");
+    let error = query_tcp(server, QUERY).expect_err("the response is incomplete");
     assert_eq!(error.kind(), ErrorKind::UnexpectedEof);
-    thread.join().expect("the server is well");
+    thread.join().expect("the server thread does not panic");
 }
 
 #[test]
 fn tcp_reply_to_another_query_is_an_error() {
     let (server, thread) = serve_tcp(framed);
-    let error = query_tcp(server, QUERY).expect_err("it is the query itself");
+    let error = query_tcp(server, QUERY).expect_err("the response only echoes the query");
     assert_eq!(error.kind(), ErrorKind::InvalidData);
-    thread.join().expect("the server is well");
+    thread.join().expect("the server thread does not panic");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn reply(query: &[u8], flags: u8) -> Vec<u8> {
 }
 
 fn framed(message: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(message.len()).expect("it is short");
+    let length = u16::try_from(message.len()).expect("the message is short");
     [&length.to_be_bytes(), message].concat()
 }
 
@@ -76,7 +76,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 /// returns.
 fn serve_udp(answers: fn(&[u8]) -> Vec<Vec<u8>>) -> (SocketAddr, JoinHandle<()>) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let address = socket.local_addr().expect("it is bound");
+    let address = socket.local_addr().expect("the socket is bound");
     let thread = std::thread::spawn(move || {
         let mut buffer = [0; 512];
         let (count, client) = socket.recv_from(&mut buffer).expect("a query");
@@ -90,7 +90,7 @@ fn serve_udp(answers: fn(&[u8]) -> Vec<Vec<u8>>) -> (SocketAddr, JoinHandle<()>)
 /// Starts a server that reads one TCP message and replies with the bytes that `answer` returns.
 fn serve_tcp(answer: fn(&[u8]) -> Vec<u8>) -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the socket is bound");
     let thread = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a connection");
         let mut length = [0; 2];

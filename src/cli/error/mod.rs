@@ -44,7 +44,7 @@ pub(super) enum CliError {
         body: String,
     },
     /// The response could not be decoded.
-    #[error("{context}: the answer cannot be understood: {reason}")]
+    #[error("{context}: invalid response: {reason}")]
     InvalidResponse {
         /// The failed operation, worded as in Consul.
         context: String,
@@ -164,9 +164,9 @@ impl CliError {
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
             Self::HttpStatus { code, body, .. } => hint_for_status(*code, body).map(str::to_owned),
             Self::Agent(error) => error.hint().map(str::to_owned),
-            Self::InvalidResponse { .. } => Some(
-                "is that the HTTP port of an agent? `-http-addr` says which is asked".to_owned(),
-            ),
+            Self::InvalidResponse { .. } => {
+                Some("is that the HTTP port of an agent? `-http-addr` sets the address".to_owned())
+            }
             Self::Message(_)
             | Self::File(_)
             | Self::Config(_)
@@ -213,25 +213,27 @@ fn parenthesize(body: &str) -> String {
 fn hint_for_status(code: u16, body: &str) -> Option<&'static str> {
     match code {
         403 if body.contains("ACL bootstrap no longer allowed") => Some(
-            "the first token was made before; if it is lost, write the reset index to `acl-bootstrap-reset` in the data \
-             dir of this server, and repeat the command",
+            "the bootstrap token already exists; if it is lost, write the reset index to \
+             `acl-bootstrap-reset` in the data dir of this server, and repeat the command",
         ),
-        403 => Some("say which token to use with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
+        403 => Some("set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
         404 if body.is_empty() => {
-            Some("the agent or its server may be of an older version, which lacks this")
+            Some("the agent or its server may be an older version without this feature")
         }
-        413 => Some("the agent's `limits.kv_max_value_size` bounds a value, 512 KiB by default"),
+        413 => Some(
+            "the agent's `limits.kv_max_value_size` limits the size of a value, 512 KiB by default",
+        ),
         400 if body.contains("HTTP request to an HTTPS server") => {
-            Some("the agent speaks HTTPS there: set CONSUL_HTTP_SSL=true")
+            Some("the agent uses HTTPS on that port: set CONSUL_HTTP_SSL=true")
         }
         _ if body.contains("No path to datacenter") => {
-            Some("`lictor catalog datacenters` lists those that are known")
+            Some("`lictor catalog datacenters` lists the known datacenters")
         }
         _ if body.contains("No cluster leader") => {
-            Some("the servers have no leader at the moment; `-stale` reads what one of them has")
+            Some("the servers have no leader at the moment; `-stale` reads from any server")
         }
         _ if body.contains("No known Consul servers") => {
-            Some("the agent reaches no server; `lictor members` lists those that it knows")
+            Some("the agent cannot reach a server; `lictor members` lists the known members")
         }
         _ => None,
     }

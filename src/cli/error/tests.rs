@@ -46,8 +46,8 @@ fn file_names_are_escaped_on_a_terminal() {
     let mut output = Output::from_writers(io::sink(), stderr.clone(), true);
     print_error(&CliError::Config(ConfigLoadError { errors: vec![config_error] }), &mut output);
     print_error(&status_error(500, "x\nFORGED"), &mut output);
-    let bytes = stderr.0.lock().expect("nobody panicked").clone();
-    let stderr_text = String::from_utf8(bytes).expect("it is text");
+    let bytes = stderr.0.lock().expect("the lock is not poisoned").clone();
+    let stderr_text = String::from_utf8(bytes).expect("the output is UTF-8");
     expect![[r"
         a\nFORGED \u001b[31m.json:1:2: wrong
         Error listing nodes: Unexpected response code: 500 (x
@@ -74,7 +74,7 @@ fn permission_denied_has_a_hint() {
         1,
         &expect![[r"
         Error listing nodes: Unexpected response code: 403 (Permission denied)
-        hint: say which token to use with `-token`, `-token-file` or CONSUL_HTTP_TOKEN
+        hint: set a token with `-token`, `-token-file` or CONSUL_HTTP_TOKEN
     "]],
     );
 }
@@ -86,7 +86,7 @@ fn an_agent_without_servers_has_a_hint() {
         1,
         &expect![[r"
         Error listing nodes: Unexpected response code: 500 (No known Consul servers)
-        hint: the agent reaches no server; `lictor members` lists those that it knows
+        hint: the agent cannot reach a server; `lictor members` lists the known members
     "]],
     );
 }
@@ -101,8 +101,8 @@ fn invalid_response_has_a_hint() {
         &error,
         1,
         &expect![[r"
-        Error querying agent: the answer cannot be understood: eh
-        hint: is that the HTTP port of an agent? `-http-addr` says which is asked
+        Error querying agent: invalid response: eh
+        hint: is that the HTTP port of an agent? `-http-addr` sets the address
     "]],
     );
 }
@@ -110,7 +110,7 @@ fn invalid_response_has_a_hint() {
 #[test]
 fn a_failed_write_reaches_the_caller() {
     let mut output = Output::from_writers(ClosedPipe, io::sink(), false);
-    let error = output.print_text("data").expect_err("nobody reads it");
+    let error = output.print_text("data").expect_err("the pipe is closed");
     assert!(matches!(error, CliError::Output(_)), "{error}");
 }
 
@@ -124,8 +124,8 @@ fn check(error: &CliError, code: u8, stderr_text: &Expect) {
     let mut output = Output::from_writers(ClosedPipe, stderr.clone(), false);
     let exit = print_error(error, &mut output);
     assert_eq!(format!("{exit:?}"), format!("{:?}", ExitCode::from(code)));
-    let bytes = stderr.0.lock().expect("nobody panicked").clone();
-    stderr_text.assert_eq(&String::from_utf8(bytes).expect("it is text"));
+    let bytes = stderr.0.lock().expect("the lock is not poisoned").clone();
+    stderr_text.assert_eq(&String::from_utf8(bytes).expect("the output is UTF-8"));
 }
 
 /// A writer that collects its output in memory.
@@ -134,7 +134,7 @@ struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("nobody panicked").extend_from_slice(bytes);
+        self.0.lock().expect("the lock is not poisoned").extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

@@ -95,7 +95,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             biased;
             _ = signals.recv_terminating() => Err(CliError::Silent(1)),
             () = session.renew_until_expired() => {
-                Err(CliError::Message("the session expired: the agents end the programs".to_owned()))
+                Err(CliError::Message("the session expired: the agents terminate the programs".to_owned()))
             }
             result = run_job(&client, flags, &job, &call, output) => result,
         };
@@ -116,8 +116,9 @@ fn ensure_local_datacenter(datacenter: &str, client: &AgentClient) -> Result<(),
     if local.eq_ignore_ascii_case(datacenter) {
         return Ok(());
     }
-    let message = format!("The agent belongs to {local}, and `exec` reaches no other datacenter");
-    let hint = format!("name an agent of {datacenter} with -http-addr or CONSUL_HTTP_ADDR");
+    let message =
+        format!("The agent belongs to {local}, and `exec` cannot reach other datacenters");
+    let hint = format!("select an agent of {datacenter} with -http-addr or CONSUL_HTTP_ADDR");
     Err(CliError::WithHint { message, hint })
 }
 

@@ -224,5 +224,5 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 const EXIT_FAILED: u8 = 2;
 
 /// Hint printed if no agent acknowledged the job.
-const NO_AGENTS_HINT: &str = "hint: agents run programs only where their configuration says `disable_remote_exec = false`, and \
-                      where -node, -service and -tag match";
+const NO_AGENTS_HINT: &str = "hint: agents run programs only if their configuration sets `disable_remote_exec = false`, \
+     and if -node, -service and -tag match";

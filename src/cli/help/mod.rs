@@ -84,7 +84,7 @@ fn is_connection_flag(argument: &clap::Arg) -> bool {
 }
 
 /// Appended to the help of every command that connects to an agent.
-const CONNECTION_NOTE: &str = "`-http-addr`, `-token` and eight more flags say which agent is asked: `lictor help connection`.";
+const CONNECTION_NOTE: &str = "`-http-addr`, `-token` and eight more flags configure the connection: `lictor help connection`.";
 
 /// Appended to the help of every command.
 const FLAGS_NOTE: &str =

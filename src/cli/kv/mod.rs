@@ -50,7 +50,7 @@ pub(super) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliErr
 pub(super) fn key_url_path(key: &str) -> Result<String, CliError> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
     if is_dots(key) {
-        return Err(CliError::Message(format!("Error! The key {key} cannot be told over HTTP")));
+        return Err(CliError::Message(format!("Error! The key {key} cannot be sent over HTTP")));
     }
     let slash = if key.split('/').any(is_dots) { "%2F" } else { "/" };
     let segments: Vec<String> = key.split('/').map(endpoint::percent_encode).collect();

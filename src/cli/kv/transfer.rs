@@ -93,7 +93,7 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         serde_json::from_str(&data).map_err(|error| CliError::WithHint {
             message: format!("Cannot unmarshal data: {error}"),
             hint:
-                "expected what `lictor kv export` or `/v1/kv/?recurse` prints; `@file` reads a file"
+                "expected the output of `lictor kv export` or `/v1/kv/?recurse`; `@file` reads a file"
                     .to_owned(),
         })?;
     let mut decoded = Vec::with_capacity(entries.len());

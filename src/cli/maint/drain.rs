@@ -48,7 +48,7 @@ pub(super) fn confirm_last_instance(
         return Ok(());
     }
     let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
-    if io::stdin().is_terminal() && output.confirm(&format!("{text} Go on? [y/N]"))? {
+    if io::stdin().is_terminal() && output.confirm(&format!("{text} Continue? [y/N]"))? {
         return Ok(());
     }
     Err(CliError::WithHint {
@@ -82,7 +82,7 @@ pub(super) fn wait_until_drained(
     }
     Err(CliError::WithHint {
         message: "Not drained: the catalog does not show the maintenance".to_owned(),
-        hint: "leave the process running; the agent's log says what became of it".to_owned(),
+        hint: "leave the process running, and check the agent's log".to_owned(),
     })
 }
 

@@ -44,7 +44,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let (true, [id, ..]) = (flags.service.is_empty() && flags.enable, flags.operands.as_slice())
     {
         output.print_diagnostic(&format!(
-            "hint: this takes out the whole node; `-service {id}` takes out one service"
+            "hint: this applies to the whole node; `-service {id}` selects one service"
         ));
     }
     let refused = |message: &str| Err(CliError::Message(message.to_owned()));

@@ -100,7 +100,7 @@ async fn check_can_read(
 fn partial_access_error(context: &str, kind: &str) -> CliError {
     CliError::WithHint {
         message: format!("{context}: the token may not read every {kind}"),
-        hint: "name a token with the policy `global-management`, as in `-token-file FILE`"
+        hint: "use a token with the policy `global-management`, as in `-token-file FILE`"
             .to_owned(),
     }
 }
@@ -122,5 +122,5 @@ const AUTHORIZE_BATCH_MAX: usize = 64;
 /// The `Status` of an alive member in `/v1/agent/members`.
 const MEMBER_ALIVE: u64 = 1;
 
-const OLD_CLUSTER_CONTEXT: &str = "Error asking the old cluster";
-const NEW_CLUSTER_CONTEXT: &str = "Error asking the new cluster";
+const OLD_CLUSTER_CONTEXT: &str = "Error querying the old cluster";
+const NEW_CLUSTER_CONTEXT: &str = "Error querying the new cluster";

@@ -42,7 +42,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     output.print_lines(&describe_losses(survivor, &servers)?)?;
     let dir = survivor.data_dir().display();
     if !flags.yes
-        && !output.confirm(&format!("Let {} go on alone with `{dir}`? [y/N]", member.node))?
+        && !output
+            .confirm(&format!("Make {} the only server, using `{dir}`? [y/N]", member.node))?
     {
         return Err(CliError::Message("Nothing was changed.".to_owned()));
     }
@@ -64,13 +65,13 @@ fn choose_survivor<'a>(
     let Some(survivor) = requested.or(newest) else {
         return Err(CliError::WithHint {
             message: "At least one data dir is required.".to_owned(),
-            hint: "stop all servers that are left, and name their data dirs".to_owned(),
+            hint: "stop all surviving servers, and pass their data dirs".to_owned(),
         });
     };
     let foreign = servers.iter().find(|server| server.cluster_id() != survivor.cluster_id());
     foreign.map_or(Ok(survivor), |foreign| {
         let (one, other) = (survivor.data_dir().display(), foreign.data_dir().display());
-        Err(CliError::Message(format!("`{one}` and `{other}` are of different clusters")))
+        Err(CliError::Message(format!("`{one}` and `{other}` belong to different clusters")))
     })
 }
 
@@ -110,12 +111,12 @@ fn describe_losses(
     for absent in survivor.servers().iter().filter(|server| !is_read(server.id)) {
         let (node, address) = (&absent.node, absent.address);
         lines.push(format!(
-            "What only {node} ({address}) has will be lost: its data dir was not named."
+            "Entries that only {node} ({address}) has will be lost: its data dir was not given."
         ));
     }
     let dir = survivor.data_dir().display();
     lines.push(format!(
-        "All entries of `{dir}` will count, also those that no majority had confirmed yet."
+        "All entries of `{dir}` will be committed, including those that no majority had confirmed yet."
     ));
     Ok(lines)
 }

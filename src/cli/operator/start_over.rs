@@ -10,6 +10,6 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.open_client(output)?;
     client.fetch(&ApiRequest::put("Error starting over", "/v1/agent/start-over", vec![]))?;
     output.print_text(
-        "The earlier cluster is given up. Wipe its servers before you start them again.",
+        "The earlier cluster is abandoned. Wipe its servers before you start them again.",
     )
 }

@@ -128,7 +128,7 @@ fn exchange(
     rtype: &str,
     options: &QueryOptions,
 ) -> io::Result<Message> {
-    #[expect(clippy::disallowed_methods, reason = "nothing replays a command")]
+    #[expect(clippy::disallowed_methods, reason = "a CLI command is never replayed")]
     let id = fastrand::u16(..);
     let query = build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut answer = dig::query_udp(server, &query)?;

@@ -28,11 +28,11 @@ impl ResolvConf {
             let reason = if server.is_empty() {
                 "it needs an IP address, without a port"
             } else if trimmed != line {
-                "it begins with a blank or a byte order mark"
+                "it begins with whitespace or a byte order mark"
             } else if word.ends_with('\r') {
                 "it ends with CR LF"
             } else if servers.len() == SERVERS_MAX {
-                "only three servers count"
+                "only three servers are used"
             } else {
                 servers.extend(server);
                 continue;

@@ -95,7 +95,7 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
         (None, []) => {
             return Err(CliError::WithHint {
                 message: "Service registration requires at least one argument or flags.".to_owned(),
-                hint: "name files, or state a service with -name".to_owned(),
+                hint: "pass definition files, or define a service with -name".to_owned(),
             });
         }
         (None, files) => load_definitions(files)?
@@ -127,8 +127,8 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
             ));
         }
         (None, [file]) if !file.exists() => {
-            let (file, text) = (file.display(), "no such file or folder");
-            let hint = format!("`-id {file}` names a service by its id");
+            let (file, text) = (file.display(), "no such file or directory");
+            let hint = format!("`-id {file}` selects a service by its ID");
             return Err(CliError::WithHint { message: format!("{file}: {text}"), hint });
         }
         (None, files) => {
@@ -150,7 +150,7 @@ fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliErro
     let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
     let services = lictor_config::load_services(&sources)?;
     if services.is_empty() {
-        return Err(CliError::Message("the files state no service".to_owned()));
+        return Err(CliError::Message("the files define no service".to_owned()));
     }
     Ok(services)
 }

@@ -59,7 +59,7 @@ fn find_newest(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)> {
     found.into_iter().max_by_key(|(_, meta)| meta.description.index).ok_or_else(|| {
         let path = path.display();
         io::Error::other(format!(
-            "`{path}` is a folder, and has no snapshot of a Consul server's `raft/snapshots`"
+            "`{path}` is a directory, and contains no snapshot from a Consul server's `raft/snapshots`"
         ))
     })
 }
@@ -78,6 +78,6 @@ fn crc64_base64(file: fs::File) -> io::Result<String> {
 fn corruption_error(dir: &Path, reason: &str) -> io::Error {
     let dir = dir.display();
     io::Error::other(format!(
-        "`{dir}` is damaged ({reason}); name an older folder, or that of another server"
+        "`{dir}` is damaged ({reason}); use an older snapshot directory, or one from another server"
     ))
 }

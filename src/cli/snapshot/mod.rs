@@ -193,7 +193,7 @@ fn print_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Resu
         .map(|name| format!(" in the datacenter {name:?}"))
         .unwrap_or_default();
     output.print_text(&format!(
-        "\nConsul{edition} wrote this snapshot{location}. lictor takes all of the above."
+        "\nConsul{edition} wrote this snapshot{location}. lictor imports all of the above."
     ))?;
     let rows = provenance
         .skipped

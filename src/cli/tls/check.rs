@@ -82,8 +82,8 @@ fn load_tls_settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), CliErr
     files.key_file = flags.client_key.clone().or(files.key_file);
     if !files.has_ca() {
         return Err(CliError::WithHint {
-            message: "nobody says who issues certificates".to_owned(),
-            hint: "name the agent's configuration with -config-dir, or the authority with -ca-file"
+            message: "no CA certificate is configured".to_owned(),
+            hint: "pass the agent's configuration with -config-dir, or the CA certificate with -ca-file"
                 .to_owned(),
         });
     }

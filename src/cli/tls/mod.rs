@@ -142,7 +142,7 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         }
         _ => {
             return Err(CliError::Message(
-                "-server, -client and -cli exclude each other".to_owned(),
+                "-server, -client and -cli are mutually exclusive".to_owned(),
             ));
         }
     };
@@ -152,7 +152,7 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         TlsError::File(error) if error.kind() == std::io::ErrorKind::NotFound => {
             CliError::WithHint {
                 message: error.to_string(),
-                hint: "`lictor tls ca create` creates an authority in this folder".to_owned(),
+                hint: "`lictor tls ca create` creates a CA in this directory".to_owned(),
             }
         }
         error => tls_to_cli_error(error),
@@ -171,8 +171,8 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
     let pem = authority.issue(subject, validity_from_now(flags.days)).map_err(tls_to_cli_error)?;
     if flags.server {
         output.print_diagnostic(
-            "==> WARNING: whoever has the key of a server can become a server, and read everything that the cluster \
-             stores. Copy it to that server only.",
+            "==> WARNING: anyone with a server's key can become a server, and read everything \
+             that the cluster stores. Copy it to that server only.",
         );
     }
     output.print_line(&format!("==> Using {} and {}", ca.display(), key.display()))?;
@@ -237,7 +237,10 @@ pub(super) fn validity_from_now(days: u32) -> ValidityPeriod {
     ValidityPeriod { now: unix_time(), days }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a certificate says when it begins and ends")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a certificate's validity period needs the wall clock"
+)]
 pub(super) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

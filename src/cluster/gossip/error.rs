@@ -12,7 +12,7 @@ pub enum GossipError {
     #[error("cannot listen for other agents")]
     Socket(#[source] io::Error),
     /// The tags are too large to fit in a datagram alongside other updates.
-    #[error("the tags of this agent take {0} bytes; {MEMBER_TAGS_BYTES_MAX} are allowed")]
+    #[error("this agent's tags are {0} bytes long; the limit is {MEMBER_TAGS_BYTES_MAX}")]
     TagsTooLong(usize),
     #[error("no member is named `{0}`")]
     UnknownMember(NodeName),
@@ -25,8 +25,8 @@ pub enum GossipError {
     #[error("cannot reach an agent at {address}: {reason}")]
     Unreachable { address: SocketAddr, reason: String },
     /// The remote agent responded, but rejected the request.
-    #[error("the agent at {address} refuses: {reason}")]
+    #[error("the agent at {address} rejected the request: {reason}")]
     Refused { address: SocketAddr, reason: String },
-    #[error("the agent `{name}` at {address} has the name or the node id of this one")]
+    #[error("the agent `{name}` at {address} has the same name or node id as this agent")]
     IdentityConflict { name: NodeName, address: SocketAddr },
 }

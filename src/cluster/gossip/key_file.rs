@@ -14,12 +14,12 @@ pub(super) fn load_keys(path: &Path) -> Vec<GossipKey> {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
-            tracing::warn!("the keys of the gossip cannot be read: {error}");
+            tracing::warn!("cannot read the gossip keyring: {error}");
             return Vec::new();
         }
     };
     serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-        tracing::warn!("{} does not count, it holds no keys: {error}", path.display());
+        tracing::warn!("{} is not a valid keyring file and is ignored: {error}", path.display());
         Vec::new()
     })
 }

@@ -69,7 +69,7 @@ impl Keyring {
             file.as_ref().filter(|_| !persisted.is_empty() && !persisted.contains(key))
         {
             tracing::warn!(
-                "`encrypt` does not count: {} has other keys, from changes with `lictor keyring`",
+                "`encrypt` is ignored: {} contains different keys, set with `lictor keyring`",
                 file.display()
             );
         }
@@ -120,8 +120,9 @@ impl Keyring {
             encryption.keys.store(Arc::new(keys));
             let persisted = file.as_deref().map(|file| key_file::save_keys(file, &secrets));
             if let Some(Err(error)) = persisted {
-                refusal =
-                    Some(format!("done until the next start, but it cannot be kept: {error}"));
+                refusal = Some(format!(
+                    "applied, but the change cannot be saved and will be lost on restart: {error}"
+                ));
             }
         }
         KeyringReport { keys: secrets, refusal }
@@ -218,7 +219,7 @@ mod tests {
         let (one, other) = (test_keyring(1, false, false), test_keyring(2, false, false));
         let datagram = vec![VERSION_BYTE, 1, 2, 3];
         let encrypted = one.encrypt_datagram(datagram.clone());
-        assert_ne!(encrypted, one.encrypt_datagram(datagram.clone()), "a nonce is used once");
+        assert_ne!(encrypted, one.encrypt_datagram(datagram.clone()), "nonces must not repeat");
         assert_eq!(one.decrypt_datagram(&encrypted).as_deref(), Ok(&datagram[..]));
         assert_eq!(other.decrypt_datagram(&encrypted), Err(WireFormatError::WrongKey));
         assert_eq!(

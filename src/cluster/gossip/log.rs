@@ -31,13 +31,15 @@ impl GossipLogger {
         now: Now,
     ) {
         if self.should_log(&GossipLogSubject::RejectedMessage(source), now) {
-            tracing::warn!(%source, %reason, "refused a message for the pool of agents");
+            tracing::warn!(%source, %reason, "rejected a gossip message");
         }
     }
 
     pub(in crate::gossip) fn log_lost_events(&mut self, now: Now) {
         if self.should_log(&GossipLogSubject::LostEvents, now) {
-            tracing::warn!("user events come faster than this agent can read them; some were lost");
+            tracing::warn!(
+                "user events arrive faster than this agent can process them; some were dropped"
+            );
         }
     }
 
@@ -66,8 +68,9 @@ impl GossipLogger {
             ),
         };
         tracing::error!(
-            "the agent `{name}` at {address} has the same {what} as this agent at {local}, which stays out of the pool until \
-             that one is gone. To run both, start this agent with {remedy}"
+            "the agent `{name}` at {address} has the same {what} as this agent at {local}, which \
+             stays out of the pool until the other agent is gone. To run both, start this agent \
+             with {remedy}"
         );
     }
 
@@ -91,7 +94,7 @@ impl GossipLogger {
                 MemberStatus::Left => tracing::info!("member `{name}` at {address}:{port} left"),
                 MemberStatus::Failed => {
                     tracing::warn!(
-                        "member `{name}` at {address}:{port} does not answer and counts as failed"
+                        "member `{name}` at {address}:{port} is not responding and is marked as failed"
                     );
                 }
             }

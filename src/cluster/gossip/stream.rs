@@ -27,15 +27,15 @@ pub(in crate::gossip) struct StateMessage {
 pub(in crate::gossip) enum ExchangeError {
     #[error("no agent listens there")]
     Closed,
-    #[error("it takes no connections")]
+    #[error("it refuses TCP connections")]
     HalfClosed,
     #[error("{0}")]
     Connect(#[source] io::Error),
-    #[error("it does not answer in time")]
+    #[error("it did not respond in time")]
     TimedOut,
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("it sent more members than an agent can know")]
+    #[error("its member list exceeds the size limit")]
     TooManyMembers,
     /// The remote agent rejected the request with this message.
     #[error("{0}")]
@@ -83,7 +83,10 @@ pub(in crate::gossip) async fn send_keyring_request(
         wire::write_frame(&mut stream, &frame, keyring).await?;
         let StreamFrame { key_report, refusal, .. } =
             wire::read_frame(&mut stream, keyring).await?;
-        let reason = || refusal.unwrap_or_else(|| "it cannot change keys: update it".to_owned());
+        let reason = || {
+            refusal
+                .unwrap_or_else(|| "it does not support keyring operations: upgrade it".to_owned())
+        };
         key_report.ok_or_else(|| ExchangeError::Refused(reason()))
     });
     result.await.unwrap_or(Err(ExchangeError::TimedOut))

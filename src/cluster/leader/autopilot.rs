@@ -7,7 +7,7 @@ use lictor_state::catalog::{Command, View};
 
 /// Returns a command that stores the leader's configured autopilot settings, or `None` if an
 /// operator or an earlier leader has already stored settings.
-#[must_use = "there are no settings until the Command is proposed"]
+#[must_use = "the settings are not stored until the command is proposed"]
 pub fn init_autopilot_config(view: &View, configured: &AutopilotConfig) -> Option<Command> {
     if view.autopilot().is_some() {
         return None;
@@ -35,7 +35,7 @@ mod tests {
         assert_eq!(
             init_autopilot_config(&View::new(catalog), &other),
             None,
-            "files change nothing later"
+            "configuration files must not override stored settings"
         );
     }
 }

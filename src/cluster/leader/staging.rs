@@ -15,7 +15,7 @@ pub struct StagedRestoreReaper {
 impl StagedRestoreReaper {
     /// Returns a command that aborts the staged restore if it has received no part for
     /// [`STAGED_RESTORE_IDLE_MAX`].
-    #[must_use = "nothing is forgotten until the Command is proposed"]
+    #[must_use = "nothing is deleted until the command is proposed"]
     pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.staged_restore() else {
             self.last_progress = None;
@@ -60,7 +60,7 @@ mod tests {
         assert!(!poll(&catalog, 30));
         assert!(!poll(&catalog, 149));
         stage(&mut catalog, 1);
-        assert!(!poll(&catalog, 150), "it went on");
+        assert!(!poll(&catalog, 150), "a new part resets the idle timeout");
         assert!(!poll(&catalog, 269));
         assert!(poll(&catalog, 270));
         catalog = catalog.without_staged();

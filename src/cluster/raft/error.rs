@@ -23,27 +23,28 @@ pub enum RaftNodeError {
         pid: String,
     },
     #[error(
-        "the data dir `{}` is one of Consul's, and stays as it is: choose another `-data-dir`, and name this \
-         one as `import_dir`, so that the agent takes its services and checks over. `lictor help moving` has all steps",
+        "the data dir `{}` belongs to Consul and was not modified: choose another `-data-dir`, \
+         and set `import_dir` to this one so that the agent imports its services and checks. See \
+         `lictor help moving` for all steps",
         .0.display()
     )]
     ConsulDataDir(PathBuf),
     #[error(
-        "the data dir `{}` has format {found}, this version knows formats up to {supported}: \
-         start the newer version that wrote it, or choose an empty `-data-dir`",
+        "the data dir `{}` has format {found}, but this version supports formats up to \
+         {supported}: start the newer version that wrote it, or choose an empty `-data-dir`",
         path.display()
     )]
     NewerFormat { path: PathBuf, found: u64, supported: u64 },
     /// The `format` file is missing or unreadable.
     #[error(
-        "`{}` does not say which format the data dir has: it is damaged, or this is no data dir of lictor; \
-         choose an empty `-data-dir`, or put the file back from a backup",
+        "`{}` does not say which format the data dir has: it is damaged, or this is not a lictor \
+         data dir; choose an empty `-data-dir`, or restore the file from a backup",
         .0.display()
     )]
     InvalidFormat(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("cannot start the log's thread")]
+    #[error("cannot start the log thread")]
     SpawnThread(#[source] io::Error),
     /// The final changes could not be written to the on-disk catalog.
     #[error("cannot write the state in `{}`", path.display())]
@@ -69,7 +70,7 @@ pub enum RaftNodeError {
     )]
     PeersFile { path: PathBuf, reason: String },
     /// openraft failed to start.
-    #[error("the consensus does not start")]
+    #[error("cannot start Raft")]
     Consensus(#[source] Box<dyn Error + Send + Sync>),
 }
 
@@ -139,10 +140,7 @@ pub(in crate::raft) fn catch_open_panic<T>(
 fn describe_panic(panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!(
-        "the database does not understand its own file: {}",
-        message.unwrap_or("no reason given")
-    )
+    format!("the database cannot parse its files: {}", message.unwrap_or("no reason given"))
 }
 
 /// Runs a disk operation, converting a panic into an I/O error.
@@ -177,10 +175,10 @@ pub enum CorruptionError {
         "it lost acknowledged data: it ends at entry {found}, but entry {expected} was durable"
     )]
     LostEntries { found: String, expected: String },
-    #[error("it lost acknowledged data: it holds the vote {found}, but {expected} was durable")]
+    #[error("it lost acknowledged data: its vote is {found}, but {expected} was durable")]
     LostVote { found: String, expected: String },
     /// The log and the watermark contain different Raft IDs.
-    #[error("it belongs to peer {found}, but the watermark to peer {expected}")]
+    #[error("it belongs to peer {found}, but the watermark belongs to peer {expected}")]
     NodeIdMismatch {
         /// The Raft ID in the log.
         found: String,
@@ -200,5 +198,5 @@ pub enum CorruptionError {
     },
 }
 
-const CORRUPTION_ADVICE: &str = "this server must not go on with it; move the data dir away and join the cluster as a new \
-     server, or put the whole data dir back from a backup of the file system";
+const CORRUPTION_ADVICE: &str = "this server cannot use it; move the data dir away and join the cluster as a new server, or \
+     restore the whole data dir from a file system backup";

@@ -99,7 +99,7 @@ impl DiskHealth {
 
     /// Stops all writes until the agent restarts, for a reason other than a disk failure.
     pub(in crate::raft) fn halt_writes(&self, reason: String) {
-        tracing::error!("stopped applying the log; reads go on: {reason}");
+        tracing::error!("stopped applying the log; reads continue: {reason}");
         let recovery = DiskRecovery::Restart;
         self.failure.send_replace(Some(DiskFailure { reason, at: Instant::now(), recovery }));
     }
@@ -128,7 +128,7 @@ impl DiskHealth {
                 return false;
             }
             let (reason, until) = (&failure.reason, failure.recovery.resume_condition());
-            tracing::error!(reason, "the disk failed: reads go on, writes {until}");
+            tracing::error!(reason, "the disk failed: reads continue, writes resume {until}");
             *first = Some(failure);
             true
         });
@@ -285,14 +285,14 @@ fn disk_hung_error() -> ProposeError {
 }
 
 fn storage_error(reason: &str, until: &str) -> ProposeError {
-    ProposeError::Storage(format!("{reason}; reads go on, writes {until}"))
+    ProposeError::Storage(format!("{reason}; reads continue, writes resume {until}"))
 }
 
 impl DiskRecovery {
     /// Returns the phrase that completes "writes resume …" in error messages.
     fn resume_condition(self) -> &'static str {
         match self {
-            Self::FreeSpace => "as soon as there is room",
+            Self::FreeSpace => "as soon as there is space",
             Self::Reopen => "as soon as the database is open again",
             Self::Restart => AFTER_RESTART,
         }

@@ -31,7 +31,7 @@ pub(in crate::raft) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     if let Err(error) = rmp_serde::encode::write_named(&mut bytes, value) {
         // Encoding cannot fail: metadata contains only strings, numbers and lists, and writing to a
         // `Vec` always succeeds.
-        unreachable!("a value beside the rows did not encode: {error}");
+        unreachable!("failed to encode a metadata value: {error}");
     }
     if let Some((checksum, body)) = bytes.split_first_chunk_mut::<4>() {
         *checksum = crc32fast::hash(body).to_le_bytes();

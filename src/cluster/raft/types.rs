@@ -111,7 +111,7 @@ impl EncodedCommand {
         if let Err(error) = encoded {
             // Encoding cannot fail: commands contain only strings, numbers and lists, and writing
             // to a `Vec` always succeeds.
-            unreachable!("a command did not encode: {error}");
+            unreachable!("failed to encode a command: {error}");
         }
         if COMMAND_BYTES_MAX < bytes.len() {
             let bytes = bytes.len();
@@ -200,7 +200,9 @@ impl Default for PeerNode {
     /// Returns a placeholder. openraft requires a default for memberships without node data, which
     /// lictor never creates.
     fn default() -> Self {
-        let Ok(name) = NodeName::new("nobody") else { unreachable!("this is a name") };
+        let Ok(name) = NodeName::new("nobody") else {
+            unreachable!("the placeholder is a valid node name")
+        };
         Self { name, address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)) }
     }
 }

@@ -70,7 +70,7 @@ pub enum RemoteQueryError {
     #[error("no server answers: {0}")]
     Unreachable(String),
     /// Too many fetches are in flight.
-    #[error("too many questions to servers are under way")]
+    #[error("too many queries to the servers are in flight")]
     Overloaded,
 }
 
@@ -268,7 +268,7 @@ impl CatalogCache {
                 let answer =
                     self.fetch_changes(&request).await.map_err(|error| error.to_string())?;
                 if answer.is_behind {
-                    return Err("they are behind".to_owned());
+                    return Err("the servers are lagging behind".to_owned());
                 }
                 let changed = &answer.changed;
                 let is_included =
@@ -282,7 +282,7 @@ impl CatalogCache {
                 // invalidated it.
                 outcome
                     .filter(|_| is_included)
-                    .ok_or_else(|| "their answers cannot be used".to_owned())
+                    .ok_or_else(|| "the servers' responses cannot be used".to_owned())
             })
             .await
     }

@@ -58,7 +58,7 @@ pub fn encode_message<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
         // Messages contain only strings, numbers and lists, and writing to a `Vec` cannot fail.
-        Err(error) => unreachable!("a message did not encode: {error}"),
+        Err(error) => unreachable!("cannot serialize a message: {error}"),
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
 
     /// Checks the wire format of a message. Different versions must interoperate, so the only
     /// allowed change is a new field.
-    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
     fn assert_encoding<T: Serialize>(message: T, expected: Expect) {
         let bytes = encode_message(&message);
         expected.assert_eq(&bytes.escape_ascii().to_string());

@@ -105,7 +105,7 @@ impl RemoteProposer {
             && let Err(error) = self.cache.refresh(&self.node, response.revision).await
         {
             // The write itself succeeded, so only log the failed refresh.
-            tracing::debug!(error = %error, "what was written is not seen here yet");
+            tracing::debug!(error = %error, "cannot refresh the catalog cache after a write");
         }
         Ok(response)
     }

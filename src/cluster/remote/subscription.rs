@@ -49,7 +49,8 @@ pub async fn handle_subscription(
         SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
     };
     if 2 * keys_max < request.known.len() {
-        let message = format!("an agent may follow {keys_max} services, nodes and tokens");
+        let message =
+            format!("an agent may subscribe to at most {keys_max} services, nodes and tokens");
         return Err(RpcError::Refused(message));
     }
     let prefetch = request.prefetch.as_ref().filter(|_| subscriber == SubscriberKind::LocalDc);

@@ -19,7 +19,7 @@ impl CatalogCache {
         };
         stop.run_until_cancelled(work).await;
         if let Err(reason) = self.save().await {
-            tracing::warn!(reason, "what is known of the catalog is not kept for the next start");
+            tracing::warn!(reason, "cannot save the catalog cache on shutdown");
         }
     }
 
@@ -75,7 +75,7 @@ impl CatalogCache {
                     delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
                 }
                 Err(error) => {
-                    tracing::debug!(error = %error, "a server does not say what changes");
+                    tracing::debug!(error = %error, "a catalog subscription call failed");
                     self.record_disconnect();
                     delay = (delay * 2).min(POLL_DELAY_MAX);
                 }
@@ -145,7 +145,7 @@ impl CatalogCache {
             let saved = self.save().await;
             if let Err(reason) = &saved {
                 if !has_failed {
-                    let message = "what is known of the catalog cannot be kept for the next start";
+                    let message = "cannot save the catalog cache; retrying";
                     tracing::warn!(reason, "{message}");
                 }
                 sleep(SAVE_RETRY_DELAY).await;

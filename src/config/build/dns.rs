@@ -130,7 +130,7 @@ fn read_networks(diagnostics: &mut Diagnostics, configured: &ConfigValue, key: &
                 break;
             }
             Err(_) => {
-                let error = format!("`{text}` is no network and no IP address");
+                let error = format!("`{text}` is not a network or an IP address");
                 diagnostics.report(
                     ConfigError::at(&item.location, error)
                         .with_hint("write `10.0.0.0/8` or `2001:db8::1`"),
@@ -165,7 +165,7 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
     if bare.len() <= DOMAIN_BYTES_MAX && bare.split('.').all(is_label) {
         return Some(bare);
     }
-    report_at_key(diagnostics, root, key, &format!("`{configured}` is no domain name"));
+    report_at_key(diagnostics, root, key, &format!("`{configured}` is not a domain name"));
     None
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn read_forward_config(
             None => {
                 let text = format!("unknown recursor strategy `{word}`");
                 let error = ConfigError::at(read::key_location(section, "recursor_strategy"), text);
-                diagnostics.report(error.with_hint("known are sequential, random"), "");
+                diagnostics.report(error.with_hint("valid values are sequential, random"), "");
             }
         }
     }
@@ -69,10 +69,10 @@ pub(crate) fn reject_recursor_loops(
             let key = if root.get("recursors").is_some() { "recursors" } else { "recursor" };
             let error = ConfigError::at(
                 read::key_location(root, key),
-                format!("recursor `{recursor}` is where this agent's own DNS listens"),
+                format!("recursor `{recursor}` is this agent's own DNS address"),
             );
             diagnostics
-                .report(error.with_hint("name another DNS server, or change `ports.dns`"), "");
+                .report(error.with_hint("use another DNS server, or change `ports.dns`"), "");
         }
     }
 }
@@ -93,7 +93,7 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
                 Ok(_) => {}
                 Err(text) => {
                     let hint = if word.contains(',') {
-                        "give each recursor a text of its own: [\"9.9.9.9\", \"1.1.1.1\"]"
+                        "put each recursor in a separate string: [\"9.9.9.9\", \"1.1.1.1\"]"
                     } else {
                         "write `9.9.9.9`, `[2620:fe::fe]:53`, `dns.example.com` or `system`"
                     };
@@ -103,7 +103,7 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
         }
     }
     if RECURSORS_MAX < found.len() {
-        let text = format!("more than {RECURSORS_MAX} recursors are stated");
+        let text = format!("more than {RECURSORS_MAX} recursors are configured");
         report_at_key(diagnostics, root, "recursors", &text);
     }
     found
@@ -121,7 +121,7 @@ fn parse_recursor(text: &str) -> Result<Recursor, String> {
         _ => return parse_recursor_host(text),
     };
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
-        return Err(format!("recursor `{text}` is no address that anybody can answer from"));
+        return Err(format!("recursor `{text}` must be a unicast address with a nonzero port"));
     }
     Ok(Recursor::Address(address))
 }
@@ -139,6 +139,8 @@ fn parse_recursor_host(text: &str) -> Result<Recursor, String> {
         Some(port) if matches!(Address::new(host), Ok(Address::Host(_))) && !is_number => {
             Ok(Recursor::Host(host.to_owned(), port))
         }
-        _ => Err(format!("recursor `{text}` is no IP address or host, with or without a port")),
+        _ => Err(format!(
+            "recursor `{text}` is not an IP address or host name with an optional port"
+        )),
     }
 }

@@ -85,7 +85,7 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
             Ok(name) => {
                 if !name.is_dns_name() {
                     let text = format!(
-                        "node `{name}` cannot be found by DNS: between dots, a name has 1 to 63 bytes"
+                        "node `{name}` cannot be resolved through DNS: each label must be 1 to 63 bytes long"
                     );
                     diagnostics.warn(read::key_location(root, "node_name"), text);
                 }
@@ -102,7 +102,7 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
                 diagnostics,
                 root,
                 "node_id",
-                &format!("`{node_id}` is no UUID of 36 characters"),
+                &format!("`{node_id}` is not a 36-character UUID"),
             ),
         }
     }
@@ -233,8 +233,10 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
             && !service_locations.contains_key(id.folded())
         {
             // Only a warning: the service may have been registered over HTTP and persisted.
-            let text =
-                format!("check `{}` is about service `{id}`, which no file defines", definition.id);
+            let text = format!(
+                "check `{}` refers to service `{id}`, which no file defines",
+                definition.id
+            );
             diagnostics.warn(read::key_location(item, "service_id"), text);
         }
         config.checks.push(definition);
@@ -261,7 +263,8 @@ fn check_script_allowed(
         "check `{}`{of_service} runs a program, and scripts are disabled on this agent",
         check.id
     );
-    let hint = "set `enable_local_script_checks` to true, which lets files define such checks";
+    let hint =
+        "set `enable_local_script_checks` to true to allow script checks in configuration files";
     diagnostics.disabled_checks.push(ConfigError::at(location, text).with_hint(hint));
 }
 
@@ -274,7 +277,7 @@ fn report_duplicate(
 ) {
     if let Some(previous) = previous {
         let text = format!("{kind} is defined twice, first at {previous}");
-        let error = ConfigError::at(location, text).with_hint("give each an `id` of its own");
+        let error = ConfigError::at(location, text).with_hint("give each definition a unique `id`");
         diagnostics.report(error, "");
     }
 }
@@ -349,7 +352,8 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     if config.dev && 0 < expect {
         let text = "'bootstrap_expect > 0' not allowed in dev mode";
         diagnostics.report(
-            error_at_key(root, "bootstrap_expect", text).with_hint("leave one of them out"),
+            error_at_key(root, "bootstrap_expect", text)
+                .with_hint("remove either `bootstrap_expect` or `-dev`"),
             "",
         );
     }
@@ -365,7 +369,7 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
         // 0 selects the default, so it needs no warning.
         if !(0..=RAFT_MULTIPLIER_MAX).contains(&configured) {
             let text = format!(
-                "`raft_multiplier` is {configured}, taken for {used}: it goes from 1 to {RAFT_MULTIPLIER_MAX}"
+                "`raft_multiplier` is {configured}, using {used}: the valid range is 1 to {RAFT_MULTIPLIER_MAX}"
             );
             diagnostics.warn(read::key_location(performance, "raft_multiplier"), text);
         }
@@ -375,7 +379,7 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     config.join_wan = join::read_wan_settings(diagnostics, root);
     if 1 < expect && expect.is_multiple_of(2) {
         let text = format!(
-            "bootstrap_expect = {expect}: an even number of servers survives no more failures than one less"
+            "bootstrap_expect = {expect}: an even number of servers tolerates no more failures than one server fewer"
         );
         diagnostics.warn(read::key_location(root, "bootstrap_expect"), text);
     }

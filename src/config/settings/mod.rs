@@ -58,7 +58,10 @@ use crate::schema::SchemaType;
 use crate::value::{ConfigValue, ValueKind};
 
 /// Describes one supported configuration key.
-#[cfg_attr(not(test), expect(dead_code, reason = "a test writes the manual's tables of the rest"))]
+#[cfg_attr(
+    not(test),
+    expect(dead_code, reason = "some fields are only read by the test that generates the manual")
+)]
 pub(crate) struct SettingRow {
     /// The manual section that lists the key.
     pub(crate) section: &'static str,

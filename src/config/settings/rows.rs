@@ -25,9 +25,9 @@ settings! {
         /// name of the datacenter
         "datacenter": Text, "`dc1`", Restart;
         /// name of this node
-        "node_name": Text, "the host's name", Restart;
+        "node_name": Text, "the hostname", Restart;
         /// UUID of this node
-        "node_id": Text, "random, kept in `data_dir`", Restart;
+        "node_id": Text, "random, stored in `data_dir`", Restart;
         /// node metadata that clients can filter on
         "node_meta": Map, "none", Restart;
         /// run as a server: vote in Raft and store the catalog
@@ -121,7 +121,7 @@ settings! {
         /// group of the unix sockets
         "unix_sockets.group": Text, "the agent's", Restart;
         /// permissions of the unix sockets, as in `0660`
-        "unix_sockets.mode": Text, "by the umask", Restart;
+        "unix_sockets.mode": Text, "from the umask", Restart;
         /// bind address for traffic between agents
         "bind_addr": Text, "`0.0.0.0`", Restart;
         /// address that other agents use to reach this node
@@ -188,7 +188,7 @@ settings! {
         "dns_config.max_udp_size": Integer, "65507", Reload;
         /// when to set the TC flag: `false` never sets it, and `true` also sets it when
         /// `udp_answer_limit` is exceeded
-        "dns_config.enable_truncate": Bool, "for lack of room", Reload;
+        "dns_config.enable_truncate": Bool, "for answers that do not fit", Reload;
         /// disable DNS name compression
         "dns_config.disable_compression": Bool, "`false`", Reload;
         /// include node metadata as TXT records
@@ -203,9 +203,9 @@ settings! {
         /// most this many instances; 0 disables prefetching
         "dns_config.prefetch_limit": Integer, "10000", Reload;
         /// networks allowed to query DNS
-        "dns_config.allow_clients": Texts, "everybody", Reload;
+        "dns_config.allow_clients": Texts, "all", Reload;
         /// networks not allowed to query DNS; the longest matching prefix wins
-        "dns_config.deny_clients": Texts, "nobody", Reload;
+        "dns_config.deny_clients": Texts, "none", Reload;
         /// allow answers from a catalog that is more than 5 s out of date
         "dns_config.allow_stale": Bool, "`true`", Reload;
         /// maximum staleness of the catalog used for answers
@@ -216,7 +216,7 @@ settings! {
         /// path prefixes to reject with status 403
         "http_config.block_endpoints": Texts, "none", Reload;
         /// networks allowed to send write requests
-        "http_config.allow_write_http_from": Texts, "everybody", Reload;
+        "http_config.allow_write_http_from": Texts, "all", Reload;
         /// headers added to every response
         "http_config.response_headers": Map, "none", Reload;
         /// name of `http_config.response_headers` before Consul 1.0
@@ -301,7 +301,7 @@ settings! {
         "log_rotate_bytes": Integer, "no limit", Restart;
         /// age at which the log file is rotated; if none of the three rotation keys is set, a named
         /// file is left to logrotate
-        "log_rotate_duration": Duration, "`24h` with a folder", Restart;
+        "log_rotate_duration": Duration, "`24h` with a directory", Restart;
         /// number of rotated log files to keep
         "log_rotate_max_files": Integer, "all", Restart;
         /// also write the log to [syslog](log.md#syslog)

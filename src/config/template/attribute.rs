@@ -53,9 +53,9 @@ pub(super) fn format_attribute(name: &str, address: &InterfaceAddress) -> Result
         ("uint128", IpNet::V6(v6)) => v6.addr().to_bits().to_string(),
         _ => {
             return Err(format!(
-                "`{}` has no attribute {name:?}; known are address, binary, broadcast, first_usable, flags, hex, host, \
-                 last_usable, mask_bits, name, netmask, network, octets, port, size, string, type, uint32 (IPv4) and \
-                 uint128 (IPv6)",
+                "`{}` has no attribute {name:?}; valid attributes are address, binary, broadcast, \
+                 first_usable, flags, hex, host, last_usable, mask_bits, name, netmask, network, \
+                 octets, port, size, string, type, uint32 (IPv4) and uint128 (IPv6)",
                 address.to_sockaddr_string()
             ));
         }

@@ -59,7 +59,7 @@ impl TemplateEvaluator<'_> {
                 }
             }
             if TEMPLATE_BYTES_MAX < self.out.len() {
-                return Err(format!("the template gives more than {TEMPLATE_BYTES_MAX} bytes"));
+                return Err(format!("the template produces more than {TEMPLATE_BYTES_MAX} bytes"));
             }
         }
         Ok(())
@@ -93,7 +93,10 @@ impl TemplateEvaluator<'_> {
         let list = match self.eval_pipeline(&unnamed, dot)? {
             TemplateValue::Addresses(list) => list,
             other => {
-                return Err(format!("`range` goes through interfaces, not {}", other.describe()));
+                return Err(format!(
+                    "`range` needs a list of interfaces, not {}",
+                    other.describe()
+                ));
             }
         };
         if list.is_empty() {
@@ -151,7 +154,7 @@ impl TemplateEvaluator<'_> {
         match pipeline.variables.as_slice() {
             [] => {}
             [name] => self.set_variable(name, value.clone(), pipeline.is_declaration)?,
-            _ => return Err("only `range` sets two variables".to_owned()),
+            _ => return Err("only `range` can set two variables".to_owned()),
         }
         Ok(value)
     }
@@ -189,7 +192,7 @@ impl TemplateEvaluator<'_> {
                     }
                     (TemplateValue::Address(_), _) => {
                         return Err(format!(
-                            "`.{name}` is not supported; known are `.Name`, `.Flags` and `.SockAddr`"
+                            "`.{name}` is not supported; valid fields are `.Name`, `.Flags` and `.SockAddr`"
                         ));
                     }
                     (other, _) => {
@@ -220,7 +223,7 @@ impl TemplateValue {
     /// Describes the value for an error message.
     pub(super) fn describe(&self) -> String {
         match self {
-            Self::Text(text) => format!("the text {text:?}"),
+            Self::Text(text) => format!("the string {text:?}"),
             Self::Number(number) => format!("the number {number}"),
             Self::Bool(flag) => format!("`{flag}`"),
             Self::Address(_) => "an interface".to_owned(),
@@ -247,7 +250,7 @@ impl TemplateValue {
             Self::Bool(flag) => Ok(flag.to_string()),
             // Go would print the struct's fields, which is not a usable address.
             Self::Address(_) | Self::Addresses(_) => Err(format!(
-                "it gives {}, not an address; end with `| attr \"address\"`",
+                "it yields {}, not an address; end with `| attr \"address\"`",
                 self.describe()
             )),
         }

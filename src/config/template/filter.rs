@@ -72,15 +72,16 @@ pub(super) fn filter_addresses(
             for number in value.split('|') {
                 let networks = number.parse().ok().and_then(rfc_networks);
                 let networks =
-                    networks.ok_or_else(|| format!("the RFC `{number}` is not known"))?;
+                    networks.ok_or_else(|| format!("unsupported RFC number `{number}`"))?;
                 result.partition(list, |address| is_in_networks(address, &networks));
             }
         }
         "size" => {
-            let bits: u8 = value.parse().map_err(|_| format!("`{value}` is no size of a mask"))?;
+            let bits: u8 =
+                value.parse().map_err(|_| format!("`{value}` is not a valid mask size"))?;
             if let Some(address) = list.iter().find(|address| address.net.max_prefix_len() < bits) {
                 return Err(format!(
-                    "`{}` can have no mask of {bits} bits",
+                    "`{}` cannot have a mask of {bits} bits",
                     address.to_sockaddr_string()
                 ));
             }
@@ -97,7 +98,7 @@ pub(super) fn filter_addresses(
         }
         _ => {
             return Err(format!(
-                "interfaces cannot be chosen by {selector:?}; known are address, flags, name, network, port, rfc, size and type"
+                "interfaces cannot be filtered by {selector:?}; valid selectors are address, flags, name, network, port, rfc, size and type"
             ));
         }
     }
@@ -123,13 +124,13 @@ fn is_in_networks(address: &InterfaceAddress, networks: &[IpNet]) -> bool {
 fn parse_network(text: &str) -> Result<IpNet, String> {
     let host_network = || text.parse::<IpAddr>().ok().map(IpNet::from);
     let network = text.parse::<IpNet>().ok().or_else(host_network);
-    network.ok_or_else(|| format!("`{text}` is no network as `10.0.0.0/8`"))
+    network.ok_or_else(|| format!("`{text}` is not a network such as `10.0.0.0/8`"))
 }
 
 fn compile_regex(text: &str) -> Result<Regex, String> {
     let mut builder = RegexBuilder::new(text);
     let built = builder.size_limit(TEMPLATE_REGEXP_COMPILED_BYTES_MAX).build();
-    built.map_err(|_| format!("`{text}` is no regular expression, or too large a one"))
+    built.map_err(|_| format!("`{text}` is not a valid regular expression, or is too large"))
 }
 
 /// A parsed `flags` selector. An address matches if its interface has all of the interface flags,
@@ -176,9 +177,10 @@ impl FlagSelector {
                 "unspecified" => flags.address_predicates.push(|ip| ip.is_unspecified()),
                 _ => {
                     return Err(format!(
-                        "the flag `{word}` is not known; known are broadcast, down, forwardable, global unicast, \
-                         interface-local multicast, link-local multicast, link-local unicast, loopback, multicast, \
-                         point-to-point, unspecified and up"
+                        "unknown flag `{word}`; valid flags are broadcast, down, forwardable, \
+                         global unicast, interface-local multicast, link-local multicast, \
+                         link-local unicast, loopback, multicast, point-to-point, unspecified and \
+                         up"
                     ));
                 }
             }
@@ -239,7 +241,7 @@ impl AddressTypeFilter {
             "ipv4" => Ok(Self::V4),
             "ipv6" => Ok(Self::V6),
             "unix" => Ok(Self::Unix),
-            _ => Err(format!("the type `{text}` is not known; known are IP, IPv4, IPv6 and unix")),
+            _ => Err(format!("unknown type `{text}`; valid types are IP, IPv4, IPv6 and unix")),
         }
     }
 

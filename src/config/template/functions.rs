@@ -58,9 +58,11 @@ pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
     let suggestion = nearest.filter(|candidate| distance(candidate) <= 1 + name.len() / 4);
     Err(match suggestion {
         Some(candidate) => {
-            format!("`{name}` is no function of templates; did you mean `{candidate}`?")
+            format!("`{name}` is not a template function; did you mean `{candidate}`?")
         }
-        None => format!("`{name}` is no function of templates; a text needs quotes, `\"{name}\"`"),
+        None => format!(
+            "`{name}` is not a template function; a string needs quotes, as in `\"{name}\"`"
+        ),
     })
 }
 
@@ -181,7 +183,7 @@ fn call_interface_function(
                 let list = all.iter().filter(|address| address.name == *name);
                 Ok(TemplateValue::Addresses(list.cloned().collect()))
             }
-            None => Err("this machine has no default route through a gateway".to_owned()),
+            None => Err("this host has no default route through a gateway".to_owned()),
         },
         ("GetPrivateInterfaces", []) => usable(true).map(TemplateValue::Addresses),
         ("GetPublicInterfaces", []) => usable(false).map(TemplateValue::Addresses),
@@ -266,7 +268,7 @@ fn printf(format: &str, items: &[TemplateValue]) -> Result<String, String> {
                 let item = items.next().ok_or("`printf` has too few values")?;
                 text.push_str(&item.to_text()?);
             }
-            _ => return Err("`printf` knows only `%s`, `%v`, `%d` and `%%`".to_owned()),
+            _ => return Err("`printf` supports only `%s`, `%v`, `%d` and `%%`".to_owned()),
         }
     }
     if items.next().is_some() { Err("`printf` has too many values".to_owned()) } else { Ok(text) }
@@ -280,7 +282,7 @@ fn dedup_addresses(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceA
     };
     let by = by.to_lowercase();
     if by != "name" && by != "address" {
-        return Err(format!("`unique {by:?}` is not known; known are \"address\" and \"name\""));
+        return Err(format!("`unique {by:?}` is not supported; use \"address\" or \"name\""));
     }
     let mut list = list.to_vec();
     list.dedup_by(is_same);

@@ -105,7 +105,7 @@ impl<'a> TemplateLexer<'a> {
             '`' => {
                 let inner = self.rest.get(1..).unwrap_or_default();
                 let (text, rest) =
-                    inner.split_once('`').ok_or("a text does not end with `` ` ``")?;
+                    inner.split_once('`').ok_or("a raw string has no closing `` ` ``")?;
                 self.rest = rest;
                 Ok(TemplateToken::Text(text.to_owned()))
             }
@@ -133,7 +133,7 @@ impl<'a> TemplateLexer<'a> {
             '0'..='9' | '+' | '-' => self.scan_number(),
             first if is_identifier_char(first) => Ok(TemplateToken::Identifier(self.scan_name(0))),
             '}' => Err(unclosed_action_error()),
-            '\'' => Err("a text stands between `\"`, not `'`".to_owned()),
+            '\'' => Err("strings must be enclosed in `\"`, not `'`".to_owned()),
             first => Err(format!("`{}` has no meaning in a template", first.escape_default())),
         }
     }
@@ -150,7 +150,9 @@ impl<'a> TemplateLexer<'a> {
         let is_digit = |ch: char| is_identifier_char(ch) || ch == '.';
         let length = tail.find(|ch| !is_digit(ch)).unwrap_or(tail.len());
         let text = self.consume(1 + length);
-        text.parse().map(TemplateToken::Number).map_err(|_| format!("`{text}` is no whole number"))
+        text.parse()
+            .map(TemplateToken::Number)
+            .map_err(|_| format!("`{text}` is not a whole number"))
     }
 
     fn scan_string(&mut self) -> Result<TemplateToken, String> {
@@ -173,12 +175,12 @@ impl<'a> TemplateLexer<'a> {
                             chars.by_ref().take(length).map(|(_, digit)| digit).collect();
                         let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
                         code.filter(|_| digits.len() == length)
-                            .ok_or_else(|| format!("`{digits}` stands for no character"))?
+                            .ok_or_else(|| format!("`{digits}` is not a valid character code"))?
                     }
                     Some((_, other)) => {
                         let other = other.escape_default();
                         return Err(format!(
-                            "`\\{other}` stands for no character; write `\\\\{other}`, or the text between `` ` ``"
+                            "`\\{other}` is not a valid escape; write `\\\\{other}`, or enclose the string in `` ` ``"
                         ));
                     }
                     None => break,
@@ -186,7 +188,7 @@ impl<'a> TemplateLexer<'a> {
                 ch => text.push(ch),
             }
         }
-        Err("a text does not end with `\"`".to_owned())
+        Err("a string has no closing `\"`".to_owned())
     }
 
     fn consume(&mut self, length: usize) -> &'a str {

@@ -22,13 +22,13 @@ pub(super) fn apply_math(
             let bits: Option<u8> = value.parse().ok();
             let wider = bits.and_then(|bits| IpNet::new(net.addr(), bits).ok());
             let wider = wider.ok_or_else(|| {
-                format!("`{}` can have no mask of `{value}` bits", address.to_sockaddr_string())
+                format!("`{}` cannot have a mask of `{value}` bits", address.to_sockaddr_string())
             })?;
             (wider.network(), wider.prefix_len().min(net.prefix_len()))
         }
         _ => {
             return Err(format!(
-                "`math` knows no {operation:?}; known are address, mask and network"
+                "`math` has no operation {operation:?}; valid operations are address, mask and network"
             ));
         }
     };
@@ -77,6 +77,6 @@ fn parse_signed_offset(value: &str, net: IpNet) -> Result<i64, String> {
     };
     let number = value.parse().ok().filter(is_in_range).filter(|_| has_sign);
     number.ok_or_else(|| {
-        format!("`math` takes a whole number with its sign, as \"+1\", not {value:?}")
+        format!("`math` needs a whole number with a sign, such as \"+1\", not {value:?}")
     })
 }

@@ -60,7 +60,7 @@ pub(crate) fn render_template(
 ) -> Result<String, String> {
     if TEMPLATE_BYTES_MAX < text.len() {
         return Err(format!(
-            "a template has at most {TEMPLATE_BYTES_MAX} bytes, this one {}",
+            "a template may have at most {TEMPLATE_BYTES_MAX} bytes, but this one has {}",
             text.len()
         ));
     }

@@ -62,7 +62,9 @@ pub(super) fn parse_template(chunks: Vec<TemplateChunk>) -> Result<Vec<TemplateN
     let (nodes, end) = parser.parse_nodes()?;
     match end {
         None => Ok(nodes),
-        Some(tokens) => Err(format!("`{{{{ {} }}}}` ends nothing", leading_keyword(&tokens))),
+        Some(tokens) => {
+            Err(format!("`{{{{ {} }}}}` has no matching block", leading_keyword(&tokens)))
+        }
     }
 }
 
@@ -137,7 +139,7 @@ impl TemplateParser {
     fn parse_pipeline(&mut self, tokens: Vec<TemplateToken>) -> Result<TemplatePipeline, String> {
         let mut tokens = VecDeque::from(tokens);
         let pipeline = self.parse_commands(&mut tokens)?;
-        if tokens.is_empty() { Ok(pipeline) } else { Err("`)` closes nothing".to_owned()) }
+        if tokens.is_empty() { Ok(pipeline) } else { Err("`)` has no matching `(`".to_owned()) }
     }
 
     /// Parses a pipeline up to the end of the action or a closing `)`, which is not consumed.
@@ -205,7 +207,7 @@ fn parse_operand(token: TemplateToken) -> Result<TemplateOperand, String> {
             Ok(_) => TemplateOperand::Function(word),
             Err(text) => return Err(text),
         },
-        TemplateToken::Punct(sign) => return Err(format!("`{sign}` stands where a value has to")),
+        TemplateToken::Punct(sign) => return Err(format!("expected a value, but found `{sign}`")),
     })
 }
 
@@ -223,7 +225,7 @@ fn parse_assignment(tokens: &mut VecDeque<TemplateToken>) -> Result<(Vec<String>
             TemplateToken::Punct(','),
             TemplateToken::Variable(name),
         ] => Ok((vec![index.clone(), name.clone()], is_declaration)),
-        _ => Err("only variables as `$name` can be set".to_owned()),
+        _ => Err("only variables such as `$name` can be assigned".to_owned()),
     }
 }
 

@@ -90,8 +90,8 @@ impl SortKey {
             "type" => SortField::Type,
             _ => {
                 return Err(format!(
-                    "interfaces cannot be sorted by {text:?}; known are address, default, name, port, private, size \
-                     and type, with `-` before it for the reverse"
+                    "interfaces cannot be sorted by {text:?}; valid keys are address, default, \
+                     name, port, private, size and type, and a `-` prefix reverses the order"
                 ));
             }
         };

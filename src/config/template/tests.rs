@@ -36,7 +36,7 @@ pub(crate) fn parse_interfaces(text: &str) -> NetworkInterfaces {
                 }));
             }
             ["default", name] => interfaces.default_interface = Some(Arc::from(*name)),
-            _ => panic!("`{line}` describes no interface"),
+            _ => panic!("`{line}` is not an interface description"),
         }
     }
     interfaces
@@ -87,7 +87,7 @@ fn truncated_templates_do_not_panic() {
                 .count();
         }
     }
-    assert!(1_000 < rejected, "only {rejected} parts are refused");
+    assert!(1_000 < rejected, "only {rejected} inputs were rejected");
 }
 
 /// Templates that would use too much time or stack are rejected.

@@ -87,8 +87,8 @@ fn tags_over_limits_are_rejected() {
     let rejected = [tags(513, 1), tags(1, 65_537), tags(512, 257)].join("\n");
     expect![[r#"
         Invalid service tags: more than 512
-        Invalid service tag: a name of 65537 bytes is too long, 65536 are allowed
-        Invalid service tags: the tags have 131584 bytes, 131072 are allowed"#]]
+        Invalid service tag: a name of 65537 bytes is too long, the limit is 65536
+        Invalid service tags: the tags have 131584 bytes, the limit is 131072"#]]
     .assert_eq(&rejected);
 }
 

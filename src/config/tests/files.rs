@@ -70,25 +70,25 @@ fn errors_of_all_files_are_reported_together() {
     };
     expect![[r#"
         b_half.json:1:28: invalid JSON: EOF while parsing a value
-          hint: the file ends where a value should stand
+          hint: expected a value, found the end of the file
         c_latin1.hcl:2:15: not UTF-8
           hint: save it as UTF-8
-        d_binary.json:2:5: a binary file: it holds a zero byte
-          hint: if it is a text, part of it is UTF-16: save all of it as UTF-8
-        g_loop.json: cannot be read: its symbolic links lead in a circle
-        h_dangling.json: no such file or folder
+        d_binary.json:2:5: a binary file: it contains a zero byte
+          hint: if this is a text file, part of it is UTF-16: save the whole file as UTF-8
+        g_loop.json: cannot be read: too many levels of symbolic links
+        h_dangling.json: no such file or directory
         i_huge.json: larger than 16 MiB
           hint: split it into several files
         j_pipe.json: not a regular file
         l_again.hcl:2:21: invalid config key `ports.dsn`
           hint: did you mean `dns`?
-        missing.json: no such file or folder
-        e_readme.md: the file's name ends neither in `.json` nor in `.hcl`
-          hint: rename it, or say `-config-format json` or `hcl`
+        missing.json: no such file or directory
+        e_readme.md: the file name does not end in `.json` or `.hcl`
+          hint: rename it, or pass `-config-format json` or `hcl`
         l_again.hcl:2:15: ports.dns: invalid port: 70000
-          hint: ports go from 0 (any) to 65535; -1 switches off
+          hint: valid ports are 0 (any free port) to 65535; -1 disables the listener
         l_again.hcl:1:9: service `web` is defined twice, first at a_good.json:1:13
-          hint: give each an `id` of its own
+          hint: give each definition a unique `id`
     "#]]
     .assert_eq(&render_load_result(&sources, dir.path()));
 }
@@ -103,8 +103,8 @@ fn encoding_error_column_counts_characters() {
     expect![[r#"
         a.hcl:2:3: not UTF-8
           hint: save it as UTF-8
-        b.hcl:1:5: a binary file: it holds a zero byte
-          hint: if it is a text, part of it is UTF-16: save all of it as UTF-8
+        b.hcl:1:5: a binary file: it contains a zero byte
+          hint: if this is a text file, part of it is UTF-16: save the whole file as UTF-8
     "#]]
     .assert_eq(&render_load_result(&sources, dir.path()));
 }
@@ -121,7 +121,8 @@ fn unreadable_file_is_an_error() {
     );
     // Root can read the file regardless of its mode.
     let is_root = nix::unistd::geteuid().is_root();
-    let denied = "secret.json: cannot be read: permission denied\n  hint: let this user read it\n";
+    let denied =
+        "secret.json: cannot be read: permission denied\n  hint: give this user read permission\n";
     assert_eq!(output, if is_root { "all as by default\n" } else { denied });
 }
 
@@ -216,14 +217,14 @@ fn server_defaults_match_consul() {
     let fragments = vec!["server = true bootstrap_expect = 1 data_dir = \"/x\"".to_owned()];
     let sources = ConfigSources { fragments, ..ConfigSources::default() };
     expect![[r#"
-        warning: other machines may join this server through ports 8300 and 8301: `bind_addr = "127.0.0.1"` keeps them out, and `encrypt` asks them for a key
+        warning: other hosts can join this server on ports 8300 and 8301: set `bind_addr = "127.0.0.1"` to block them, or `encrypt` to require a key
         Bootstrap = true
         BootstrapExpect = 1
         DataDir = "/x"
         LeaveOnTerm = false
         ServerMode = true
         SkipLeaveOnInt = true
-        Warnings = ["other machines may join this server through ports 8300 and 8301: `bind_addr = \"127.0.0.1\"` keeps them out, and `encrypt` asks them for a key"]
+        Warnings = ["other hosts can join this server on ports 8300 and 8301: set `bind_addr = \"127.0.0.1\"` to block them, or `encrypt` to require a key"]
     "#]]
     .assert_eq(&render_load_result(&sources, Path::new("/nowhere")));
 }

@@ -83,7 +83,7 @@ fn hcl1_syntax_is_accepted() {
             "node_meta { a = \"b\" } node_meta { c = \"d\" }"
                 NodeMeta = {"a":"b","c":"d"}
             "pid_file = \"/x\" pid_file = \"/y\""
-                warning: -hcl:1:17: `pid_file` is stated twice, first at -hcl:1:1; only this one counts
+                warning: -hcl:1:17: `pid_file` is set twice, first at -hcl:1:1; the later value wins
                 PidFile = "/y"
             "recursors = [\"1.1.1.1\",,\"2.2.2.2\",]"
                 DNSRecursors = ["1.1.1.1","2.2.2.2"]
@@ -142,18 +142,18 @@ fn invalid_hcl_is_rejected_with_location() {
         ],
         &expect![[r#"
             "x = "
-                -hcl:1:5: the file ends where a value should stand
+                -hcl:1:5: expected a value, found the end of the file
             "server = true; log_json = true"
                 -hcl:1:14: illegal character `;`
             "service \"web\" { port = 80 }"
                 -hcl:1:9: invalid config key `service.web`
-                  hint: a label is no name; write `service { name = "web" … }`
+                  hint: a block label does not set the name; write `service { name = "web" … }`
             "pid_file = <<EOF\n/x"
                 -hcl:1:12: heredoc not terminated
-                  hint: close it with a line that holds only `EOF`
+                  hint: close it with a line that contains only `EOF`
             "pid_file = <<\n"
                 -hcl:1:12: malformed heredoc
-                  hint: write `<<EOF`, the text on lines of its own, then `EOF`
+                  hint: write `<<EOF`, the text and `EOF` on separate lines
             "pid_file = \"\\q\""
                 -hcl:1:13: illegal escape in a string
                   hint: write a backslash as `\\`
@@ -174,13 +174,13 @@ fn invalid_hcl_is_rejected_with_location() {
                   hint: a word processor changed the quotes: write `"`
             "server\u{a0}= true"
                 -hcl:1:7: illegal character `\u{a0}`
-                  hint: it looks like a space and is none: type a space
+                  hint: this is a non-ASCII space: replace it with a regular space
             "server = true\n\u{feff}ui = true\n"
                 -hcl:2:1: illegal character `\u{feff}`
-                  hint: a byte order mark in the middle, as where files were joined: take it out
+                  hint: this is a byte order mark, perhaps from concatenating files: remove it
             "server = true\n\u{1a}"
                 -hcl:2:1: illegal character `\u{1a}`
-                  hint: the sign that ended files in DOS: take it out
+                  hint: this is a DOS end-of-file marker: remove it
             "server = true }"
                 -hcl:1:15: expected a key, found `}`
             "ports {"
@@ -194,25 +194,25 @@ fn invalid_hcl_is_rejected_with_location() {
             "pid_file = /x"
                 -hcl:1:12: illegal character `/`
             "server = yes"
-                -hcl:1:10: `yes` is no value
-                  hint: strings are written in `"`, booleans as `true` or `false`
+                -hcl:1:10: `yes` is not a valid value
+                  hint: enclose strings in `"`, and write booleans as `true` or `false`
             "server = TRUE"
-                -hcl:1:10: `TRUE` is no value
-                  hint: strings are written in `"`, booleans as `true` or `false`
+                -hcl:1:10: `TRUE` is not a valid value
+                  hint: enclose strings in `"`, and write booleans as `true` or `false`
             "{ data_dir = \"/x\" }"
                 -hcl:1:3: invalid JSON: key must be a string
-                  hint: keys are written in `"`, and JSON has no comments
+                  hint: enclose keys in `"`; JSON does not allow comments
             "server: true"
                 -hcl:1:7: illegal character `:`
                   hint: HCL sets keys with `=`
             "ports { dns = - 5 }"
-                -hcl:1:15: `-` is no number
+                -hcl:1:15: `-` is not a number
             "ports { dns = +5 }"
                 -hcl:1:15: illegal character `+`
             "ports { dns = 0x }"
-                -hcl:1:15: `0x` is no number
+                -hcl:1:15: `0x` is not a number
             "ports { dns = 09 }"
-                -hcl:1:15: `09` is no number
+                -hcl:1:15: `09` is not a number
             "ports { dns = 1.5 }"
                 -hcl:1:15: `ports.dns` must be a whole number, but is `1.5`
             "\u{feff}server = true"
@@ -222,11 +222,11 @@ fn invalid_hcl_is_rejected_with_location() {
                   hint: close it with `*/`
             "pid_file = '/x'"
                 -hcl:1:12: illegal character `'`
-                  hint: write strings in `"`
+                  hint: enclose strings in `"`
             "= 5"
                 -hcl:1:1: expected a key, found `=`
             "server"
-                -hcl:1:7: the file ends where `=` or `{` should stand
+                -hcl:1:7: expected `=` or `{`, found the end of the file
             "server = ]"
                 -hcl:1:10: expected a value, found `]`
             "node_meta { a = 5 }"

@@ -45,7 +45,7 @@ fn describe_support(schema: &Schema, path: &str) -> Option<&'static str> {
     })?;
     let description = match key.support {
         KeySupport::Supported => "works",
-        KeySupport::NoEffect => "no effect, which is said at the start",
+        KeySupport::NoEffect => "no effect, with a warning at startup",
         KeySupport::Ignored => "no effect",
     };
     match key.value_type {

@@ -97,17 +97,18 @@ fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)
         let below = page.lines().any(|line| !line.starts_with('|') && line.contains(&quoted));
         match (support, rows.get(key.as_str())) {
             (KeySupport::Supported, Some(documented)) if documented != value_type => {
-                errors.push(format!("`{key}` is a {value_type}, and the page says {documented}"));
+                errors
+                    .push(format!("`{key}` is a {value_type}, but is documented as {documented}"));
             }
             (KeySupport::Supported, None) if !in_row => errors.push(format!("`{key}` has no row")),
             (KeySupport::NoEffect | KeySupport::Ignored, _) if !below => {
-                errors.push(format!("`{key}` has no effect, and the page does not say so"));
+                errors.push(format!("`{key}` has no effect, but the page does not mention it"));
             }
             _ => {}
         }
     }
     let unknown = rows.keys().filter(|key| !keys.contains_key(**key));
-    errors.extend(unknown.map(|key| format!("there is no `{key}`")));
+    errors.extend(unknown.map(|key| format!("`{key}` is documented but does not exist")));
     assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 

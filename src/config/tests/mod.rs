@@ -1,7 +1,10 @@
 //! Tests loading of valid and invalid files, directories, flags and HTTP bodies against expected
 //! output.
 
-#![allow(clippy::needless_raw_string_hashes, reason = "expect-test writes every expectation so")]
+#![allow(
+    clippy::needless_raw_string_hashes,
+    reason = "expect-test generates expectations with hashes"
+)]
 
 use std::path::Path;
 

@@ -23,7 +23,7 @@ fn validation_matches_consul_except_known_cases() {
             None if verdict == "neither" => (false, false),
             Some(("Consul alone", _)) => (true, false),
             Some(("lictor alone", _)) => (false, true),
-            _ => panic!("{name}: `{verdict}` is no verdict"),
+            _ => panic!("{name}: unknown verdict `{verdict}`"),
         };
         let path = dir.path().join(name);
         fs::write(&path, document).unwrap();

@@ -67,8 +67,8 @@ fn zone_files_load_independently() {
         b.test.zone: b.test., 3 names
         c.zone: other.test., 5 names
         e.test.zone: e.test., 5 names
-        warning: e.test.zone:7:1: MX points at the alias `one.e.test.`
-          hint: name the host itself
+        warning: e.test.zone:7:1: MX points to the CNAME `one.e.test.`
+          hint: use the canonical name
         refused a.test.zone
         refused d.zone
         refused f.test.zone
@@ -79,8 +79,8 @@ fn zone_files_load_independently() {
         a.test.zone:6:5: `192.0.2.300` is no IPv4 address
         d.zone: the zone `B.Test.` is also in b.test.zone
           hint: keep one of the files
-        f.test.zone:6:10: `parts/none.inc` cannot be included: no such file or folder
-        gone.zone: no such file or folder
+        f.test.zone:6:10: `parts/none.inc` cannot be included: no such file or directory
+        gone.zone: no such file or directory
         huge.zone: larger than 256 MiB
           hint: split it into several files
         not a..name.zone:2:1: `@` is relative, and there is no origin
@@ -113,8 +113,8 @@ fn conventional_zone_file_names_are_recognized() {
         c.test.zone: c.test., 3 names
         db.10: 10.in-addr.arpa., 3 names
         db.a.test: a.test., 3 names
-        warning: d.test: this zone file is left out, since its name does not say that it is one
-          hint: call it `example.com.zone` or `db.example.com`
+        warning: d.test: this file seems to contain a zone, but is skipped because of its name
+          hint: name it like `example.com.zone` or `db.example.com`
         refused db.192
         db.192:2:1: `@` is relative, and there is no origin
           hint: end it with a dot, or write `$ORIGIN` before it
@@ -140,10 +140,10 @@ fn warnings_are_aggregated_across_zones() {
     assert_eq!((loaded.zones.len(), loaded.rejected.len()), (50, 0));
     let warnings = LoadedZones { zones: Vec::new(), ..loaded };
     expect![[r#"
-        warning: z00.zone:7:1: TXT of `b.sub.z00.` and 199 more in 50 zones are never answered: they stand at or below a delegation; the next: TXT of `b.sub.z01.` at z01.zone:7:1, TXT of `b.sub.z02.` at z02.zone:7:1
-          hint: take them out, or move them to the delegated zone; addresses of its servers stay
-        warning: z00.zone:11:1: TXT of `other.` and 49 more in 50 zones are left out: they are not in the zone; the next: TXT of `other.` at z01.zone:11:1, TXT of `other.` at z02.zone:11:1
-          hint: look at $ORIGIN, and at names with a dot at their end; each zone has its own file
+        warning: z00.zone:7:1: TXT of `b.sub.z00.` and 199 more in 50 zones are never served: they are at or below a delegation; the next: TXT of `b.sub.z01.` at z01.zone:7:1, TXT of `b.sub.z02.` at z02.zone:7:1
+          hint: remove them, or move them to the delegated zone; keep the addresses of its name servers
+        warning: z00.zone:11:1: TXT of `other.` and 49 more in 50 zones are ignored: they are outside the zone; the next: TXT of `other.` at z01.zone:11:1, TXT of `other.` at z02.zone:11:1
+          hint: check $ORIGIN and names with a trailing dot; each zone needs its own file
     "#]]
     .assert_eq(&render_zones(&warnings, dir.path()));
 }
@@ -154,7 +154,7 @@ fn unreadable_dir_is_an_error() {
     let missing = dir.path().join("missing");
     expect![[r#"
         refused missing
-        missing: no such file or folder
+        missing: no such file or directory
     "#]]
     .assert_eq(&render_zones(&load_zones(&missing), dir.path()));
     let empty = load_zones(dir.path());

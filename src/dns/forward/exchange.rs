@@ -102,6 +102,6 @@ fn should_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> boo
     let ReplyVerdict::Wrong(reason) = verdict else { return false };
     *wrong_replies += 1;
     telemetry::count_wrong_reply();
-    tracing::trace!(why = ?reason, "a reply is no answer to the question");
+    tracing::trace!(why = ?reason, "a reply does not match the query");
     *wrong_replies < MISMATCHED_REPLIES_MAX
 }

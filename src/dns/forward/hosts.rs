@@ -28,7 +28,7 @@ pub(in crate::forward) async fn resolve_hosts(
             Ok(addresses) => addresses,
             Err(error) => {
                 if !previous.contains_key(&name) {
-                    let text = "the recursor's name cannot be looked up yet; it is tried again";
+                    let text = "cannot resolve the recursor's name yet; retrying";
                     tracing::warn!(recursor = %name.0, %error, "{text}");
                 }
                 previous.get(&name).cloned().unwrap_or_default()

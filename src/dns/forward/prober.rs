@@ -73,7 +73,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         tracing::info!(%recursor, "the recursor answers again");
     }
     if lock(&upstreams.selector).set_path(recursor, ForwardingPath::Onward) {
-        tracing::info!(%recursor, "the recursor does not forward to this agent any more");
+        tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
 }
 

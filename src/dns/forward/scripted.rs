@@ -161,7 +161,10 @@ impl ScriptedAnswers {
             if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
                 && let Some(forwarder) = lock(forwarder).as_ref()
             {
-                assert!(forwarder.intercept_loop_probe(name), "a probe is known as ours");
+                assert!(
+                    forwarder.intercept_loop_probe(name),
+                    "the forwarder recognizes its own probe"
+                );
                 return &[ScriptedAction::Code(ResponseCode::Refused)];
             }
             return &[ScriptedAction::NxDomain];

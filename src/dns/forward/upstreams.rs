@@ -237,7 +237,7 @@ async fn query_recursor(
         // The error may be specific to this name or transient, so do not demote the recursor.
         ReplyVerdict::Error(..) | ReplyVerdict::Nonsense => Err(UpstreamError::Useless),
         ReplyVerdict::Wrong(_) | ReplyVerdict::OtherCase | ReplyVerdict::Truncated => {
-            tracing::debug!(recursor = %candidate.address, ?verdict, "a recursor said nothing useful");
+            tracing::debug!(recursor = %candidate.address, ?verdict, "a recursor sent an unusable reply");
             selector.record_failure(candidate.address, now());
             shared.probe_trigger.notify_one();
             Err(UpstreamError::Useless)

@@ -153,7 +153,7 @@ impl<'a> RecordEncoder<'a> {
         self.write_u16(0);
         let target_at = write(self)?;
         let bytes = self.bytes.len() - length_at - 2;
-        let length = u16::try_from(bytes).map_err(|_| ProtoError::Message("too long a record"))?;
+        let length = u16::try_from(bytes).map_err(|_| ProtoError::Message("record too long"))?;
         if let Some(position) = self.bytes.get_mut(length_at..length_at + 2) {
             position.copy_from_slice(&length.to_be_bytes());
         }

@@ -68,14 +68,16 @@ impl Default for EdnsOptions {
 
 #[derive(Debug, thiserror::Error)]
 pub enum BuildQueryError {
-    #[error("`{name}` is no DNS name: labels have 1 to 63 bytes, and all together 255 at most")]
+    #[error(
+        "`{name}` is not a valid DNS name: labels must have 1 to 63 bytes, and the name at most 255"
+    )]
     Name { name: String, source: ProtoError },
     #[error(
-        "`{0}` is no record type; write a mnemonic such as A, SRV or CAA, ANY, or a number as in TYPE65280"
+        "`{0}` is not a record type; use a mnemonic such as A, SRV, CAA or ANY, or a number as in TYPE65280"
     )]
     RecordType(String),
     /// The options do not fit into a message.
-    #[error("the query cannot be written")]
+    #[error("the query cannot be encoded")]
     Options(#[source] ProtoError),
 }
 
@@ -185,6 +187,6 @@ fn parse_record_type(mnemonic: &str) -> Option<u16> {
 }
 
 const BAD_ESCAPE: ProtoError =
-    ProtoError::Message("a backslash needs a letter or three digits up to 255");
+    ProtoError::Message("a backslash must be followed by a character or by three digits up to 255");
 
 const OPTION_TOO_LONG: ProtoError = ProtoError::Message("an option is longer than 65535 bytes");

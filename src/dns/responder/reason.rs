@@ -62,20 +62,20 @@ impl ExtendedErrorKind {
 impl fmt::Display for ExtendedErrorKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotReady => out.write_str("this agent does not know the catalog yet"),
-            Self::NotAuthoritative => out.write_str("the name is in no domain of this agent"),
-            Self::RecursionNotDesired => out.write_str("recursion was not asked for"),
+            Self::NotReady => out.write_str("the agent has not loaded the catalog yet"),
+            Self::NotAuthoritative => out.write_str("the name is outside the served domains"),
+            Self::RecursionNotDesired => out.write_str("recursion was not requested"),
             Self::UpstreamFailed(failure) => failure.fmt(out),
-            Self::Prohibited => out.write_str("this client may not ask"),
+            Self::Prohibited => out.write_str("client is not permitted"),
             Self::NxDomain(reason) => reason.fmt(out),
             Self::TemplateFailed => {
                 out.write_str("the prepared query's template cannot be rendered with this name")
             }
-            Self::TokenRejected => out.write_str("the prepared query's own token opens nothing"),
+            Self::TokenRejected => out.write_str("the token of the prepared query was rejected"),
             Self::Stale(age) | Self::StaleNxDomain(age) => {
-                write!(out, "this was true {} s ago", age.as_secs())
+                write!(out, "current as of {} s ago", age.as_secs())
             }
-            Self::NoServer => out.write_str("this agent does not know it, and no server says it"),
+            Self::NoServer => out.write_str("the name is not cached, and no server has answered"),
             Self::TooOld(age) => {
                 write!(out, "the catalog was last current {} s ago", age.as_secs())
             }
@@ -129,10 +129,10 @@ impl fmt::Display for UnhealthyCounts {
 impl fmt::Display for NxDomainReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::InvalidName(InvalidNameReason::Form) => out.write_str("no name has this form"),
+            Self::InvalidName(InvalidNameReason::Form) => out.write_str("unknown lookup format"),
             Self::InvalidName(InvalidNameReason::Datacenter) => out.write_str("no such datacenter"),
             Self::InvalidName(InvalidNameReason::Address) => {
-                out.write_str("the name spells no address")
+                out.write_str("the name is not an address")
             }
             Self::InvalidName(InvalidNameReason::Mesh) => out.write_str("there is no service mesh"),
             Self::UnknownService => out.write_str("no such service"),
@@ -143,11 +143,11 @@ impl fmt::Display for NxDomainReason {
             Self::UnknownInstance => out.write_str("no healthy instance has this name"),
             Self::UnknownQuery => out.write_str("no such prepared query"),
             Self::NoMatchingInstance { instances } => {
-                write!(out, "0 of {instances} instances fit the prepared query")
+                write!(out, "0 of {instances} instances match the query filter")
             }
             Self::UnknownNode => out.write_str("no such node"),
-            Self::UnknownAddress => out.write_str("nobody is registered at this address"),
-            Self::Hidden => out.write_str("the token of this agent may not see this"),
+            Self::UnknownAddress => out.write_str("no node or service uses this address"),
+            Self::Hidden => out.write_str("the agent's token may not read this name"),
         }
     }
 }

@@ -158,7 +158,7 @@ fn unready_view_returns_servfail_not_nxdomain() {
     let failed = expect![[r"
         status SERVFAIL, flags qr rd, 93 bytes
         edns version 0, udp 1232, flags none
-        ede 14 Not Ready: this agent does not know the catalog yet
+        ede 14 Not Ready: the agent has not loaded the catalog yet
         question web.service.consul. IN A
     "]];
     check(&view, "web.service.consul", "A", &failed);
@@ -185,7 +185,7 @@ fn soa_serial_counts_changes_not_revisions() {
         &expect![[r#"
             status NXDOMAIN, flags qr aa rd, 119 bytes
             edns version 0, udp 1232, flags none
-            ede 0 Other: no name has this form
+            ede 0 Other: unknown lookup format
             question nobody.consul. IN A
             authority consul. 0 IN SOA ns.consul. hostmaster.consul. 1 3600 600 86400 0
         "#]],
@@ -328,7 +328,7 @@ fn mangled_packets_are_answered_or_ignored() {
             assert!(!is_query, "a query is ignored: {packet:02x?}");
             continue;
         };
-        assert!(is_query, "something that is no query is answered: {packet:02x?}");
+        assert!(is_query, "a non-query is answered: {packet:02x?}");
         replies += 1;
         assert_eq!(reply[..2], packet[..2], "the id: {packet:02x?}");
         assert_eq!(reply[2] & 0x80, 0x80, "QR: {packet:02x?}");
@@ -455,12 +455,12 @@ fn invalid_names_and_types_are_rejected() {
         let error = build_query(name, qtype, &QueryOptions::default(), 7).unwrap_err();
         assert!(error.to_string().starts_with(expected), "{error}");
     };
-    check("a..b", "A", "`a..b` is no DNS name");
-    check("", "A", "`` is no DNS name");
+    check("a..b", "A", "`a..b` is not a valid DNS name");
+    check("", "A", "`` is not a valid DNS name");
     check(&"x".repeat(64), "A", "`xxxx");
     check(&"x.".repeat(128), "A", "`x.x.");
-    check(r"a\", "A", r"`a\` is no DNS name");
-    check(r"a\256", "A", r"`a\256` is no DNS name");
-    check("a", "TYPE65536", "`TYPE65536` is no record type");
-    check("a", "WHAT", "`WHAT` is no record type");
+    check(r"a\", "A", r"`a\` is not a valid DNS name");
+    check(r"a\256", "A", r"`a\256` is not a valid DNS name");
+    check("a", "TYPE65536", "`TYPE65536` is not a record type");
+    check("a", "WHAT", "`WHAT` is not a record type");
 }

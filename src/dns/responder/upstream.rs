@@ -155,7 +155,7 @@ impl fmt::Display for UpstreamError {
             Self::Unreachable => "no recursor could be reached",
             Self::Useless => "no recursor gave an answer",
             Self::Loop => "the recursors forward to this agent",
-            Self::Overloaded => "too many questions are under way",
+            Self::Overloaded => "too many queries are in progress",
         })
     }
 }

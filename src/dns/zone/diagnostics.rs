@@ -30,26 +30,26 @@ impl RecordAnomaly {
     fn descriptions(self) -> [&'static str; 2] {
         match self {
             Self::Occluded => [
-                "is never answered: it stands at or below a delegation",
-                "are never answered: they stand at or below a delegation",
+                "is never served: it is at or below a delegation",
+                "are never served: they are at or below a delegation",
             ],
             Self::OutOfZone => {
-                ["is left out: it is not in the zone", "are left out: they are not in the zone"]
+                ["is ignored: it is outside the zone", "are ignored: they are outside the zone"]
             }
             Self::MissingTtl => {
                 ["has no TTL and gets the SOA's minimum", "have no TTL and get the SOA's minimum"]
             }
             Self::MixedTtl => [
-                "has another TTL than the same name and type before; the lowest is taken",
-                "have other TTLs than the same names and types before; the lowest is taken",
+                "has a different TTL than an earlier record of the same name and type; the lowest is used",
+                "have different TTLs than earlier records of the same name and type; the lowest is used",
             ],
             Self::TtlTooLarge => [
-                "has a TTL above 2147483647 seconds, which counts as 0",
-                "have a TTL above 2147483647 seconds, which counts as 0",
+                "has a TTL above 2147483647 seconds, which is treated as 0",
+                "have a TTL above 2147483647 seconds, which is treated as 0",
             ],
             Self::NonAsciiOwner => [
-                "is for a name that is not ASCII, which few clients ask for",
-                "are for names that are not ASCII, which few clients ask for",
+                "has a non-ASCII name, which few clients query",
+                "have non-ASCII names, which few clients query",
             ],
         }
     }
@@ -57,14 +57,14 @@ impl RecordAnomaly {
     fn hint(self) -> &'static str {
         match self {
             Self::Occluded => {
-                "take them out, or move them to the delegated zone; addresses of its servers stay"
+                "remove them, or move them to the delegated zone; keep the addresses of its name servers"
             }
             Self::OutOfZone => {
-                "look at $ORIGIN, and at names with a dot at their end; each zone has its own file"
+                "check $ORIGIN and names with a trailing dot; each zone needs its own file"
             }
             Self::MissingTtl => "write `$TTL 1h` at the top of the file",
-            Self::MixedTtl => "give records of one name and type one TTL",
-            Self::TtlTooLarge => "write a time that clients may keep the record for, as `1d`",
+            Self::MixedTtl => "use the same TTL for all records of one name and type",
+            Self::TtlTooLarge => "write how long clients may cache the record, such as `1d`",
             Self::NonAsciiOwner => "write the `xn--` form",
         }
     }

@@ -12,7 +12,10 @@ use crate::zone::{layout, presentation, rare_fields, token};
 /// Parses a record type mnemonic and appends its 16-bit code.
 pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let invalid = || {
-        ZoneSyntaxError::new(token.offset, format!("`{}` is no type", token::abbreviate(token.raw)))
+        ZoneSyntaxError::new(
+            token.offset,
+            format!("`{}` is not a record type", token::abbreviate(token.raw)),
+        )
     };
     wire.extend(layout::parse_type_code(token.raw).ok_or_else(invalid)?.to_be_bytes());
     Ok(())
@@ -28,7 +31,7 @@ pub(super) fn put_type_bitmap(
         let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
             ZoneSyntaxError::new(
                 token.offset,
-                format!("`{}` is no type", token::abbreviate(token.raw)),
+                format!("`{}` is not a record type", token::abbreviate(token.raw)),
             )
         })?;
         let [window, low] = type_code.to_be_bytes();
@@ -53,7 +56,7 @@ pub(super) fn put_timestamp(
         _ => token.raw.parse::<u32>().ok().filter(|_| !token.raw.starts_with('+')),
     };
     let seconds = seconds.ok_or_else(|| {
-        let text = format!("`{}` is no moment", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid timestamp", token::abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write `YYYYMMDDHHmmSS`")
     })?;
     wire.extend(seconds.to_be_bytes());
@@ -91,7 +94,10 @@ pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
         digits => presentation::decode_hex(digits.as_bytes()),
     };
     let invalid = || {
-        ZoneSyntaxError::new(token.offset, format!("`{}` is no salt", token::abbreviate(token.raw)))
+        ZoneSyntaxError::new(
+            token.offset,
+            format!("`{}` is not a valid salt", token::abbreviate(token.raw)),
+        )
     };
     put_length_prefixed(
         &salt.filter(|salt| !token.raw.is_empty() && salt.len() < 256).ok_or_else(invalid)?,
@@ -110,7 +116,10 @@ pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
 pub(super) fn put_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
     let invalid = || {
-        ZoneSyntaxError::new(token.offset, format!("`{}` is no hash", token::abbreviate(token.raw)))
+        ZoneSyntaxError::new(
+            token.offset,
+            format!("`{}` is not a valid hash", token::abbreviate(token.raw)),
+        )
     };
     put_length_prefixed(
         &hash.filter(|hash| (1..256).contains(&hash.len())).ok_or_else(invalid)?,

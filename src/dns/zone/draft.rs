@@ -132,7 +132,7 @@ impl ZoneDraft {
             return false;
         }
         let diagnostic = Diagnostic::new(mark, "a second SOA, the first is at").related(*first);
-        diagnostics.errors.add(diagnostic.hint("write a zone into one file each"));
+        diagnostics.errors.add(diagnostic.hint("put each zone in its own file"));
         true
     }
 }

@@ -36,7 +36,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
     pub(super) fn require(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let end = self.end;
         self.next().ok_or_else(|| {
-            ZoneSyntaxError::new(end, format!("the record ends where {field_name} should stand"))
+            ZoneSyntaxError::new(end, format!("expected {field_name}, found the end of the record"))
         })
     }
 
@@ -54,9 +54,10 @@ impl<'w, 't> TokenCursor<'w, 't> {
         match self.peek() {
             None => Ok(()),
             Some(token) => {
-                let text = format!("`{}` is more than belongs here", token::abbreviate(token.raw));
+                let text =
+                    format!("unexpected `{}` after the last field", token::abbreviate(token.raw));
                 let error = ZoneSyntaxError::new(token.offset, text);
-                Err(error.hint("a comment begins with `;`, a string with blanks needs quotes"))
+                Err(error.hint("a comment begins with `;`, and a string with spaces needs quotes"))
             }
         }
     }
@@ -81,8 +82,10 @@ pub(super) fn parse_rdata(
         if is_interpreted
             && layout.is_some_and(|layout| !wire::matches_layout(layout.fields, &wire))
         {
-            let text =
-                format!("these bytes are no data of type {}", layout::format_type_code(type_code));
+            let text = format!(
+                "these bytes are not valid data for type {}",
+                layout::format_type_code(type_code)
+            );
             return Err(ZoneSyntaxError::new(offset, text));
         }
     } else if let Some(layout) = layout {
@@ -90,7 +93,10 @@ pub(super) fn parse_rdata(
             put_field(*field, tokens, origin, &mut wire)?;
         }
     } else {
-        let text = format!("type {} has no text form here", layout::format_type_code(type_code));
+        let text = format!(
+            "type {} is only supported in generic form",
+            layout::format_type_code(type_code)
+        );
         return Err(ZoneSyntaxError::new(offset, text)
             .hint("write `\\#`, the number of bytes, and their hex"));
     }
@@ -98,7 +104,7 @@ pub(super) fn parse_rdata(
     let length = u16::try_from(wire.len())
         .map_err(|_| ZoneSyntaxError::new(offset, "the record's data has more than 65535 bytes"))?;
     rdata_from_wire(type_code, &wire, length).ok_or_else(|| {
-        let text = format!("this is no data of type {}", layout::format_type_code(type_code));
+        let text = format!("invalid data for type {}", layout::format_type_code(type_code));
         ZoneSyntaxError::new(offset, text)
     })
 }
@@ -159,7 +165,7 @@ fn put_generic_rdata(
     if usize::try_from(bytes).is_ok_and(|bytes| bytes == wire.len()) {
         return Ok(());
     }
-    let text = format!("{bytes} bytes are announced, {} follow", wire.len());
+    let text = format!("the length is {bytes} bytes, but the data has {}", wire.len());
     Err(ZoneSyntaxError::new(length.offset, text))
 }
 
@@ -204,11 +210,11 @@ fn put_field(
             put_u8_or_mnemonic(tokens.require("an algorithm")?, "algorithm", ALGORITHMS, wire)?
         }
         RdataField::CertType => {
-            let token = tokens.require("a kind of certificate")?;
+            let token = tokens.require("a certificate type")?;
             let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
             let number = match entry {
                 Some((_, number)) => u32::from(*number),
-                None => token::parse_number(token, "kind of certificate", u32::from(u16::MAX))?,
+                None => token::parse_number(token, "certificate type", u32::from(u16::MAX))?,
             };
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
@@ -221,7 +227,7 @@ fn put_field(
         }
         RdataField::CaaTag => put_caa_tag(tokens.require("a tag")?, wire)?,
         RdataField::Text => {
-            wire.extend(token::parse_string(tokens.require("a text")?, usize::from(u16::MAX))?)
+            wire.extend(token::parse_string(tokens.require("a string")?, usize::from(u16::MAX))?)
         }
         RdataField::Hex => {
             tokens
@@ -241,7 +247,9 @@ fn put_field(
         RdataField::WksServices => rare_fields::put_wks_services(tokens, wire)?,
         RdataField::NxtBitmap => rare_fields::put_nxt_bitmap(tokens, wire)?,
         RdataField::Type => dnssec_fields::put_type(tokens.require("a type")?, wire)?,
-        RdataField::Timestamp => dnssec_fields::put_timestamp(tokens.require("a moment")?, wire)?,
+        RdataField::Timestamp => {
+            dnssec_fields::put_timestamp(tokens.require("a timestamp")?, wire)?
+        }
         RdataField::Salt => dnssec_fields::put_salt(tokens.require("a salt")?, wire)?,
         RdataField::Hash => dnssec_fields::put_hash(tokens.require("a hash")?, wire)?,
     }
@@ -255,7 +263,7 @@ fn parse_token<T: std::str::FromStr>(
     let invalid = |_| {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` is no {field_name}", token::abbreviate(token.raw)),
+            format!("`{}` is not a valid {field_name}", token::abbreviate(token.raw)),
         )
     };
     token.raw.parse().map_err(invalid)
@@ -312,7 +320,7 @@ fn put_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSynta
     if is_tag {
         return put_string(token, wire);
     }
-    let text = format!("tag `{}` has more than letters and digits", token::abbreviate(token.raw));
+    let text = format!("tag `{}` must consist of letters and digits", token::abbreviate(token.raw));
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
@@ -374,8 +382,8 @@ fn put_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(),
         .collect();
     let pairs: Option<Vec<u8>> = pairs.into_iter().collect();
     let Some(pairs) = pairs.filter(|pairs| pairs.len() == bytes) else {
-        let text = format!("`{}` is no EUI", token::abbreviate(token.raw));
-        let hint = format!("write {bytes} pairs of hexadecimal digits with dashes between");
+        let text = format!("`{}` is not a valid EUI", token::abbreviate(token.raw));
+        let hint = format!("write {bytes} pairs of hexadecimal digits separated by dashes");
         return Err(ZoneSyntaxError::new(token.offset, text).hint(hint));
     };
     wire.extend(pairs);

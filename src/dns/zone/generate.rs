@@ -69,7 +69,7 @@ impl GenerateRange {
         });
         let range = range.filter(|range| 0 < range.step && range.first <= range.last);
         let range = range.ok_or_else(|| {
-            let text = format!("`{}` is no range", token::abbreviate(token.raw));
+            let text = format!("`{}` is not a valid range", token::abbreviate(token.raw));
             ZoneSyntaxError::new(token.offset, text).hint("write `FIRST-LAST` or `FIRST-LAST/STEP`")
         })?;
         let steps = (range.last - range.first) / range.step;
@@ -188,7 +188,7 @@ fn parse_substitution(text: &str, at: u32) -> Result<(GenerateSegment, &str), Zo
         ));
     };
     let invalid = || {
-        let error = ZoneSyntaxError::new(at, "`${…}` is not understood");
+        let error = ZoneSyntaxError::new(at, "`${…}` is malformed");
         error.hint(format!(
             "write `${{OFFSET,WIDTH,BASE}}` with a width up to {GENERATE_WIDTH_MAX} and a base of \
              d, o, x, X, n or N"

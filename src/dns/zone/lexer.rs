@@ -90,7 +90,7 @@ impl<'t> ZoneLexer<'t> {
                     if let Some(outer) = depth.checked_sub(1) {
                         depth = outer;
                     } else {
-                        let error = ZoneSyntaxError::new(to_offset(start), "`)` closes nothing");
+                        let error = ZoneSyntaxError::new(to_offset(start), "unmatched `)`");
                         first_error.get_or_insert(error.hint("write `\\)`, or open it with `(`"));
                     }
                 }
@@ -101,7 +101,8 @@ impl<'t> ZoneLexer<'t> {
                         entry.end = to_offset(self.position);
                     }
                     Ok(token) => {
-                        let text = format!("more than {ZONE_ENTRY_TOKENS_MAX} words in one record");
+                        let text =
+                            format!("more than {ZONE_ENTRY_TOKENS_MAX} tokens in one record");
                         first_error.get_or_insert(ZoneSyntaxError::new(token.offset, text));
                     }
                     Err(error) => {

@@ -89,7 +89,7 @@ fn parse_angle(
             return Ok(if is_positive { ANGLE_ZERO + total } else { ANGLE_ZERO - total });
         }
         let invalid = || {
-            let text = format!("`{}` is no part of a {field_name}", token::abbreviate(token.raw));
+            let text = format!("`{}` is not valid in a {field_name}", token::abbreviate(token.raw));
             let hint =
                 format!("write degrees, minutes, seconds, then `{positive}` or `{negative}`");
             ZoneSyntaxError::new(token.offset, text).hint(hint)
@@ -115,7 +115,7 @@ fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
         None => parse_fixed_point(metres, 2).and_then(|height| SEA_LEVEL.checked_add(height)),
     };
     altitude.and_then(|altitude| u32::try_from(altitude).ok()).ok_or_else(|| {
-        let text = format!("`{}` is no altitude", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid altitude", token::abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write metres from -100000.00 to 42849672.95")
     })
 }
@@ -126,7 +126,7 @@ fn parse_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let centimetres = parse_fixed_point(metres, 2).filter(|centimetres| *centimetres <= SIZE_MAX);
     let mut digit = centimetres.ok_or_else(|| {
-        let text = format!("`{}` is no size", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid size", token::abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write metres from 0 to 90000000.00")
     })?;
     let mut power = 0_u8;

@@ -19,7 +19,7 @@ pub(super) fn put_apl_prefixes(
 ) -> Result<(), ZoneSyntaxError> {
     while let Some(token) = tokens.next() {
         wire.extend(encode_apl_prefix(token.raw).ok_or_else(|| {
-            let text = format!("`{}` is no prefix of addresses", token::abbreviate(token.raw));
+            let text = format!("`{}` is not a valid address prefix", token::abbreviate(token.raw));
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `1:192.0.2.0/24` or `2:2001:db8::/32`")
         })?);
@@ -77,14 +77,15 @@ pub(super) fn put_ipsec_gateway(
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let gateway_type = tokens.require("a gateway's type")?;
+    let gateway_type = tokens.require("a gateway type")?;
     let number = token::parse_number(gateway_type, "gateway type", 3)?;
     let algorithm =
         token::parse_number(tokens.require("an algorithm")?, "algorithm", u32::from(u8::MAX))?;
     wire.extend([number, algorithm].map(|number| u8::try_from(number).unwrap_or(u8::MAX)));
     let gateway = tokens.require("a gateway")?;
     let invalid = || {
-        let text = format!("`{}` is no gateway of type {number}", token::abbreviate(gateway.raw));
+        let text =
+            format!("`{}` is not a valid gateway of type {number}", token::abbreviate(gateway.raw));
         let hint = "type 0 is `.`, 1 an IPv4 address, 2 an IPv6 address, 3 a name";
         ZoneSyntaxError::new(gateway.offset, text).hint(hint)
     };
@@ -130,8 +131,9 @@ pub(super) fn put_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
     };
     let groups: Option<Vec<u16>> = token.raw.split(':').map(group).collect();
     let groups = groups.filter(|groups| groups.len() == 4).ok_or_else(|| {
-        let text = format!("`{}` is no locator", token::abbreviate(token.raw));
-        ZoneSyntaxError::new(token.offset, text).hint("write four groups, as `2001:db8:1140:1000`")
+        let text = format!("`{}` is not a valid locator", token::abbreviate(token.raw));
+        ZoneSyntaxError::new(token.offset, text)
+            .hint("write four groups, such as `2001:db8:1140:1000`")
     })?;
     wire.extend(groups.into_iter().flat_map(u16::to_be_bytes));
     Ok(())
@@ -149,7 +151,7 @@ pub(super) fn format_locator(wire: &[u8]) -> String {
 pub(super) fn put_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let digits = token.raw.strip_prefix("0x").or_else(|| token.raw.strip_prefix("0X"));
     let invalid = || {
-        let text = format!("`{}` is no OSI address", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid OSI address", token::abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write `0x` and pairs of hexadecimal digits")
     };
     let digits = digits.filter(|digits| !digits.is_empty()).ok_or_else(invalid)?;
@@ -196,7 +198,8 @@ pub(super) fn put_nxt_bitmap(
         // RFC 2535 §5.2: an NXT bitmap can only represent types below 128.
         let type_code = layout::parse_type_code(token.raw).filter(|type_code| *type_code < 128);
         codes.insert(type_code.ok_or_else(|| {
-            let text = format!("`{}` is no type that NXT knows", token::abbreviate(token.raw));
+            let text =
+                format!("`{}` is not a type that NXT supports", token::abbreviate(token.raw));
             ZoneSyntaxError::new(token.offset, text)
         })?);
     }

@@ -117,8 +117,8 @@ impl<'f> ZoneReader<'f> {
                     "GENERATE" => generate::expand(self, context, token.offset, tokens),
                     _ => {
                         let text = format!("unknown directive `{}`", token::abbreviate(token.raw));
-                        let hint = "there are $ORIGIN, $TTL, $INCLUDE and $GENERATE; write `\\$` \
-                                    for a name that begins with `$`";
+                        let hint = "use $ORIGIN, $TTL, $INCLUDE or $GENERATE; write `\\$` for a name \
+                             that begins with `$`";
                         Err(ZoneSyntaxError::new(token.offset, text).hint(hint))
                     }
                 }
@@ -142,7 +142,7 @@ impl<'f> ZoneReader<'f> {
         tokens.expect_end()?;
         let printable = token::abbreviate(path.raw);
         if ZONE_INCLUDE_DEPTH_MAX < self.include_stack.len() {
-            let text = format!("more than {ZONE_INCLUDE_DEPTH_MAX} files include each other");
+            let text = format!("includes are nested more than {ZONE_INCLUDE_DEPTH_MAX} deep");
             return Err(ZoneSyntaxError::new(directive.offset, text));
         }
         let bytes = token::parse_string(path, usize::from(u16::MAX))?;
@@ -156,7 +156,7 @@ impl<'f> ZoneReader<'f> {
         })?;
         if self.include_stack.contains(&file.name) {
             let text = format!("`{printable}` includes itself");
-            return Err(ZoneSyntaxError::new(path.offset, text).hint("take this line out"));
+            return Err(ZoneSyntaxError::new(path.offset, text).hint("remove this line"));
         }
         self.read_with_owner(context.owner.clone(), &file.name, &file.bytes, origin);
         Ok(())
@@ -186,7 +186,7 @@ impl<'f> ZoneReader<'f> {
             PreviousOwner::None => {
                 let error = ZoneSyntaxError::new(
                     offset,
-                    "the line begins with a blank, and no name stands before it",
+                    "the line begins with whitespace, but there is no previous owner name",
                 );
                 return Err(error.hint("write the owner's name, or `@` for the origin"));
             }
@@ -242,7 +242,7 @@ fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader,
             has_class = true;
         } else if token.raw.starts_with(|ch: char| ch.is_ascii_digit()) {
             if ttl.is_some() {
-                return Err(ZoneSyntaxError::new(token.offset, "the TTL is stated twice"));
+                return Err(ZoneSyntaxError::new(token.offset, "the TTL is given twice"));
             }
             ttl = Some(token::parse_ttl(token)?);
         } else {
@@ -250,10 +250,10 @@ fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader,
             let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
                 let error =
                     ZoneSyntaxError::new(token.offset, format!("unknown type `{printable}`"));
-                error.hint("write `TYPEnumber \\# length hex` for a type without a name here")
+                error.hint("write `TYPEnumber \\# length hex` for an unsupported type")
             })?;
             if layout::is_meta_type(type_code) {
-                let text = format!("`{printable}` is no type of records in a zone");
+                let text = format!("type `{printable}` is not allowed in a zone");
                 return Err(ZoneSyntaxError::new(token.offset, text));
             }
             return Ok(RecordHeader { ttl, type_code });
@@ -271,7 +271,7 @@ pub(super) fn is_class(token: &str) -> bool {
 
 fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
     if is_repeated {
-        return Err(ZoneSyntaxError::new(token.offset, "the class is stated twice"));
+        return Err(ZoneSyntaxError::new(token.offset, "the class is given twice"));
     }
     let number = token.raw.get(5..).and_then(|number| number.parse::<u16>().ok());
     if token.raw.eq_ignore_ascii_case("IN") || number == Some(1) {

@@ -31,7 +31,7 @@ pub struct NoIncludes;
 
 impl IncludeResolver for NoIncludes {
     fn read(&mut self, _path: &str, _from: &str) -> Result<IncludedFile, String> {
-        Err("there are no other files here".to_owned())
+        Err("includes are not supported here".to_owned())
     }
 }
 
@@ -157,13 +157,13 @@ impl SourceMap {
         }
         if ZONE_FILES_MAX < self.sources.len() {
             let message = format!("more than {ZONE_FILES_MAX} files are included");
-            return diagnostic(0, message, "put them together");
+            return diagnostic(0, message, "combine them into fewer files");
         }
         match flaw {
             Some(TextErrorKind::NulByte) => diagnostic(
                 decoded.len(),
                 TextErrorKind::NulByte.to_string(),
-                "write `\\000` for a byte that is zero",
+                "write `\\000` for a zero byte",
             ),
             Some(TextErrorKind::NotUtf8) => diagnostic(
                 decoded.len(),

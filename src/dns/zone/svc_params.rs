@@ -23,9 +23,9 @@ pub(super) fn put_svc_params(
     while let Some(token) = tokens.next() {
         let (name, value) = split_key_value(token);
         let key = parse_key(name).ok_or_else(|| {
-            let text = format!("`{}` is no parameter", token::abbreviate(name));
+            let text = format!("`{}` is not a known parameter", token::abbreviate(name));
             ZoneSyntaxError::new(token.offset, text)
-                .hint("write `keyNUMBER=VALUE` for one without a name here")
+                .hint("write `keyNUMBER=VALUE` for an unsupported parameter")
         })?;
         // RFC 9460 §2.1: the value of `keyN` is raw bytes. However, NSD parses `key0` to `key6`
         // like their named forms, and users rely on that.
@@ -35,7 +35,7 @@ pub(super) fn put_svc_params(
             _ => encode_value(key, value, token)?,
         };
         if values.insert(key, value).is_some() {
-            let text = format!("`{}` is stated twice", token::abbreviate(name));
+            let text = format!("`{}` is set twice", token::abbreviate(name));
             return Err(ZoneSyntaxError::new(token.offset, text));
         }
     }
@@ -291,7 +291,7 @@ fn check_mandatory_keys(
             let name = key_name(key);
             return Err(ZoneSyntaxError::new(
                 offset,
-                format!("`{name}` is mandatory, but is not stated"),
+                format!("`{name}` is mandatory, but is not set"),
             ));
         }
     }

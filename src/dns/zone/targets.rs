@@ -67,8 +67,8 @@ fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut Diagnos
     // The target must not be a CNAME (RFC 2181 §10.3, RFC 2782).
     if !found.cname_chain.is_empty() {
         let diagnostic =
-            Diagnostic::new(record.mark, format!("{mnemonic} points at the alias `{target}`"));
-        warnings.add(diagnostic.hint("name the host itself"));
+            Diagnostic::new(record.mark, format!("{mnemonic} points to the CNAME `{target}`"));
+        warnings.add(diagnostic.hint("use the canonical name"));
     } else if record.type_code == NS {
         let has_address = match found.outcome {
             ZoneOutcome::Referral(_) => zone.addresses(&record.name).next().is_some(),
@@ -78,8 +78,10 @@ fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut Diagnos
             }
         };
         if !has_address {
-            let diagnostic =
-                Diagnostic::new(record.mark, format!("the server `{target}` has no address here"));
+            let diagnostic = Diagnostic::new(
+                record.mark,
+                format!("the name server `{target}` has no address in this zone"),
+            );
             warnings.add(diagnostic.hint("add its A or AAAA record"));
         }
     }

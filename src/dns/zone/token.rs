@@ -134,7 +134,7 @@ pub(super) fn parse_number(
     let is_digits = !token.raw.is_empty() && token.raw.bytes().all(|byte| byte.is_ascii_digit());
     let number = token.raw.parse::<u32>().ok().filter(|number| is_digits && *number <= max);
     number.ok_or_else(|| {
-        let text = format!("{what} `{}` is no number from 0 to {max}", abbreviate(token.raw));
+        let text = format!("{what} `{}` is not a number from 0 to {max}", abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text)
     })
 }
@@ -147,7 +147,8 @@ pub(super) fn parse_seconds(
     max: u32,
 ) -> Result<u32, ZoneSyntaxError> {
     let invalid = || {
-        let text = format!("{what} `{}` is no time from 0 to {max} seconds", abbreviate(token.raw));
+        let text =
+            format!("{what} `{}` is not a duration from 0 to {max} seconds", abbreviate(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write seconds, or `1w2d3h4m5s`")
     };
     let mut total = 0_u32;
@@ -228,7 +229,10 @@ pub(super) fn quote_string(bytes: &[u8]) -> String {
 }
 
 fn invalid_name_error(token: ZoneToken<'_>, reason: &str) -> ZoneSyntaxError {
-    ZoneSyntaxError::new(token.offset, format!("`{}` is no name: {reason}", abbreviate(token.raw)))
+    ZoneSyntaxError::new(
+        token.offset,
+        format!("`{}` is not a valid name: {reason}", abbreviate(token.raw)),
+    )
 }
 
 /// One decoded byte of a token.
@@ -268,8 +272,7 @@ impl Iterator for TokenBytes<'_> {
             return Some(Ok(TokenByte { byte: first, is_escaped: false }));
         }
         let invalid = || {
-            let error =
-                ZoneSyntaxError::new(self.offset, "a backslash before what cannot be escaped");
+            let error = ZoneSyntaxError::new(self.offset, "invalid escape sequence");
             error.hint("write `\\` and three digits from 000 to 255, or one other character")
         };
         let Some((&second, rest)) = self.rest.split_first() else { return Some(Err(invalid())) };

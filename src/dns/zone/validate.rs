@@ -39,7 +39,9 @@ pub(super) fn build_zone(
     if is_complete && !has_ns {
         let diagnostic =
             Diagnostic::new(soa, format!("`{}` has an SOA but no NS", format_name(&apex)));
-        diagnostics.errors.add(diagnostic.hint("name the zone's servers at its apex: `@ NS ns1`"));
+        diagnostics
+            .errors
+            .add(diagnostic.hint("list the zone's name servers at its apex: `@ NS ns1`"));
     }
     path.extend(labels_from_root(&apex).map(<[u8]>::to_vec));
     let mut context = ValidationContext { apex_labels: path.len(), name_servers: HashSet::new() };
@@ -66,7 +68,7 @@ pub(super) fn build_zone(
         .map(|(owner, sets)| NsecLink { owner, rrsets: NodeRrsets::from_drafts(sets, minimum) });
     let chain = NsecChain::new(links, &apex, tree.value.get(RecordType::NSEC3PARAM));
     if has_denials && chain.is_none() {
-        let message = "the zone's signatures are not told, since its denials are not whole";
+        let message = "the zone's signatures are not served, because its NSEC or NSEC3 chain is incomplete or unsupported";
         let hint =
             format!("sign it with NSEC, or NSEC3 of at most {NSEC3_ITERATIONS_MAX} iterations");
         diagnostics.warnings.add(Diagnostic::new(soa, message).hint(hint));
@@ -242,13 +244,17 @@ fn find_conflict(
     let mnemonic = layout::format_type_code(type_code);
     // RFC 6672 §2.4 forbids records below a DNAME. NSD and Knot also reject them.
     if let Occlusion::Dname(dname) = occlusion {
-        let message = format!("{mnemonic} of `{}` stands below the DNAME at", format_path(path));
-        return Some((message, dname, "names below a DNAME are made from it"));
+        let message = format!("{mnemonic} of `{}` is below the DNAME at", format_path(path));
+        return Some((
+            message,
+            dname,
+            "names below a DNAME are redirected and cannot have records",
+        ));
     }
     // A CNAME must not coexist with other data (RFC 1034 §3.6.2), except its signatures (RFC 4035 §2.5).
     let cname = cname.filter(|_| !matches!(type_code, CNAME | RRSIG))?;
     let message = format!("`{}` has {mnemonic} and also the CNAME at", format_path(path));
-    Some((message, cname, "a name with a CNAME has nothing else"))
+    Some((message, cname, "a name with a CNAME cannot have other records"))
 }
 
 /// Removes duplicate records from an RRset in linear time, with a warning for each.
@@ -267,10 +273,8 @@ fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut Diagno
         let is_new = at.next().copied().unwrap_or(true);
         if !is_new {
             let mnemonic = layout::format_type_code(type_code);
-            let message = format!(
-                "{mnemonic} of `{}` is stated twice; the second is dropped",
-                format_path(path)
-            );
+            let message =
+                format!("{mnemonic} of `{}` is a duplicate and is ignored", format_path(path));
             warnings.add(Diagnostic::new(*mark, message));
         }
         is_new

@@ -7,7 +7,7 @@ use lictor_base::model::time::Now;
 use lictor_base::supervise::process::SimProcess;
 
 /// Returns the current wall-clock time.
-#[expect(clippy::disallowed_methods, reason = "this is where moments come from")]
+#[expect(clippy::disallowed_methods, reason = "this function wraps the system clock")]
 pub(in crate::server) fn now() -> Now {
     #[cfg(test)]
     if SimProcess::current().is_some() {

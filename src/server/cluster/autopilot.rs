@@ -71,10 +71,10 @@ impl AutopilotRunner {
             return;
         }
         *last_step_down = Some(Instant::now());
-        tracing::warn!("this server's disk is full: another one takes over the leadership");
+        tracing::warn!("this server's disk is full; transferring leadership to another server");
         let transferred = self.raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
-            tracing::warn!(error = %error, "no other server took over the leadership");
+            tracing::warn!(error = %error, "cannot transfer leadership to another server");
         }
     }
 
@@ -104,7 +104,7 @@ impl AutopilotRunner {
             }
             let description = describe_peer_change(&change, &cluster);
             if let Err(error) = self.raft.change_peers(&Principal::Agent, change).await {
-                tracing::warn!(error = %error, "cannot change the servers: {description}");
+                tracing::warn!(error = %error, "cannot change the Raft peers: {description}");
                 return;
             }
             tracing::info!("{description}");
@@ -142,17 +142,17 @@ fn describe_peer_change(
     };
     match change {
         PeerChange::Add(peer) => format!("adding server `{}` at {}", peer.node, peer.address),
-        PeerChange::Promote(id) => format!("server `{}` votes from now on", name(id)),
-        PeerChange::Demote(id) => format!("server `{}` no longer votes", name(id)),
+        PeerChange::Promote(id) => format!("server `{}` is now a voter", name(id)),
+        PeerChange::Demote(id) => format!("server `{}` is no longer a voter", name(id)),
         PeerChange::Remove(id) => format!("removing server `{}`", name(id)),
-        PeerChange::Lead(_) => "handing over the leadership".to_owned(),
+        PeerChange::Lead(_) => "transferring leadership".to_owned(),
     }
 }
 
 /// The advice that is logged if two servers belong to different clusters.
-const SEPARATE_CLUSTERS_HINT: &str = "each cluster has a catalog of its own. If that is a mistake, set the same \
-    `bootstrap_expect` on all servers (a flag counts more than a file), and start those of the cluster that is not needed \
-    again with empty data dirs";
+const SEPARATE_CLUSTERS_HINT: &str = "each cluster has its own catalog. If that is a mistake, set the same `bootstrap_expect` on \
+     all servers (a flag overrides a file), and restart the servers of the unwanted cluster with \
+     empty data directories";
 
 /// Minimum interval between leadership transfers that are caused by a full disk.
 const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(60);

@@ -171,15 +171,15 @@ impl BootstrapCoordinator {
                 tracing::info!(
                     there,
                     expect,
-                    "waiting for more servers before a cluster can be founded"
+                    "waiting for more servers before bootstrapping a cluster"
                 );
             }
             BootstrapReadiness::ExpectMismatch { node, expects } if is_new => tracing::error!(
-                "server `{node}` has `bootstrap_expect = {expects}`, this one {expect}: no cluster is founded until \
-                 both say the same"
+                "server `{node}` has `bootstrap_expect = {expects}`, but this server has \
+                 {expect}: cannot bootstrap until the values match"
             ),
             BootstrapReadiness::ClusterExists(node) if is_new => {
-                tracing::info!(%node, "another server has founded a cluster already; waiting until it adds this one");
+                tracing::info!(%node, "another server has already bootstrapped a cluster; waiting to be added to it");
             }
             BootstrapReadiness::Ready(servers) => {
                 if let Some(reason) = self.find_earlier_cluster(servers).await {
@@ -189,8 +189,10 @@ impl BootstrapCoordinator {
                 let members = self.pool.members();
                 if bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
-                        Ok(()) => tracing::debug!("asked to found a cluster"),
-                        Err(error) => tracing::info!(reason = %error, "no cluster was founded yet"),
+                        Ok(()) => tracing::debug!("requested a cluster bootstrap"),
+                        Err(error) => {
+                            tracing::info!(reason = %error, "cannot bootstrap a cluster yet")
+                        }
                     }
                 }
             }

@@ -65,7 +65,7 @@ impl PoolJoiner {
             Err(reason) if self.is_standalone => {
                 tracing::warn!(
                     reason,
-                    "cannot join {}; this server goes on alone",
+                    "cannot join {}; continuing as a standalone server",
                     format_seeds(seeds)
                 );
                 Ok(())
@@ -126,11 +126,7 @@ impl PoolJoiner {
             }
             if warn_at <= Instant::now() {
                 warn_at = Instant::now() + *retry_interval;
-                tracing::warn!(
-                    reason,
-                    "cannot join {} yet, and goes on trying",
-                    format_seeds(seeds)
-                );
+                tracing::warn!(reason, "cannot join {} yet; retrying", format_seeds(seeds));
             } else {
                 tracing::debug!(reason, "cannot join {} yet", format_seeds(seeds));
             }

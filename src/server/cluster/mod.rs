@@ -362,13 +362,13 @@ async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {
     if cluster.is_leader && is_voter(raft.id()) {
         let transferred = raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
-            tracing::warn!(error = %error, "no other server took over the leadership yet");
+            tracing::warn!(error = %error, "cannot transfer leadership before shutdown");
         }
     }
     if is_leave {
         let remove = PeerChange::Remove(raft.id());
         if let Err(error) = raft.change_peers(&Principal::Agent, remove).await {
-            tracing::warn!(error = %error, "the cluster still counts this server");
+            tracing::warn!(error = %error, "cannot remove this server from the Raft configuration");
         }
     }
 }

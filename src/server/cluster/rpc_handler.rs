@@ -75,7 +75,7 @@ impl ServerRpcHandler {
         let is_secondary =
             self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
         if is_secondary || !self.dns.token.tokens().is_acl_enabled() {
-            let message = "this server has ACLs disabled, or names another `primary_datacenter`";
+            let message = "this server has ACLs disabled, or a different `primary_datacenter`";
             return Err(RpcError::Refused(message.to_owned()));
         }
         // A stale response would undo changes that the secondary has already replicated.

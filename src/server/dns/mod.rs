@@ -120,7 +120,7 @@ impl DnsServer {
     ) -> Result<Self, ServerError> {
         let primary = &config.dns_primary;
         if !config.server && (!primary.keys.is_empty() || !primary.secondaries.is_empty()) {
-            tracing::warn!("`dns_keys` and `dns_secondaries` count only at servers");
+            tracing::warn!("`dns_keys` and `dns_secondaries` only take effect on servers");
         }
         let handover = SocketHandover::from_sockets(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();

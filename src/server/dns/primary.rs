@@ -97,7 +97,7 @@ impl PrimaryState {
             if 0 < count {
                 tracing::warn!(
                     count,
-                    "More faults of DNS keys, transfers and updates were not logged"
+                    "Suppressed further errors about DNS keys, transfers and updates"
                 );
             }
         }
@@ -127,7 +127,7 @@ impl PrimaryState {
         update: &ZoneUpdate,
     ) -> Result<UpdateOutcome, PrimaryError> {
         let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
-        let proposer = self.proposer.as_ref().ok_or_else(|| failed("this agent is no server"))?;
+        let proposer = self.proposer.as_ref().ok_or_else(|| failed("this is a client agent"))?;
         let try_propose =
             || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
         let reply = match try_propose().await {
@@ -143,7 +143,7 @@ impl PrimaryState {
             PrimaryError::new(rcode, error.to_string())
         };
         let Reply::Updated(outcome) = reply.map_err(rejection)? else {
-            return Err(failed("the leader has an older version, which takes no updates"));
+            return Err(failed("the leader runs an older version that does not support updates"));
         };
         Ok(outcome)
     }
@@ -212,7 +212,7 @@ impl DnsResponder {
                 }
                 None => Err(PrimaryError::new(
                     ResponseCode::ServFail,
-                    "too many transfers are under way",
+                    "too many transfers are in progress",
                 )),
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
@@ -244,7 +244,7 @@ impl DnsResponder {
                 metrics::counter!("lictor.dns.primary.transfers").increment(1);
                 tracing::debug!(zone, %client, records, "Transferring zone");
                 if let Some(cause) = warning {
-                    self.primary.warn_rate_limited(client, "A zone has a large set", &cause);
+                    self.primary.warn_rate_limited(client, "A zone has a large record set", &cause);
                 }
                 DnsReplies { first: None, rest: Some((messages.into_iter(), permit)) }
             }

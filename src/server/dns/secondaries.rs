@@ -188,7 +188,7 @@ async fn send_notify(
         // RFC 1996 §3.12: do not retry for a secondary that does not implement NOTIFY.
         ResponseCode::NoError | ResponseCode::NotImp if message.starts_with(&id) => Ok(()),
         rcode => {
-            Err(io::Error::other(format!("it answers {rcode:?} to {}", socket.local_addr()?.ip())))
+            Err(io::Error::other(format!("it returned {rcode:?} to {}", socket.local_addr()?.ip())))
         }
     }
 }

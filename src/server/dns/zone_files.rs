@@ -46,7 +46,7 @@ fn log_load_results(dir: &Path, loaded: LoadedZones) -> LoadedZones {
             tracing::error!("{error}");
         }
         let file = refused.path.display();
-        tracing::error!("{file} is not taken; what it held before stays, if there was anything");
+        tracing::error!("{file} was rejected; its previous contents, if any, stay in use");
     }
     let names: usize = loaded.zones.iter().map(|(_, zone)| zone.name_count()).sum();
     let (dir, zones) = (dir.display(), loaded.zones.len());

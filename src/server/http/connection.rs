@@ -70,7 +70,7 @@ pub(super) async fn serve_connection(
     let stream = connection.into_parts().io.into_inner();
     lingering_close(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
     if let Err(error) = result {
-        tracing::debug!(error = %error, whose = ?peer_address, "a connection ended badly");
+        tracing::debug!(error = %error, whose = ?peer_address, "a connection ended with an error");
     }
 }
 

@@ -90,7 +90,7 @@ impl<D: Dialer> ServerRelayInner<D> {
                     continue;
                 }
             };
-            tracing::debug!(%server, error = %error.error(), "lost the server that was to answer a request");
+            tracing::debug!(%server, error = %error.error(), "lost the connection to a server while forwarding a request");
             self.route.fail_over(server);
             let is_lost = error.message().is_none() && !is_refused(error.error());
             if is_lost {
@@ -120,7 +120,7 @@ impl<D: Dialer> ServerRelayInner<D> {
                     Ok(permit) => return Ok(permit),
                     Err(AcquirePermitError::Full) => return Err(RelayError::Busy),
                     Err(AcquirePermitError::Unreachable(reason)) => {
-                        tracing::debug!(%server, reason, "cannot pass requests on to a server");
+                        tracing::debug!(%server, reason, "cannot forward requests to a server");
                         self.route.fail_over(server);
                         sleep(RETRY_DELAY).await;
                     }

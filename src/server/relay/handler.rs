@@ -52,7 +52,7 @@ impl RelayHandler {
         stop: CancellationToken,
     ) {
         let opened = self.open.set(RelayedApi { api, head_bytes_max, stop });
-        assert!(opened.is_ok(), "the API opens once");
+        assert!(opened.is_ok(), "the API must be opened only once");
     }
 
     /// Sets the signal that, while true, makes this handler refuse new connections and close open
@@ -162,7 +162,7 @@ async fn serve(
     match result {
         Ok(()) => lingering_close(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
         Err(error) => {
-            tracing::debug!(%peer, error = %error, "a connection with requests of another agent ended badly");
+            tracing::debug!(%peer, error = %error, "a connection for forwarded HTTP requests failed");
         }
     }
 }

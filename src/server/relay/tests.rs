@@ -216,7 +216,7 @@ async fn read_is_retried_after_disconnect_but_write_is_not() {
     harness.network.heal(1);
     harness.route.fail_over(server_address(2));
     let (write, ()) = tokio::join!(harness.request("PUT /v1/kv/a one"), breaks(1));
-    let lost = "the server was lost before it answered: a write may have been made or not, read before you repeat it";
+    let lost = "the connection to the server was lost before it responded: a write may or may not have been applied, read before you retry";
     assert!(write.starts_with("500") && write.ends_with(lost), "{write}");
     // A write that no server received is retried on the next server.
     harness.route.fail_over(server_address(2));

@@ -131,8 +131,9 @@ impl RunningAgent {
                 MainLoopEvent::RaftFailed(reason) => {
                     tracing::error!(
                         reason,
-                        "the consensus has ended, and only a new start brings it back: this agent stops with exit \
-                         code 1; start it again, as systemd does with `Restart=on-failure`"
+                        "Raft has failed and cannot recover without a restart: this agent stops \
+                         with exit code 1; start it again, as systemd does with \
+                         `Restart=on-failure`"
                     );
                     // Use a timeout: the remaining components may block on Raft, and the process
                     // manager is waiting for the exit.
@@ -194,7 +195,7 @@ impl RunningAgent {
                 MainLoopEvent::Reload(None)
             }
             () = wait_for_config_change(config_watcher) => {
-                tracing::info!("configuration files changed, they are read again");
+                tracing::info!("configuration files changed, reloading");
                 MainLoopEvent::Reload(None)
             }
             Some(request) = self.requests.recv() => match request {
@@ -212,7 +213,7 @@ impl RunningAgent {
         self.shutdown.leader.cancel();
         self.watches.stop().await;
         if is_leave && let Err(error) = self.agent.leave().await {
-            tracing::warn!(error = %error, "the catalog could not be told that this agent leaves");
+            tracing::warn!(error = %error, "failed to record in the catalog that this agent is leaving");
         }
         self.cluster.step_down(is_leave).await;
         // The HTTP client may have disconnected.

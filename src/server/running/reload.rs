@@ -20,7 +20,7 @@ impl RunningAgent {
     /// cannot crash the agent.
     pub(super) async fn reload_catching_panics(&mut self) -> Result<(), String> {
         let reloaded = catch_panic_async(self.reload()).await;
-        reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
+        reloaded.unwrap_or_else(|panic| Err(format!("the reload panicked: {panic}")))
     }
 
     /// Reloads the configuration, applying either all changes or none.
@@ -51,9 +51,7 @@ impl RunningAgent {
         self.outline.apply_reload(loaded.outline);
         log_reload(&before, &self.agent.local(), &settings);
         if self.config.tls.files().any(|files| files.cert_file.is_some()) {
-            tracing::info!(
-                "certificates were read again: the next connections are opened with them"
-            );
+            tracing::info!("certificates reloaded: new connections will use them");
         }
         Ok(())
     }

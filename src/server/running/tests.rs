@@ -26,7 +26,9 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
     let errors: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
     let [bug, end] = errors[..] else { panic!("{log}") };
     assert!(
-        bug.contains("reason=\"a bug of the core\" place=src/cluster/raft/node/test_hooks.rs:"),
+        bug.contains(
+            "reason=\"injected openraft core panic\" place=src/cluster/raft/node/test_hooks.rs:"
+        ),
         "{log}"
     );
     assert!(end.contains("stops with exit code 1; start it again"), "{log}");
@@ -34,7 +36,7 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
 }
 
 /// Runs an agent, makes its Raft core panic, and exits the process with the agent's result.
-#[expect(clippy::exit, reason = "the process is this test's own, and its exit code is the result")]
+#[expect(clippy::exit, reason = "the test runs in its own process, whose exit code is the result")]
 fn run_agent_until_raft_panics() {
     install_panic_hook();
     let flag = |key: &str, value: &str| {

@@ -86,7 +86,7 @@ impl SocketHandover {
             sd_notify::notify_with_fds(&[NotifyState::FdStore, FD_NAME], &[socket.as_fd()])
         };
         if let Err(error) = self.0.iter().try_for_each(store) {
-            tracing::warn!(%error, "systemd did not take the sockets of DNS");
+            tracing::warn!(%error, "cannot store the DNS sockets in systemd");
         }
     }
 }

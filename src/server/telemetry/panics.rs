@@ -22,9 +22,9 @@ pub fn install_panic_hook() {
 fn log_panic(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
     // Only a panic on the main thread ends the process.
     let message = if thread == MAIN_THREAD {
-        "the program met a bug and ends; please report it with this line, and start it again"
+        "the program panicked and is exiting; please report it with this line, and start it again"
     } else {
-        "something that the program did met a bug and is given up; please report it with this line"
+        "a task panicked and was aborted; please report it with this line"
     };
     if dispatcher::has_been_set() {
         return tracing::error!(reason, place, thread, "{message}");

@@ -92,7 +92,7 @@ fn read_memory_usage() -> MemoryUsage {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "metrics are floating numbers")]
+#[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
 fn to_f64(number: u64) -> f64 {
     number as f64
 }

@@ -57,8 +57,10 @@ impl StatsdSink {
             let (sent, address) =
                 (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
             match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
-                (false, Err(error)) => tracing::warn!(address, %error, "statsd takes no metrics"),
-                (true, Ok(())) => tracing::info!(address, "statsd takes metrics again"),
+                (false, Err(error)) => {
+                    tracing::warn!(address, %error, "failed to send metrics to statsd")
+                }
+                (true, Ok(())) => tracing::info!(address, "sending metrics to statsd has resumed"),
                 (false, Ok(())) | (true, Err(_)) => {}
             }
         }

@@ -54,7 +54,7 @@ pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
 
 fn warn_unreadable(path: &Path, error: &dyn std::error::Error) {
     let path = path.display();
-    tracing::warn!(%path, error = %error, "the tokens that this agent was given are not read");
+    tracing::warn!(%path, error = %error, "cannot read the persisted agent tokens");
 }
 
 pub(super) fn save_tokens(path: &Path, tokens: &AgentTokens) -> io::Result<()> {

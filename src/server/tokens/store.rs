@@ -78,7 +78,7 @@ impl AgentTokenStore {
         } = secret;
         if let Some(path) = &self.0.file_path {
             file::save_tokens(path, &tokens)
-                .map_err(|error| format!("the token cannot be kept: {error}"))?;
+                .map_err(|error| format!("cannot persist the token: {error}"))?;
         }
         self.0.current.store(Arc::new(tokens));
         Ok(())

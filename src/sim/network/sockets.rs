@@ -111,7 +111,7 @@ impl StreamDialer for SimHost {
     fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>> {
         let found =
             self.shared.lock().hostnames.get(host).map(|ip| vec![SocketAddr::new(*ip, port)]);
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, "nobody has this name");
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "unknown host name");
         Box::pin(ready(found.ok_or_else(unknown)))
     }
 

@@ -20,7 +20,7 @@ async fn servers_agree_and_read_their_own_writes() {
     for number in 1..=3 {
         let key = format!("k{number}");
         assert!(matches!(servers.set_key(number, &key).await, Ok(Reply::Done(_))));
-        assert!(servers.keys(number).contains(&key), "{number} does not show its own write");
+        assert!(servers.keys(number).contains(&key), "{number} does not see its own write");
     }
     for number in 1..=3 {
         servers.node(number).read_barrier(ReadConsistency::Linearizable).await.unwrap();
@@ -342,11 +342,11 @@ async fn overlapping_bootstraps_form_one_cluster() {
         tokio::join!(one.bootstrap_cluster(set([1, 3, 5])), two.bootstrap_cluster(set([2, 3, 4])));
     assert!(first.is_ok(), "{first:?}");
     let error = second.unwrap_err().to_string();
-    assert!(error.starts_with("cannot found a cluster: "), "{error}");
+    assert!(error.starts_with("cannot bootstrap a cluster: "), "{error}");
     servers.wait_for_leader().await;
     // Bootstrapping still fails once a cluster exists, so the servers join that cluster instead.
     let error = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
-    assert_eq!(error, "cannot found a cluster: n3 belongs to a cluster already");
+    assert_eq!(error, "cannot bootstrap a cluster: n3 already belongs to a cluster");
     for number in [2, 4] {
         change_peers(&servers, 1, PeerChange::Add(servers.peer(number).unwrap())).await;
     }

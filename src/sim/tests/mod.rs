@@ -76,9 +76,9 @@ fn script_round_trips_through_text() {
     }
     for (line, message) in [
         ("servers 0", "this must be a number from 1 to 99"),
-        ("clients 3 sleep", "clients cannot do `sleep`"),
+        ("clients 3 sleep", "unknown request kind `sleep`"),
         ("1s kill", "a server is missing"),
-        ("1s kill m1", "`m1` is no server"),
+        ("1s kill m1", "`m1` is not a server"),
         ("1s wipe a1", "only servers can do that"),
         ("1s stop a1 n1", "only agents can be stopped"),
         ("1s dance n1", "there is no such action"),
@@ -158,33 +158,33 @@ fn oracle_detects_linearizability_violations() {
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 consistent 0 7 5 5"],
         &["an operation missed another"],
     );
-    check_history(&["10 11 1 set 0 7 5", "12 13 2 consistent 0 0 0 9"], &["a read lacks a write"]);
+    check_history(&["10 11 1 set 0 7 5", "12 13 2 consistent 0 0 0 9"], &["a read missed a write"]);
     check_history(&["10 11 1 set 0 7 5", "12 13 1 set 1 8 4"], &["an operation missed another"]);
     // A stale read may be outdated, but must be consistent with its index.
     check_history(&["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 5"], &[]);
     check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 2 stale 0 7 5 6"],
-        &["a read lacks a write"],
+        &["a read missed a write"],
     );
     check_history(
         &["10 11 1 set 0 7 5", "12 13 2 stale 0 7 5 5", "14 15 2 stale 0 0 0 4"],
-        &["a server went back"],
+        &["a server's index decreased"],
     );
     check_history(
         &["10 11 1 set 0 7 not-made", "12 13 1 stale 0 7 5 5"],
-        &["a write was made after all"],
+        &["a rejected write was applied"],
     );
     check_history(&["10 11 1 set 0 7 unknown", "12 13 1 stale 0 7 5 5"], &[]);
-    check_history(&["10 11 1 stale 0 7 5 5"], &["nobody wrote what was read"]);
+    check_history(&["10 11 1 stale 0 7 5 5"], &["a read returned a value that was never written"]);
     // A CAS write must succeed if and only if its condition holds.
     check_history(&["10 11 1 set 0 7 5", "12 13 1 cas 0 8 6 5", "14 15 1 cas 0 9 mismatch 5"], &[]);
     check_history(
         &["10 11 1 set 0 7 5", "12 13 1 set 0 8 6", "14 15 1 cas 0 9 7 5"],
-        &["a write was made though its condition was not met"],
+        &["a write was applied although its condition was not met"],
     );
     check_history(
         &["10 11 1 set 0 7 5", "14 15 1 cas 0 9 mismatch 5"],
-        &["a write was refused though its condition was met"],
+        &["a write was rejected although its condition was met"],
     );
 }
 
@@ -244,7 +244,7 @@ fn oracle_detects_lost_and_invisible_writes() {
     check(&[write(1, unknown, healthy), write(30, acknowledged, gone)], 1, &["a write was lost"]);
     check(&[write(1, OperationResult::NotApplied, healthy)], 1, &["a write was lost"]);
     let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
-    check(std::slice::from_ref(&hidden), 1, &["an agent does not show what it wrote"]);
+    check(std::slice::from_ref(&hidden), 1, &["an agent does not see its own write"]);
     // An invisible write is allowed if the agent first waited for its timeout.
     check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
 }

@@ -291,7 +291,7 @@ fn synthetic_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -
 fn builtin_id(id: &str) -> UuidText {
     match UuidText::new(id) {
         Ok(id) => id,
-        Err(error) => unreachable!("a constant is no UUID: {error}"),
+        Err(error) => unreachable!("a built-in ID is not a UUID: {error}"),
     }
 }
 

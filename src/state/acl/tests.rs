@@ -26,7 +26,7 @@ fn parse_rule_set(rules: &str) -> RuleSet {
                 Some(kind) => policy.with_prefix_rule(parse_kind(kind), name, parse_access(access)),
                 None => policy.with_exact_rule(parse_kind(kind), name, parse_access(access)),
             },
-            _ => panic!("no rule: {line}"),
+            _ => panic!("invalid rule: {line}"),
         };
     }
     policy
@@ -38,7 +38,7 @@ fn parse_access(word: &str) -> AccessLevel {
         "read" => AccessLevel::Read,
         "list" => AccessLevel::List,
         "write" => AccessLevel::Write,
-        _ => panic!("no access: {word}"),
+        _ => panic!("invalid access level: {word}"),
     }
 }
 
@@ -51,7 +51,7 @@ fn parse_kind(word: &str) -> NamedResource {
         "query" => NamedResource::Query,
         "service" => NamedResource::Service,
         "session" => NamedResource::Session,
-        _ => panic!("no kind: {word}"),
+        _ => panic!("invalid resource kind: {word}"),
     }
 }
 
@@ -84,7 +84,7 @@ fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
         "acl_read" => authorizer.can_read_acl(),
         "acl_write" => authorizer.can_write_acl(),
         "snapshot" => authorizer.can_snapshot(),
-        _ => panic!("no question: {permission}"),
+        _ => panic!("invalid permission: {permission}"),
     }
 }
 

@@ -252,12 +252,12 @@ impl Catalog {
         for (accessor, token) in tokens {
             let hash = SecretHash::from_secret(token.secret.as_str());
             if token.accessor != *accessor || secrets.get(&hash) != Some(accessor) {
-                violations.push(format!("token {accessor} is not found by its secret"));
+                violations.push(format!("token {accessor} is not indexed by its secret"));
             }
             if !has_policies(&token.policies)
                 || !token.roles.iter().all(|id| roles.contains_key(id))
             {
-                violations.push(format!("token {accessor} names what is not there"));
+                violations.push(format!("token {accessor} links to a missing policy or role"));
             }
             if token.method.as_ref().is_some_and(|name| self.auth_method(name).is_none()) {
                 violations.push(format!("token {accessor} outlives its auth method"));
@@ -265,15 +265,15 @@ impl Catalog {
         }
         for (id, policy) in policies {
             if policy.id != *id || policy_names.get(&policy.name.to_lowercase()) != Some(id) {
-                violations.push(format!("policy {id} is not found by its name"));
+                violations.push(format!("policy {id} is not indexed by its name"));
             }
         }
         for (id, role) in roles {
             if role.id != *id || role_names.get(&role.name.to_lowercase()) != Some(id) {
-                violations.push(format!("role {id} is not found by its name"));
+                violations.push(format!("role {id} is not indexed by its name"));
             }
             if !has_policies(&role.policies) {
-                violations.push(format!("role {id} names what is not there"));
+                violations.push(format!("role {id} links to a missing policy"));
             }
         }
         for (name, method) in methods {
@@ -288,7 +288,7 @@ impl Catalog {
         }
         let index_sizes = [secrets.len(), policy_names.len(), role_names.len()];
         if index_sizes != [tokens.len(), policies.len(), roles.len()] {
-            violations.push("lookups of access control hold what is gone".to_owned());
+            violations.push("the ACL indexes contain stale entries".to_owned());
         }
     }
 }

@@ -27,7 +27,7 @@ impl Catalog {
         }
         for (name, coordinates) in &self.coordinates {
             if !self.nodes.contains_key(name) {
-                violations.push(format!("coordinates of {name}, which is no node"));
+                violations.push(format!("coordinates exist for unknown node {name}"));
             }
             if coordinates.segments.is_empty()
                 || COORDINATE_SEGMENTS_MAX < coordinates.segments.len()
@@ -64,11 +64,11 @@ impl Catalog {
                 violations.push(format!("node {name} is stored as {}", entry.node.name));
             }
             if !entry.node.id.is_empty() && self.node_ids.get(&entry.node.id) != Some(name) {
-                violations.push(format!("node {name} is not found by its id"));
+                violations.push(format!("node {name} is not indexed by its id"));
             }
             for id in entry.services.keys() {
                 if self.instance(name, id).is_none() {
-                    violations.push(format!("service {id} on {name} is not found by its name"));
+                    violations.push(format!("service {id} on {name} is not indexed by its name"));
                 }
             }
             for check in entry.checks.values() {
@@ -80,7 +80,7 @@ impl Catalog {
         }
         for (id, name) in &self.node_ids {
             if self.nodes.get(name).is_none_or(|entry| entry.node.id != *id) {
-                violations.push(format!("node id {id} belongs to nobody"));
+                violations.push(format!("node id {id} belongs to no node"));
             }
         }
     }
@@ -113,7 +113,7 @@ impl Catalog {
                     || !expected.into_iter().all(is_listed)
                 {
                     violations
-                        .push(format!("instance {id} on {node} shows other checks than it has"));
+                        .push(format!("instance {id} on {node} has an outdated list of checks"));
                 }
             }
         }
@@ -124,10 +124,10 @@ impl Catalog {
         for (id, session) in &self.sessions {
             let entry = self.nodes.get(&session.node);
             if session.id != *id || !self.node_sessions.contains(&(session.node.clone(), *id)) {
-                violations.push(format!("session {id} is not found by its id and node"));
+                violations.push(format!("session {id} is not indexed by its id and node"));
             }
             if entry.is_none() {
-                violations.push(format!("session {id} is on a node that is not there"));
+                violations.push(format!("session {id} is on an unknown node"));
             }
             let ids: BTreeSet<_> = session.check_ids().cloned().collect();
             check_links += ids.len();
@@ -137,14 +137,14 @@ impl Catalog {
                     violations.push(format!("session {id} outlived check {check}"));
                 }
                 if !self.check_sessions.contains(&(session.node.clone(), check.clone(), *id)) {
-                    violations.push(format!("session {id} is not found by check {check}"));
+                    violations.push(format!("session {id} is not indexed by check {check}"));
                 }
             }
         }
         if self.node_sessions.len() != self.sessions.len()
             || self.check_sessions.len() != check_links
         {
-            violations.push("a node or check knows sessions that are not there".to_owned());
+            violations.push("the session indexes contain stale entries".to_owned());
         }
     }
 
@@ -154,10 +154,10 @@ impl Catalog {
             let Some(session) = entry.session else { continue };
             locked += 1;
             if !self.sessions.contains_key(&session) {
-                violations.push(format!("key {key:?} is locked by nobody"));
+                violations.push(format!("key {key:?} is locked by an unknown session"));
             }
             if !self.session_keys.get(&session).is_some_and(|keys| keys.contains(key)) {
-                violations.push(format!("key {key:?} is not found by the session that locks it"));
+                violations.push(format!("key {key:?} is not indexed by the session that locks it"));
             }
             if self.lock_delays.contains_key(key) {
                 violations.push(format!("key {key:?} is locked before its lock delay has passed"));
@@ -166,11 +166,11 @@ impl Catalog {
         if self.session_keys.values().map(OrdSet::len).sum::<usize>() != locked
             || self.session_keys.values().any(OrdSet::is_empty)
         {
-            violations.push("a session holds keys that it does not lock".to_owned());
+            violations.push("the lock index contains stale entries".to_owned());
         }
         let delays = self.lock_delays.iter().map(|(key, until)| (*until, key.clone()));
         if delays.collect::<OrdSet<_>>() != self.lock_delays_by_expiry {
-            violations.push("lock delays are not in the order of their ends".to_owned());
+            violations.push("the expiry index does not match the lock delays".to_owned());
         }
     }
 }

@@ -119,7 +119,7 @@ impl Catalog {
         last: IpAddr,
     ) -> impl Iterator<Item = &Arc<NodeEntry>> {
         let Ok(lower_bound) = NodeName::new(NAME_LOWER_BOUND) else {
-            unreachable!("a space is a name")
+            unreachable!("a space is a valid name")
         };
         self.node_addresses
             .range((Bound::Included((first, lower_bound)), Bound::Unbounded))
@@ -152,7 +152,9 @@ impl Catalog {
             ServiceName::new(NAME_LOWER_BOUND),
             ServiceId::new(ID_LOWER_BOUND),
         );
-        let (Ok(node), Ok(name), Ok(id)) = lower_bound else { unreachable!("these are names") };
+        let (Ok(node), Ok(name), Ok(id)) = lower_bound else {
+            unreachable!("the lower bounds are valid names")
+        };
         self.service_addresses
             .range((Bound::Included((first, name, node, id)), Bound::Unbounded))
             .take_while(move |(found, ..)| *found <= last)

@@ -287,11 +287,11 @@ impl fmt::Display for TxnConflict {
             Self::Rejected(reject) => reject.fmt(out),
             Self::FoundTooMuch => write!(
                 out,
-                "the transaction finds more than {TRANSACTION_RESULT_BYTES_MAX} bytes; read them with \
-                 `GET /v1/kv/PREFIX?recurse`"
+                "the transaction returns more than {TRANSACTION_RESULT_BYTES_MAX} bytes; read \
+                 them with `GET /v1/kv/PREFIX?recurse`"
             ),
             Self::Impossible(what) => out.write_str(what),
-            Self::Unknown => out.write_str("a newer server's operation, unknown here"),
+            Self::Unknown => out.write_str("unknown operation from a newer server"),
         }
     }
 }

@@ -134,7 +134,7 @@ impl fmt::Display for Rejection {
             ),
             Self::CoordinateSegments(node) => write!(
                 out,
-                "node {node:?} has coordinates in {COORDINATE_SEGMENTS_MAX} network segments already, as many as a node may have"
+                "node {node:?} already has coordinates in {COORDINATE_SEGMENTS_MAX} network segments, which is the maximum"
             ),
             Self::NodeNameReserved { node, owner_id, owner_address } => write!(
                 out,
@@ -147,7 +147,7 @@ impl fmt::Display for Rejection {
             }
             Self::SessionUnknown(session) => write!(out, "invalid session \"{session}\""),
             Self::RestoreLost => out.write_str(
-                "the restore was given up: another one began, or it took too long; nothing was replaced",
+                "the restore was aborted: another restore started, or it took too long; nothing was replaced",
             ),
             Self::RestoreDamaged(reason) => {
                 write!(out, "the snapshot cannot be restored: {reason}; nothing was replaced")
@@ -174,7 +174,7 @@ impl fmt::Display for Rejection {
                 write!(out, "cannot find auth method with name {name:?}")
             }
             Self::AuthMethodChanged(name) => {
-                write!(out, "the auth method {name:?} changed meanwhile: log in again")
+                write!(out, "the auth method {name:?} changed during the login: log in again")
             }
             Self::AclBootstrapped(revision) => write!(
                 out,

@@ -65,12 +65,12 @@ pub enum ProposeError {
     NoLeader,
     /// The leader was lost while it processed the write. A retry may apply the write twice.
     #[error(
-        "the leader was lost before it confirmed this write, which may have been made or not: read before you repeat it"
+        "the leader was lost before it confirmed this write, which may or may not have been applied: read before you retry"
     )]
     Unknown,
     /// This server failed or stopped while it processed the write. A retry may apply the write
     /// twice.
-    #[error("this write may have been made or not, read before you repeat it: {0}")]
+    #[error("this write may or may not have been applied, read before you retry: {0}")]
     Unconfirmed(String),
     /// The disk is full or has failed. Reads still work, but writes do not.
     #[error("this server does not accept writes: {0}")]

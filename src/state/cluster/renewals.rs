@@ -30,7 +30,7 @@ impl SessionRenewals {
     }
 
     /// Removes and returns the sessions that were added since the last call.
-    #[must_use = "what is taken and not handed to the timers is lost"]
+    #[must_use = "renewals that are not passed to the timers are lost"]
     pub fn take(&self) -> BTreeSet<SessionId> {
         std::mem::take(&mut *lock(&self.shared.renewed))
     }

@@ -118,7 +118,7 @@ impl AgentFleet {
             let subscription = timeout(HANG_TIMEOUT, subscribe_to_service(&cache)).await;
             if subscription != Ok(SubscribeOutcome::Cached) {
                 return Err(io_error(format!(
-                    "an agent cannot follow the service: {subscription:?}"
+                    "an agent cannot subscribe to the service: {subscription:?}"
                 )));
             }
             if number < usize::from(in_pool) {
@@ -140,7 +140,7 @@ impl AgentFleet {
         while updated.len() < self.agents {
             let update_receiver = timeout(HANG_TIMEOUT, self.update_receiver.recv()).await;
             let Ok(Some((agent, newest, at))) = update_receiver else {
-                return Err(io_error(format!("only {} agents know of a change", updated.len())));
+                return Err(io_error(format!("only {} agents received the change", updated.len())));
             };
             if newest == port && updated.insert(agent) {
                 last = last.max(at);
@@ -277,14 +277,14 @@ async fn report_updates(
     }
 }
 
-#[expect(clippy::expect_used, reason = "the names of this program are short")]
+#[expect(clippy::expect_used, reason = "the benchmark only uses short names")]
 fn node_name(node: &str) -> NodeName {
-    NodeName::new(node).expect("a short name is one")
+    NodeName::new(node).expect("a short name is valid")
 }
 
-#[expect(clippy::expect_used, reason = "the names of this program are short")]
+#[expect(clippy::expect_used, reason = "the benchmark only uses short names")]
 fn service_name() -> ServiceName {
-    ServiceName::new(SERVICE).expect("a short name is one")
+    ServiceName::new(SERVICE).expect("a short name is valid")
 }
 
 /// The service that all agents subscribe to.

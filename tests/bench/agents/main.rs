@@ -13,8 +13,8 @@
 //! Suggested reading order: `server`, `fleet`, then `measure` in this file.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
-#![expect(clippy::print_stdout, reason = "a bench tells people what it measured")]
-#![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
+#![expect(clippy::cast_precision_loss, reason = "results are printed with only four digits")]
 
 mod server;
 
@@ -87,7 +87,7 @@ async fn measure(options: &BenchOptions) -> io::Result<()> {
     let started = Instant::now();
     fleet.start_agents(&server, options.agents, options.pool).await?;
     println!(
-        "{} agents follow the service after {:.1} s",
+        "{} agents subscribed to the service in {:.1} s",
         options.agents,
         started.elapsed().as_secs_f64()
     );
@@ -106,7 +106,7 @@ async fn measure(options: &BenchOptions) -> io::Result<()> {
     let median = times_ms.get(times_ms.len() / 2).copied().unwrap_or(f64::NAN);
     let worst = times_ms.last().copied().unwrap_or(f64::NAN);
     println!(
-        "a change is known to the last agent after {median:.1} ms (median), {worst:.1} ms (worst)"
+        "a change reaches the last agent after {median:.1} ms (median), {worst:.1} ms (worst)"
     );
     Ok(())
 }

@@ -45,7 +45,7 @@ impl BenchServer {
         let mut lines = BufReader::new(stdout).lines();
         let ready = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("==> ready:")));
         if ready.is_none() || process.has_exited() {
-            return Err(io_error("the server did not get ready"));
+            return Err(io_error("the server did not become ready"));
         }
         // Keep draining the log, so that the pipe does not fill up.
         std::thread::spawn(move || lines.for_each(drop));

@@ -24,7 +24,7 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
         };
         let stats = load::run(&queries, &plan)?;
         if 0 < stats.invalid {
-            return Err(io_error(format!("{server} gives wrong answers about {}", options.name)));
+            return Err(io_error(format!("{server} returned wrong answers for {}", options.name)));
         }
         writeln!(io::stdout(), "{}", stats.answers)?;
     }

@@ -219,7 +219,7 @@ fn wait_for_answer(server: &mut BenchServer, server_kind: ServerKind) -> io::Res
             Err(_) => std::thread::yield_now(),
         }
     }
-    Err(io_error(format!("{} did not get ready", server_kind.title())))
+    Err(io_error(format!("{} did not become ready", server_kind.title())))
 }
 
 /// Time limit for a server to start, excluding registrations.

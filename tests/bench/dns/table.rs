@@ -1,6 +1,6 @@
 //! Runs every scenario against every server for several rounds, and prints a table of the medians.
 
-#![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
+#![expect(clippy::cast_precision_loss, reason = "results are printed with only four digits")]
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -275,7 +275,7 @@ fn measure_idle_connections(
     let open = stream::count_open(&connections);
     let name = server_kind.title();
     print_progress(&format!(
-        "{name}: a query on a new connection takes {baseline:.0?}, beside {open} idle ones {loaded:.0?}"
+        "{name}: a query on a new connection takes {baseline:.0?}; with {open} idle connections it takes {loaded:.0?}"
     ));
     let idle_kib = Some(after.saturating_sub(before));
     Ok(Measurement { cpu_ns: 0.0, rate: 0.0, timeslices: 0.0, idle_kib })

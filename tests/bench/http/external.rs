@@ -69,7 +69,7 @@ fn measure_rate(
         .exchange("PUT", KEY, "a value of some thirty-two bytes..")?
         .status;
     if status != 200 {
-        return Err(io_error(format!("{server} does not take a write: {status}")));
+        return Err(io_error(format!("{server} rejected a write: {status}")));
     }
     let stats = load::run(server, connections, Duration::from_secs_f64(seconds), make)?;
     Ok(stats.answers as f64 / stats.elapsed.as_secs_f64())

@@ -91,11 +91,11 @@ fn send_all(server: &BenchServer, mut requests: impl Iterator<Item = Vec<u8>>) -
     let mut last = Instant::now();
     while 0 < in_flight {
         if HANG_TIMEOUT < last.elapsed() {
-            return Err(io_error("registrations are not answered"));
+            return Err(io_error("timed out waiting for registrations"));
         }
         pool.poll(1_000, |connection, _, status, _| {
             if status != 200 {
-                return Err(io_error(format!("a registration has the status {status}")));
+                return Err(io_error(format!("a registration failed with status {status}")));
             }
             last = Instant::now();
             match requests.next() {

@@ -29,7 +29,7 @@ pub(crate) fn run(
     while started.elapsed() < duration {
         pool.poll(100, |connection, _, status, _| {
             if status != 200 {
-                return Err(io_error(format!("an answer has the status {status}")));
+                return Err(io_error(format!("a request failed with status {status}")));
             }
             answers += 1;
             number += 1;

@@ -20,7 +20,7 @@
 //! `table`.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
-#![expect(clippy::cast_precision_loss, reason = "the figures that are shown have four digits")]
+#![expect(clippy::cast_precision_loss, reason = "results are printed with only four digits")]
 
 mod scenarios;
 

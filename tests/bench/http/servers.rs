@@ -52,7 +52,7 @@ pub(crate) fn start(
     let program: &Path = match (server_kind, &options.consul) {
         (ServerKind::Lictor, _) => &options.lictor,
         (ServerKind::Consul, Some(consul)) => consul,
-        (ServerKind::Consul, None) => return Err(io_error("there is no Consul")),
+        (ServerKind::Consul, None) => return Err(io_error("no Consul binary was given")),
     };
     let dir = tempfile::tempdir()?;
     let config_file = dir.path().join("bench.json");
@@ -71,7 +71,7 @@ pub(crate) fn start(
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    Err(io_error(format!("{} did not get ready", server_kind.title())))
+    Err(io_error(format!("{} did not become ready", server_kind.title())))
 }
 
 fn has_leader(http: SocketAddr) -> io::Result<bool> {

@@ -31,7 +31,7 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
     server_kinds.extend(options.consul.is_some().then_some(ServerKind::Consul));
     let mut are_met = true;
     print_line(
-        "| line | figure | lictor | Consul | ratio | limit | kept |\n|---|---|---|---|---|---|---|",
+        "| scenario | metric | lictor | Consul | ratio | goal | met |\n|---|---|---|---|---|---|---|",
     );
     for scenario in scenarios {
         let mut measurements: Vec<(ServerKind, MetricValue)> = Vec::new();
@@ -108,7 +108,7 @@ fn measure_scenario(
         // other than HTTP.
         Scenario::Watch10k if getrlimit(Resource::RLIMIT_NOFILE)?.1 < OPEN_FILES_FOR_10K => {
             print_progress(
-                "10,000 watchers are left out: a process may open too few files on this machine",
+                "10,000 watchers are skipped: the open file limit on this machine is too low",
             );
             Ok(Vec::new())
         }

@@ -23,7 +23,7 @@ pub(crate) fn run(server: &BenchServer, count: usize, writes: usize) -> io::Resu
         value += 1;
         match writer.exchange("PUT", key, &value.to_string())?.status {
             200 => Ok(()),
-            status => Err(io_error(format!("a write has the status {status}"))),
+            status => Err(io_error(format!("a write failed with status {status}"))),
         }
     };
     put(&mut writer, KEY)?;
@@ -59,7 +59,7 @@ pub(crate) fn run(server: &BenchServer, count: usize, writes: usize) -> io::Resu
                 if status == 200 {
                     Ok(())
                 } else {
-                    Err(io_error(format!("a watcher was told {status}")))
+                    Err(io_error(format!("a watcher received status {status}")))
                 }
             })?;
         }
@@ -82,7 +82,7 @@ fn wait_until_idle(server: &BenchServer) -> io::Result<()> {
         }
         before = after;
     }
-    Err(io_error("the server does not come to rest"))
+    Err(io_error("the server did not become idle"))
 }
 
 const KEY: &str = "/v1/kv/watched";

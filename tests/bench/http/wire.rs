@@ -155,10 +155,10 @@ struct ResponseFrame {
 fn parse_frame(bytes: &[u8]) -> io::Result<Option<ResponseFrame>> {
     let Some(head_len) = find_bytes(bytes, b"\r\n\r\n").map(|at| at + 4) else { return Ok(None) };
     let text = std::str::from_utf8(bytes.get(..head_len).unwrap_or_default())
-        .map_err(|_| io_error("a head that is no text"))?;
+        .map_err(|_| io_error("the response head is not valid UTF-8"))?;
     let mut lines = text.split("\r\n");
     let status = lines.next().and_then(|line| line.get(9..12)?.parse().ok());
-    let status = status.ok_or_else(|| io_error("a status that is none"))?;
+    let status = status.ok_or_else(|| io_error("the response has an invalid status line"))?;
     let (mut index, mut length) = (0, None);
     for line in lines {
         let Some((name, value)) = line.split_once(": ") else { continue };

@@ -9,7 +9,7 @@
 //! Rounds alternate between the two, and medians are reported.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
-#![expect(clippy::print_stdout, reason = "a bench tells people what it measured")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

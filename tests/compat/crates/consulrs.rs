@@ -10,10 +10,10 @@ use consulrs::{catalog, check, kv, service, session};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let address = std::env::var("CONSUL_HTTP_ADDR").expect("where the agent is");
+    let address = std::env::var("CONSUL_HTTP_ADDR").expect("CONSUL_HTTP_ADDR is set");
     let mut settings = ConsulClientSettingsBuilder::default();
     let settings =
-        settings.address(format!("http://{address}")).build().expect("settings are whole");
+        settings.address(format!("http://{address}")).build().expect("the settings are complete");
     let client = ConsulClient::new(settings).expect("a client");
     services(&client).await;
     keys(&client).await;
@@ -56,7 +56,7 @@ async fn keys(client: &ConsulClient) {
     println!("kv::set: {:?}", stored.ok());
     let raw = kv::raw(client, "app/a", None).await.map(|raw| raw.response);
     println!("kv::raw: {:?}", raw.map(String::from_utf8).ok());
-    let read = kv::read(client, "app/a", None).await.expect("the key is there");
+    let read = kv::read(client, "app/a", None).await.expect("the key exists");
     let pair = &read.response[0];
     println!("kv::read: {} {}", pair.key, pair.flags);
     for index in [pair.modify_index, pair.modify_index] {
@@ -65,7 +65,7 @@ async fn keys(client: &ConsulClient) {
         println!("kv::set: {:?}", stored.map(|stored| stored.response).ok());
     }
     let index =
-        kv::read(client, "app/a", None).await.expect("the key is there").response[0].modify_index;
+        kv::read(client, "app/a", None).await.expect("the key exists").response[0].modify_index;
     let blocking = Blocking { index, wait: Some("5m".to_owned()) };
     let features = FeaturesBuilder::default().blocking(blocking).build().expect("features");
     let mut waiting = ReadKeyRequest::builder();

@@ -13,7 +13,7 @@ use rs_consul::{Config, Consul};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let address = std::env::var("CONSUL_HTTP_ADDR").expect("where the agent is");
+    let address = std::env::var("CONSUL_HTTP_ADDR").expect("CONSUL_HTTP_ADDR is set");
     let consul = Consul::new(Config { address: format!("http://{address}"), ..Config::default() });
     services(&consul).await;
     keys(&consul).await;
@@ -84,7 +84,7 @@ async fn keys(consul: &Consul) {
     let stored = consul.create_or_update_key(put(), b"one".to_vec()).await;
     println!("create_or_update_key: {:?}", stored.map(|(stored, _)| stored).ok());
     let read = || ReadKeyRequest { key: "app/a", ..ReadKeyRequest::default() };
-    let pairs = consul.read_key(read()).await.expect("the key is there");
+    let pairs = consul.read_key(read()).await.expect("the key exists");
     let pair = &pairs.response[0];
     println!("read_key: {:?} {}", pair.value, pair.flags);
     for index in [pair.modify_index, pair.modify_index] {

@@ -75,10 +75,10 @@ class Outlets(Place):
         server.under = [*OWN_MOUNTS, "sh", "-c", f'mount --bind {self.folder}/dev /dev && exec "$0" "$@"']
         server.flags = ["-syslog"]
         server.start().ready()
-        until(lambda: "statsd takes no metrics" in server.log(), "the line")
+        until(lambda: "failed to send metrics to statsd" in server.log(), "the line")
         dog = self.datagrams(socket.AF_INET, (address(9), 8125))
         syslog = self.datagrams(socket.AF_UNIX, f"{self.folder}/dev/log")
-        until(lambda: "statsd takes metrics again" in syslog(), "both")
+        until(lambda: "sending metrics to statsd has resumed" in syslog(), "both")
         self.assertIn(f"<29>consul[{server.process.pid}]: ", syslog())
         self.assertIn("consul.autopilot.healthy:1|g|#env:prod\n", dog())
         self.assertRegex(plain(), r"consul.raft.apply:\d+\|c\n")

@@ -9,7 +9,7 @@ pub(crate) fn certificate(bytes: &[u8]) {
     assert!(!findings.is_empty());
     if findings.iter().all(|finding| finding.is_ok) {
         let names = findings.iter().find(|finding| finding.subject == "names");
-        let names = names.expect("all was looked at").message.to_lowercase();
+        let names = names.expect("the names were inspected").message.to_lowercase();
         let is_for_server = |name: &str| {
             ["server.dc1.consul", "*.dc1.consul"].contains(&name.trim_end_matches('.'))
         };

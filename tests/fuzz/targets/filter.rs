@@ -15,11 +15,11 @@ pub(crate) fn filter(bytes: &[u8]) {
                 let shown = filter.to_string();
                 // Escaping can make the formatted filter too long to parse.
                 if shown.len() <= SHOWN_BYTES_MAX {
-                    let again = Filter::parse(&shown, *shape).expect("it is a filter");
+                    let again = Filter::parse(&shown, *shape).expect("a formatted filter parses");
                     assert_eq!(again.to_string(), shown, "{text:?}");
                     assert_eq!(again.matches(item), filter.matches(item), "{text:?}");
                 }
-                filter.matches(item).expect("it is of the shape");
+                filter.matches(item).expect("the item matches the schema");
             }
             Err(error) => assert!(!error.to_string().is_empty()),
         }

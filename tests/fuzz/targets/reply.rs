@@ -21,11 +21,11 @@ pub(crate) fn reply(bytes: &[u8]) {
     for (told, is_udp) in [(hearing.over_udp, true), (hearing.over_tcp, false)] {
         let Some(told) = told else { continue };
         let echo = &bytes[HEAD_BYTES..QUESTION_END];
-        assert_eq!(bytes[..2], hearing.query[..2], "another id");
-        assert_eq!(bytes[2] & 0xFA, QR, "no reply, of another kind, or cut");
-        assert_eq!(bytes[4..6], [0, 1], "another number of questions");
-        assert!(echo.eq_ignore_ascii_case(question), "another question");
-        assert!(!is_udp || echo == question, "other letters");
+        assert_eq!(bytes[..2], hearing.query[..2], "wrong ID");
+        assert_eq!(bytes[2] & 0xFA, QR, "not a reply, wrong opcode, or truncated");
+        assert_eq!(bytes[4..6], [0, 1], "wrong question count");
+        assert!(echo.eq_ignore_ascii_case(question), "wrong question");
+        assert!(!is_udp || echo == question, "wrong 0x20 case");
         check_told(&told);
         tell_on(told);
     }

@@ -13,7 +13,7 @@ pub(crate) fn rules(bytes: &[u8]) {
         Ok(rules) => rules,
         Err(error) => return assert!(!error.is_empty()),
     };
-    let translated = translate_acl_rules(&text).expect("it was understood");
+    let translated = translate_acl_rules(&text).expect("the rules parsed successfully");
     assert_eq!(parse_acl_rules(&translated), parse_legacy_acl_rules(&text), "{translated}");
     let datacenter = Datacenter::new("dc1").unwrap();
     let accessor = UuidText::new("00000000-0000-0000-0000-000000000009").unwrap();
@@ -30,7 +30,7 @@ pub(crate) fn rules(bytes: &[u8]) {
             other => other.clone(),
         };
         let deciding = grants.deciding_rule(&settings.datacenter, &subject);
-        let (deciding, _) = deciding.expect("this rule decides, or a nearer one");
+        let (deciding, _) = deciding.expect("this rule or a more specific one applies");
         for wanted in [AccessLevel::Read, AccessLevel::Write] {
             let is_allowed = match &subject {
                 RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {

@@ -106,4 +106,4 @@ impl AsyncWrite for Pipe<'_> {
 }
 
 /// The close reason after a message that is incomplete or not a query.
-const MALFORMED: &str = "what came was no query";
+const MALFORMED: &str = "the message was not a query";

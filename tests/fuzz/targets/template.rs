@@ -20,7 +20,7 @@ pub(crate) fn template(bytes: &[u8]) {
     let query = json!({"id": ID, "name": name, "service": {
         "service": text, "near": text, "tags": [text, "!x"], "node_meta": {"k": text},
     }});
-    let query: PreparedQuery = serde_json::from_value(query).expect("it has all that is needed");
+    let query: PreparedQuery = serde_json::from_value(query).expect("all required fields are set");
     let kind = TemplateKind::NamePrefixMatch;
     let template = QueryTemplate { kind, regexp, remove_empty_tags: true };
     let query = PreparedQuery { template, ..query };

@@ -90,7 +90,7 @@ impl World {
             QueryDisposition::ForPrimary => panic!("this agent has no keys"),
             QueryDisposition::Ignore => None,
             QueryDisposition::Fetch(asks) => {
-                panic!("everything is known, and yet {asks:?} are missing")
+                panic!("unexpected pending lookups {asks:?}: all upstream results are available")
             }
         }
     }

@@ -49,12 +49,12 @@ fn makes_many_records(bytes: &[u8]) -> bool {
 fn check_places(bytes: &[u8], errors: &[ConfigError]) {
     let lines = line_lengths(bytes);
     for error in errors {
-        let Some(place) = &error.location else { panic!("nowhere: {error}") };
+        let Some(place) = &error.location else { panic!("no location: {error}") };
         assert_eq!(&*place.source, "zone", "{error}");
         let letters = (place.line as usize).checked_sub(1).and_then(|line| lines.get(line));
         let Some(letters) = letters else { panic!("not in {} lines: {error}", lines.len()) };
         let column = place.column as usize;
-        assert!(0 < column && column <= letters + 1, "not in {letters} letters: {error}");
+        assert!(0 < column && column <= letters + 1, "not within {letters} columns: {error}");
     }
 }
 
@@ -64,7 +64,7 @@ fn check_copy(zone: &StaticZone) {
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     match parse("copy", text.as_bytes(), None, &mut NoIncludes) {
         Ok(copy) => assert_eq!(written(&copy.zone), lines),
-        Err(refused) => panic!("{text}\nis not taken: {:?}", refused.errors),
+        Err(refused) => panic!("{text}\nwas rejected: {:?}", refused.errors),
     }
     let owners: BTreeSet<Labels> = zone.rrsets().map(|(owner, _)| folded(&owner)).collect();
     assert_eq!(owners.len(), zone.name_count());
@@ -78,7 +78,7 @@ fn written(zone: &StaticZone) -> BTreeSet<String> {
             let mut bytes = Vec::new();
             let mut encoder = BinEncoder::new(&mut bytes);
             encoder.set_name_encoding(NameEncoding::Uncompressed);
-            data.emit(&mut encoder).expect("data of a zone can be sent");
+            data.emit(&mut encoder).expect("zone data can be encoded");
             let mut line = format_name(&owner);
             let (ttl, code) = (set.ttl().0, u16::from(set.record_type()));
             let _ = write!(line, " {ttl} TYPE{code} \\# {} ", bytes.len());

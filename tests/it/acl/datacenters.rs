@@ -75,7 +75,9 @@ fn restored_token_follows_primary_and_local_data_remains() {
     join_wan(&secondary, &primary);
     wait_until("the deleted token is refused", || !is_allowed(&client, early_secret));
     let own_token = format!("token/{}", string_field(&own, "AccessorID"));
-    wait_until("the own token is local", || acl_get(&secondary, &own_token)["Local"] == true);
+    wait_until("the secondary's token is local", || {
+        acl_get(&secondary, &own_token)["Local"] == true
+    });
     assert!(is_allowed(&client, late_secret) && is_allowed(&client, own_secret));
     acl_delete(&primary, &format!("token/{}", string_field(&late, "AccessorID")));
     for agent in [&secondary, &client] {

@@ -63,7 +63,7 @@ fn endpoint_status_per_token_matches_table() {
     let differing =
         text.lines().zip(actual.lines()).filter(|(expected, actual)| expected != actual);
     let differing: String = differing
-        .map(|(expected, actual)| format!("wanted {expected}\ncame   {actual}\n"))
+        .map(|(expected, actual)| format!("expected {expected}\nactual   {actual}\n"))
         .collect();
     assert!(differing.is_empty(), "{differing}");
 }
@@ -97,7 +97,7 @@ fn table_covers_every_documented_path() {
                 .any(|requested| matches_path_pattern(path.split('?').next().unwrap(), requested))
         })
         .collect();
-    assert!(missing.is_empty(), "no line of {} asks {missing:?}", EndpointTable::path().display());
+    assert!(missing.is_empty(), "{} has no row for {missing:?}", EndpointTable::path().display());
 }
 
 /// Returns whether `path` matches a path pattern from the manual.

@@ -43,8 +43,8 @@ impl EndpointRequest {
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{head}\r\n{body}"
         );
         let mut stream = TcpStream::connect(address).expect("the API accepts connections");
-        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("a time is set");
-        stream.write_all(text.as_bytes()).expect("the API reads");
+        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("the timeout is set");
+        stream.write_all(text.as_bytes()).expect("the request is sent");
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response);
         let response = String::from_utf8_lossy(&response);
@@ -111,9 +111,10 @@ impl EndpointTable {
 fn parse_created_id(response: &str) -> String {
     let response = response.find('{').map_or(response, |at| &response[at..]);
     let end = response.rfind('}').map_or(response.len(), |at| at + 1);
-    let value: serde_json::Value = serde_json::from_str(&response[..end]).expect("it is JSON");
+    let value: serde_json::Value =
+        serde_json::from_str(&response[..end]).expect("the response is JSON");
     let id = value.get("AccessorID").or(value.get("ID")).and_then(|id| id.as_str());
-    id.expect("it has an ID").to_owned()
+    id.expect("the response has an ID").to_owned()
 }
 
 /// Starts an agent with ACLs enabled and a default policy of deny. `settings` is additional HCL.

@@ -61,7 +61,7 @@ fn responses_and_logs_contain_no_secret() {
     }
     agent.signal(Signal::SIGTERM);
     let (_, log) = agent.wait();
-    assert!(log.contains("Request finished"), "the log tells of requests");
+    assert!(log.contains("Request finished"), "requests are logged");
     log.lines().for_each(|line| assert_no_secret(&secrets, line, "the log"));
 }
 

@@ -41,7 +41,7 @@ fn wait_for_json(agent: &TestAgent, path: &str, predicate: impl Fn(&Value) -> bo
         let head = head.to_ascii_lowercase();
         let next = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
         let next = next.unwrap().trim().parse().unwrap();
-        assert!(index < next, "{path} goes on saying {answer}");
+        assert!(index < next, "{path} still returns {answer}");
         index = next;
         false
     });
@@ -101,7 +101,7 @@ fn http_check_status_determines_dns_answer() {
     });
     for agent in [&agent, &strict] {
         register_service(agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
-        assert_eq!(dig(agent, "web.service.consul"), DNS_CRITICAL, "nobody looked yet");
+        assert_eq!(dig(agent, "web.service.consul"), DNS_CRITICAL, "the check has not run yet");
     }
     let cases = [
         (200, "passing", DNS_PASSING, DNS_PASSING),
@@ -259,7 +259,7 @@ fn script_timeout_kills_its_process_group() {
     let script = format!("exec 9>{}; sleep 1000 & sleep 1000", pipe.display());
     let check = json!({ "Args": ["sh", "-c", script], "Interval": "1s", "Timeout": "300ms" });
     register_service(&agent, &json!({ "Name": "web", "Port": 80, "Check": check }));
-    assert_eq!(fs::read(&pipe).unwrap(), b"", "the end of the pipe is the end of the group");
+    assert_eq!(fs::read(&pipe).unwrap(), b"", "EOF means that the process group has exited");
     let path = "/v1/health/checks/web";
     let checks = wait_for_json(&agent, path, |checks| checks[0]["Output"] != "");
     assert_eq!(checks[0]["Output"], "Timed out (300ms) running check\n\n");

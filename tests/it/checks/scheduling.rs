@@ -34,7 +34,7 @@ fn check_runs_are_spread_over_their_interval() {
     // The connections are spread over five seconds, so the one-second check runs several times
     // meanwhile.
     let beats = beat.requests.try_iter().count();
-    assert!(2 <= beats, "{beats} beats while a thousand came, {before} before");
+    assert!(2 <= beats, "{beats} HTTP checks during 1000 TCP checks, {before} before");
     assert_eq!(dig(&agent, "s7.service.consul"), super::DNS_PASSING);
 }
 
@@ -61,11 +61,11 @@ fn hanging_targets_do_not_delay_other_checks() {
     wait_for_check(&agent, "good", "passing");
     // The 100 hanging checks are still waiting: none has been cancelled or started again.
     silent.set_nonblocking(true).unwrap();
-    assert!(silent.accept().is_err(), "a check that runs is not run again");
+    assert!(silent.accept().is_err(), "a running check is not started again");
     for (stream, _) in &open {
         stream.set_nonblocking(true).unwrap();
         let mut request = [0; 4_096];
         let length = stream.peek(&mut request).unwrap();
-        assert!(request[..length].starts_with(b"GET / "), "the request is there, and no end");
+        assert!(request[..length].starts_with(b"GET / "), "the request is still pending");
     }
 }

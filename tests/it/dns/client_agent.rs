@@ -82,7 +82,7 @@ pub(super) fn query_client_agent(
 
 impl FakeClientAgent<'_> {
     fn subscribe(&mut self, key: ExcerptKey) {
-        assert!(!self.missing.contains(&key), "{key:?} is asked for twice");
+        assert!(!self.missing.contains(&key), "{key:?} was requested twice");
         let excerpt = self.server.view.excerpt(&key, Revision(0));
         if excerpt.nodes.is_empty() {
             self.missing.push(key);
@@ -94,7 +94,7 @@ impl FakeClientAgent<'_> {
     fn query_server(&mut self, upstream_query: UpstreamQuery) {
         assert!(
             self.server_results.iter().all(|(sent, _)| *sent != upstream_query),
-            "{upstream_query:?} is asked twice"
+            "{upstream_query:?} was sent twice"
         );
         let query = ServerQuery::new(&upstream_query).unwrap();
         let source = (self.client, 53).into();

@@ -125,7 +125,7 @@ impl ConformanceFile {
             let is_first = file.steps.iter().all(|(_, step)| is_startup_step(step));
             if is_startup_step(&step) && !is_first {
                 let word = line.split(' ').next().unwrap_or_default();
-                return Err(format!("{line_number}: `{word}` stands before everything else"));
+                return Err(format!("{line_number}: `{word}` must come before all other lines"));
             }
             while let Some((line_number, line)) =
                 lines.next_if(|(_, line)| line.starts_with(INDENT))
@@ -141,7 +141,7 @@ impl ConformanceFile {
             file.steps.push((line_number, step));
         }
         if file.expected.is_empty() {
-            return Err("0: no question is asked".to_owned());
+            return Err("0: the file has no questions".to_owned());
         }
         Ok(file)
     }
@@ -168,11 +168,11 @@ impl ConformanceStep {
             Self::Recursor(script) => {
                 let (word, record) = line.split_once(' ').unwrap_or((line, ""));
                 let position = SECTIONS.iter().position(|section| *section == word);
-                let section = position.ok_or(format!("`{word}` is no section"))?;
+                let section = position.ok_or(format!("unknown section `{word}`"))?;
                 script.sections[section].push(parse_record(record)?);
                 Ok(())
             }
-            _ => Err("nothing is indented but zones and recursors' records".to_owned()),
+            _ => Err("only the records of a zone or recursor may be indented".to_owned()),
         }
     }
 }
@@ -181,7 +181,7 @@ impl ConformanceStep {
 fn parse_record(line: &str) -> Result<Record, String> {
     let mut words = line.split(' ');
     let (owner, ttl) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let name = parse_zone_name(owner).ok_or(format!("`{owner}` is no name"))?;
+    let name = parse_zone_name(owner).ok_or(format!("invalid name `{owner}`"))?;
     let ttl: u32 = parse_number("TTL", ttl)?;
     // Wrap the record in a minimal valid zone, so that the zone file parser accepts it.
     let qtype = words.nth(1);
@@ -192,7 +192,7 @@ fn parse_record(line: &str) -> Result<Record, String> {
     };
     let parsed = parse("record", text.as_bytes(), None, &mut NoIncludes);
     let zone = parsed
-        .map_err(|parse_error| format!("`{line}` is no record: {}", parse_error.errors[0]))?;
+        .map_err(|parse_error| format!("invalid record `{line}`: {}", parse_error.errors[0]))?;
     let data = |set: &Rrset| set.data().first().cloned();
     let data = match zone.zone.lookup(&name, RecordType::ANY).outcome {
         _ if qtype == Some("SOA") => data(zone.zone.soa()),
@@ -200,7 +200,7 @@ fn parse_record(line: &str) -> Result<Record, String> {
         ZoneOutcome::Referral(referral) => data(referral.ns),
         _ => None,
     };
-    let data = data.ok_or(format!("`{line}` is no record"))?;
+    let data = data.ok_or(format!("invalid record `{line}`"))?;
     Ok(Record::from_rdata(name, ttl, data))
 }
 
@@ -215,9 +215,11 @@ fn parse_step(line: &str) -> Result<ConformanceStep, String> {
         ["zone", apex] => {
             Ok(ConformanceStep::Zone { apex: (*apex).to_owned(), text: String::new() })
         }
-        ["zone", ..] => Err("a zone needs its name, and its records below".to_owned()),
+        ["zone", ..] => {
+            Err("a zone needs a name, with its records on the following lines".to_owned())
+        }
         ["recursor", name, qtype, rest @ ..] => parse_recursor(name, qtype, rest),
-        ["recursor", ..] => Err("a recursor needs the name and type that it is asked".to_owned()),
+        ["recursor", ..] => Err("a recursor needs a query name and type".to_owned()),
         ["age", seconds] => Ok(ConformanceStep::Age(parse_number("age", seconds)?)),
         ["node", name, address, pairs @ ..] => Ok(ConformanceStep::Node {
             name: (*name).to_owned(),
@@ -235,7 +237,7 @@ fn parse_step(line: &str) -> Result<ConformanceStep, String> {
         ["?", "raw", rest @ ..] => parse_raw(rest),
         ["?", name, qtype, options @ ..] => parse_question(name, qtype, options),
         ["?", ..] => Err("a question needs a name and a type".to_owned()),
-        [first, ..] => Err(format!("`{first}` begins no line; known are `{KEYWORDS}`")),
+        [first, ..] => Err(format!("unknown keyword `{first}`; expected one of `{KEYWORDS}`")),
         [] => Err("an empty line".to_owned()),
     }
 }
@@ -254,7 +256,7 @@ fn split_words(line: &str) -> Result<Vec<String>, String> {
     }
     words.push(word);
     if is_quoted {
-        return Err("a quote is not closed".to_owned());
+        return Err("unterminated quote".to_owned());
     }
     words.retain(|word| !word.is_empty());
     Ok(words)
@@ -265,10 +267,13 @@ fn parse_pairs(keyword: &str, words: &[&str]) -> Result<KeyValuePairs, String> {
     let mut pairs = Vec::new();
     for pair in words.chunks(2) {
         let [word @ ("meta" | "tagged"), entry] = pair else {
-            return Err("a node's address is followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`"
-                .to_owned());
+            return Err(
+                "a node's address can only be followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`"
+                    .to_owned(),
+            );
         };
-        let (key, value) = entry.split_once('=').ok_or(format!("`{entry}` is no `KEY=VALUE`"))?;
+        let (key, value) =
+            entry.split_once('=').ok_or(format!("expected `KEY=VALUE`, found `{entry}`"))?;
         if *word == keyword {
             pairs.push((key.to_owned(), value.to_owned()));
         }
@@ -293,7 +298,7 @@ fn parse_recursor(name: &str, qtype: &str, words: &[&str]) -> Result<Conformance
             "NXDOMAIN" => script.rcode = Some(ResponseCode::NXDomain),
             "SERVFAIL" => script.rcode = Some(ResponseCode::ServFail),
             "REFUSED" => script.rcode = Some(ResponseCode::Refused),
-            _ => return Err(format!("a recursor does not say `{word}`")),
+            _ => return Err(format!("unknown recursor option `{word}`")),
         }
     }
     Ok(ConformanceStep::Recursor(script))
@@ -310,8 +315,9 @@ fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<ConformanceSte
             "addr" => service.address = Some(value.to_owned()),
             "tags" => service.tags = value.split(',').map(str::to_owned).collect(),
             "tagged" | "meta" => {
-                let (name, text) =
-                    value.split_once('=').ok_or(format!("`{value}` is no `KEY=VALUE`"))?;
+                let (name, text) = value
+                    .split_once('=')
+                    .ok_or(format!("expected `KEY=VALUE`, found `{value}`"))?;
                 let pairs =
                     if key == "meta" { &mut service.meta } else { &mut service.tagged_addresses };
                 pairs.push((name.to_owned(), text.to_owned()));
@@ -320,7 +326,7 @@ fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<ConformanceSte
                 let (passing, warning) = value.split_once('/').unwrap_or((value, "1"));
                 service.weights = Some((parse_number(key, passing)?, parse_number(key, warning)?));
             }
-            _ => return Err(format!("a service has no `{key}`")),
+            _ => return Err(format!("unknown service option `{key}`")),
         }
     }
     Ok(ConformanceStep::Service(Box::new(service)))
@@ -334,11 +340,13 @@ fn parse_check(
 ) -> Result<ConformanceStep, String> {
     let service = match rest {
         [] => None,
-        [word] => Some(word.strip_prefix("service=").ok_or(format!("a check has no `{word}`"))?),
+        [word] => {
+            Some(word.strip_prefix("service=").ok_or(format!("unknown check option `{word}`"))?)
+        }
         _ => return Err("a check needs `ID on NODE [service=ID] STATUS`".to_owned()),
     };
     if lictor_base::model::health::HealthStatus::parse(status).is_none() {
-        return Err(format!("`{status}` is no status"));
+        return Err(format!("unknown status `{status}`"));
     }
     Ok(ConformanceStep::Check {
         id: id.to_owned(),
@@ -365,14 +373,15 @@ fn parse_prepared_query(
             "tags" => query.tags = value.split(',').map(str::to_owned).collect(),
             "near" => value.clone_into(&mut query.near),
             "nodemeta" => {
-                let (key, value) =
-                    value.split_once('=').ok_or(format!("`{value}` is no `KEY=VALUE`"))?;
+                let (key, value) = value
+                    .split_once('=')
+                    .ok_or(format!("expected `KEY=VALUE`, found `{value}`"))?;
                 query.node_meta.push((key.to_owned(), value.to_owned()));
             }
             "ignore" => query.ignored_checks.push(value.to_owned()),
             "passing" => query.is_only_passing = true,
             "connect" => query.is_mesh = true,
-            _ => return Err(format!("a query has no `{key}`")),
+            _ => return Err(format!("unknown query option `{key}`")),
         }
     }
     Ok(ConformanceStep::PreparedQuery(Box::new(query)))
@@ -391,7 +400,7 @@ fn parse_raw(words: &[&str]) -> Result<ConformanceStep, String> {
 }
 
 fn parse_hex(hex: &str) -> Result<Vec<u8>, String> {
-    let error = || format!("`{hex}` is no even number of hexadecimal digits");
+    let error = || format!("invalid hex string `{hex}`");
     let pairs = hex.as_bytes().chunks(2);
     let byte = |pair: &[u8]| {
         let text = std::str::from_utf8(pair).ok().filter(|text| text.len() == 2)?;
@@ -430,7 +439,7 @@ fn parse_question(name: &str, qtype: &str, words: &[&str]) -> Result<Conformance
                     }
                 }
             }
-            _ => return Err(format!("there is no option `{key}`")),
+            _ => return Err(format!("unknown option `{key}`")),
         }
     }
     let bytes = build_query(name, qtype, &options, QUERY_ID).map_err(|error| error.to_string())?;
@@ -438,12 +447,12 @@ fn parse_question(name: &str, qtype: &str, words: &[&str]) -> Result<Conformance
 }
 
 fn parse_number<N: std::str::FromStr>(key: &str, value: &str) -> Result<N, String> {
-    value.parse().map_err(|_| format!("`{value}` is no number for `{key}`"))
+    value.parse().map_err(|_| format!("invalid number `{value}` for `{key}`"))
 }
 
 fn parse_flags(value: &str) -> Result<u16, String> {
     let digits = value.strip_prefix("0x").unwrap_or(value);
-    u16::from_str_radix(digits, 16).map_err(|_| format!("`{value}` is no hexadecimal number"))
+    u16::from_str_radix(digits, 16).map_err(|_| format!("invalid hex number `{value}`"))
 }
 
 /// The prefix of the record lines that follow a `zone` or `recursor` line.

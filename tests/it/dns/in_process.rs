@@ -120,7 +120,7 @@ impl InProcessServer {
                 let check = CheckRegistration {
                     id: CheckId::new(id).map_err(|error| error.to_string())?,
                     name: id.clone(),
-                    status: HealthStatus::parse(status).ok_or("no status")?,
+                    status: HealthStatus::parse(status).ok_or("invalid status")?,
                     notes: String::new(),
                     output: String::new(),
                     service_id: service
@@ -200,7 +200,7 @@ impl InProcessServer {
         let (reply, _) = apply(&mut self.catalog, Revision(self.revision), Now(0), command);
         match reply.into_result() {
             Ok(true) => Ok(()),
-            Ok(false) => Err("this neither compares nor locks".to_owned()),
+            Ok(false) => Err("unexpected CAS or lock failure".to_owned()),
             Err(rejection) => Err(rejection.to_string()),
         }
     }
@@ -267,17 +267,24 @@ impl InProcessServer {
             assert_eq!(
                 summarize(&client_answer),
                 summarize(&answer),
-                "an agent says\n{client_answer}\na server\n{answer}"
+                "client agent:\n{client_answer}\nserver:\n{answer}"
             );
         }
         let client_queries = upstream.fetched.take();
-        assert!(is_from_server || client_queries == server_queries, "an agent that is no server");
+        assert!(
+            is_from_server || client_queries == server_queries,
+            "the client agent sent different upstream queries"
+        );
         match disposition {
             QueryDisposition::ForPrimary => panic!("this agent has no keys"),
             QueryDisposition::Ignore => "ignored\n".to_owned(),
-            QueryDisposition::Fetch(queries) => panic!("nobody answers {queries:?}"),
+            QueryDisposition::Fetch(queries) => panic!("unresolved lookups: {queries:?}"),
             QueryDisposition::Reply(_) => {
-                assert_eq!(bytes.get(..2), question.bytes.get(..2), "the id comes back");
+                assert_eq!(
+                    bytes.get(..2),
+                    question.bytes.get(..2),
+                    "the response echoes the query ID"
+                );
                 format_upstream_queries(&server_queries)
                     + &text::normalize(&text::format_message(&bytes))
             }
@@ -285,7 +292,7 @@ impl InProcessServer {
     }
 
     fn apply_setting(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let error = || format!("`{value}` is no value for `{key}`");
+        let error = || format!("invalid value `{value}` for `{key}`");
         let config = &mut self.config;
         let ttl = || value.parse().map(Ttl).map_err(|_| error());
         let flag = || value.parse::<bool>().map_err(|_| error());
@@ -364,7 +371,7 @@ impl ScriptedUpstream<'_> {
             let QueryDisposition::Fetch(lookups) = disposition else { return disposition };
             let query = |lookup| match lookup {
                 PendingLookup::Recursor(query) => query,
-                lookup => panic!("a server lacks {lookup:?}"),
+                lookup => panic!("unexpected lookup on a server: {lookup:?}"),
             };
             let queries: Vec<UpstreamQuery> = lookups.into_iter().map(query).collect();
             let mut fetched = self.fetched.borrow_mut();
@@ -421,7 +428,7 @@ fn parse_seconds(value: &str) -> Option<Duration> {
 
 /// Parses a comma-separated list of networks.
 fn parse_networks<N: std::str::FromStr>(value: &str) -> Result<Vec<N>, String> {
-    let net = |text: &str| text.parse().map_err(|_| format!("`{text}` is no network"));
+    let net = |text: &str| text.parse().map_err(|_| format!("invalid network `{text}`"));
     value.split(',').map(net).collect()
 }
 

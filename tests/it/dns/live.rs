@@ -56,7 +56,7 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
             };
             if mask(&actual) != mask(&expected) {
                 differences.push(format!(
-                    "{line}: over {transport:?}\n--- the world\n{expected}--- the program\n{actual}"
+                    "{line}: over {transport:?}\n--- in-process\n{expected}--- real agent\n{actual}"
                 ));
             }
         }
@@ -261,7 +261,7 @@ pub(super) fn query_udp_and_wait(address: SocketAddr, query: &[u8]) -> Vec<u8> {
     socket.send(query).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let mut buffer = vec![0; 65_535];
-    let length = socket.recv(&mut buffer).expect("it is answered");
+    let length = socket.recv(&mut buffer).expect("the query is answered");
     buffer[..length].to_vec()
 }
 

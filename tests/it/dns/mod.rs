@@ -127,9 +127,8 @@ fn run_in_process(text: &str) -> Result<FileOutcome, String> {
     let mut differences = Vec::new();
     for ((line, answer), expected) in answers.iter().zip(&file.expected) {
         if answer != expected {
-            let difference = format!(
-                "{line}: another answer than expected\n--- expected\n{expected}--- came\n{answer}"
-            );
+            let difference =
+                format!("{line}: unexpected answer\n--- expected\n{expected}--- actual\n{answer}");
             differences.push(difference);
         }
     }
@@ -160,7 +159,7 @@ fn rewrite_expectations(text: &str, answers: &[(usize, String)]) -> String {
 /// Runs the conformance file `text` and returns its errors or mismatches, or `"passed"`.
 fn run_and_summarize(text: &str) -> String {
     match run_in_process(text) {
-        Ok(outcome) if outcome.differences.is_empty() => "holds".to_owned(),
+        Ok(outcome) if outcome.differences.is_empty() => "passed".to_owned(),
         Ok(outcome) => outcome.differences.concat(),
         Err(error) => error,
     }
@@ -170,9 +169,7 @@ fn run_and_summarize(text: &str) -> String {
 fn wrong_expectation_fails() {
     let text = "node n1 192.0.2.1\n\n? n1.node.consul A\nstatus NXDOMAIN\n";
     let summary = run_and_summarize(text);
-    assert!(
-        summary.starts_with("3: another answer than expected\n--- expected\nstatus NXDOMAIN\n")
-    );
+    assert!(summary.starts_with("3: unexpected answer\n--- expected\nstatus NXDOMAIN\n"));
     assert!(summary.contains("answer n1.node.consul. 0 IN A 192.0.2.1"), "{summary}");
 }
 
@@ -180,7 +177,7 @@ fn wrong_expectation_fails() {
 fn rewritten_file_passes() {
     let text = "node n1 192.0.2.1\n\n? n1.node.consul A\nstatus NXDOMAIN\n\n# End.\n";
     let rewritten = run_in_process(text).unwrap().rewritten;
-    assert_eq!(run_and_summarize(&rewritten), "holds");
+    assert_eq!(run_and_summarize(&rewritten), "passed");
     assert!(rewritten.ends_with("\n\n# End.\n"), "{rewritten}");
 }
 
@@ -188,56 +185,56 @@ fn rewritten_file_passes() {
 fn malformed_files_fail_with_their_line() {
     let check =
         |text: &str, expected: &str| assert_eq!(run_and_summarize(text), expected, "{text}");
-    check("node n1 192.0.2.1\n", "0: no question is asked");
+    check("node n1 192.0.2.1\n", "0: the file has no questions");
     check(
         "nod n1",
-        "1: `nod` begins no line; known are `config zone recursor age node service check query ?`",
+        "1: unknown keyword `nod`; expected one of `config zone recursor age node service check query ?`",
     );
     check("node n1", "1: a node needs a name and an address");
     check("node n1 a..b\n? a A", "1: `a..b` is neither an IP address nor a host name");
     check("service web n1", "1: a service needs `NAME on NODE`");
-    check("service web on n1 prot=1", "1: a service has no `prot`");
-    check("service web on n1 port=x", "1: `x` is no number for `port`");
-    check("check c on n1 fine", "1: `fine` is no status");
+    check("service web on n1 prot=1", "1: unknown service option `prot`");
+    check("service web on n1 port=x", "1: invalid number `x` for `port`");
+    check("check c on n1 fine", "1: unknown status `fine`");
     check("config colour = red\n? a A", "1: there is no setting `colour`");
-    check("node n1 192.0.2.1\nconfig node_ttl = 1", "2: `config` stands before everything else");
+    check("node n1 192.0.2.1\nconfig node_ttl = 1", "2: `config` must come before all other lines");
     check(
         "service web on n1\n? a A",
         "1: failed inserting service: Missing node registration for \"n1\"",
     );
     check("? a", "1: a question needs a name and a type");
-    check("? a A +fast", "1: there is no option `+fast`");
+    check("? a A +fast", "1: unknown option `+fast`");
     check(
         "? a NONSENSE",
-        "1: `NONSENSE` is no record type; write a mnemonic such as A, SRV or CAA, ANY, or a number as in TYPE65280",
+        "1: `NONSENSE` is not a record type; use a mnemonic such as A, SRV, CAA or ANY, or a number as in TYPE65280",
     );
-    check("? raw 0g", "1: `0g` is no even number of hexadecimal digits");
-    check("node \"n1", "1: a quote is not closed");
+    check("? raw 0g", "1: invalid hex string `0g`");
+    check("node \"n1", "1: unterminated quote");
     check(
         "node n1 192.0.2.1 rack=r1",
-        "1: a node's address is followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`",
+        "1: a node's address can only be followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`",
     );
-    check("node n1 192.0.2.1 tagged lan", "1: `lan` is no `KEY=VALUE`");
-    check("service web on n1 tagged=lan", "1: `lan` is no `KEY=VALUE`");
+    check("node n1 192.0.2.1 tagged lan", "1: expected `KEY=VALUE`, found `lan`");
+    check("service web on n1 tagged=lan", "1: expected `KEY=VALUE`, found `lan`");
     check("query q1 web", "1: a query needs `NAME for SERVICE`");
-    check("query q1 for web colour=red", "1: a query has no `colour`");
+    check("query q1 for web colour=red", "1: unknown query option `colour`");
     check(
         "query q1 for web\nquery q1 for web\n? a A",
         "2: name 'q1' aliases an existing query name",
     );
-    check("age x", "1: `x` is no number for `age`");
-    check("node n1 192.0.2.1\nzone a.test", "2: `zone` stands before everything else");
-    check("zone a.test b", "1: a zone needs its name, and its records below");
+    check("age x", "1: invalid number `x` for `age`");
+    check("node n1 192.0.2.1\nzone a.test", "2: `zone` must come before all other lines");
+    check("zone a.test b", "1: a zone needs a name, with its records on the following lines");
     check(
         "zone a.test\n  @ A 192.0.2.1\n\n? a A",
         "1: a.test.zone:1:1: the zone has no SOA\n  hint: begin it with the SOA record of its apex\n",
     );
-    check("recursor a.test", "1: a recursor needs the name and type that it is asked");
-    check("recursor a.test A RED", "1: a recursor does not say `RED`");
-    check("recursor a.test A\n  a.test. 1 IN A 192.0.2.1", "2: `a.test.` is no section");
+    check("recursor a.test", "1: a recursor needs a query name and type");
+    check("recursor a.test A RED", "1: unknown recursor option `RED`");
+    check("recursor a.test A\n  a.test. 1 IN A 192.0.2.1", "2: unknown section `a.test.`");
     check(
         "recursor a.test A\n  answer a.test. 1 IN A x",
-        "2: `a.test. 1 IN A x` is no record: record:3:16: `x` is no IPv4 address",
+        "2: invalid record `a.test. 1 IN A x`: record:3:16: `x` is no IPv4 address",
     );
-    check("node n1 192.0.2.1\n  x", "2: nothing is indented but zones and recursors' records");
+    check("node n1 192.0.2.1\n  x", "2: only the records of a zone or recursor may be indented");
 }

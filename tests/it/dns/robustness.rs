@@ -240,7 +240,7 @@ fn mutated_datagrams_do_not_affect_valid_queries() {
         }
         socket.send(&good).unwrap();
         loop {
-            let length = socket.recv(&mut answer).expect("the good question is answered");
+            let length = socket.recv(&mut answer).expect("the valid query is answered");
             if answer[..2] == good[..2] {
                 assert!(is_node_answer(&answer[..length]));
                 break;

@@ -83,9 +83,14 @@ fn failing_recursors_do_not_delay_local_names() {
         }
         // A dead recursor may fail at once, but a silent one has to time out, so the local answer
         // must come first.
-        let local =
-            replies.iter().position(|answer| is_node_answer(answer)).expect("our own name is told");
-        assert!(local == 0 || recursor != silent.address, "it was told behind the other");
+        let local = replies
+            .iter()
+            .position(|answer| is_node_answer(answer))
+            .expect("the local name is answered");
+        assert!(
+            local == 0 || recursor != silent.address,
+            "the local answer came after the recursive one"
+        );
         let other = text::format_message(&replies[1 - local]);
         assert!(other.starts_with("status SERVFAIL") && other.contains("\nede 2"), "{other}");
     }

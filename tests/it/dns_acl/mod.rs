@@ -145,12 +145,12 @@ async fn remote_datacenter_applies_querying_agents_token() {
                 assert_eq!(
                     can_resolve(agent, name).await,
                     sees_db,
-                    "{name} by `{dc1_token}` and `{dc2_token}`"
+                    "{name} with tokens `{dc1_token}` and `{dc2_token}`"
                 );
             }
             assert!(
                 !can_resolve(agent, "web.service.dc2.consul").await,
-                "by `{dc1_token}` and `{dc2_token}`"
+                "with tokens `{dc1_token}` and `{dc2_token}`"
             );
         }
     }

@@ -123,7 +123,10 @@ impl StepRunner {
             if self.background.is_empty() {
                 return Err("`wait` without a request in the background".to_owned());
             }
-            self.background.remove(0).join().map_err(|_| "the background panicked".to_owned())??
+            self.background
+                .remove(0)
+                .join()
+                .map_err(|_| "the background request panicked".to_owned())??
         } else if let Some(bytes) = request.strip_prefix("raw\n") {
             send_and_read(self.address, &unescape(bytes)?, RAW_TIMEOUT, is_never_complete)?
         } else {
@@ -139,7 +142,7 @@ impl StepRunner {
             return Ok(None);
         }
         let error =
-            format!("{request}\n--- wanted\n{}\n--- came\n{rendered}\n", expected.trim_end());
+            format!("{request}\n--- expected\n{}\n--- actual\n{rendered}\n", expected.trim_end());
         Ok(Some((format!("{comments}{request}\n----\n{rendered}"), error)))
     }
 
@@ -313,9 +316,9 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
             Some('x') => {
                 let digits: String = chars.by_ref().take(2).collect();
                 let byte = u8::from_str_radix(&digits, 16);
-                bytes.push(byte.map_err(|_| format!("`\\x{digits}` is no byte"))?);
+                bytes.push(byte.map_err(|_| format!("invalid hex escape `\\x{digits}`"))?);
             }
-            other => return Err(format!("`\\{other:?}` is no escape")),
+            other => return Err(format!("unknown escape `\\{other:?}`")),
         }
     }
     Ok(bytes)
@@ -368,7 +371,8 @@ fn parse_response(bytes: &[u8]) -> Result<ParsedResponse, String> {
         return Ok(ParsedResponse { status: "closed".to_owned(), ..ParsedResponse::default() });
     }
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
-    let end = end.ok_or_else(|| format!("no HTTP: {:?}", String::from_utf8_lossy(bytes)))?;
+    let end =
+        end.ok_or_else(|| format!("not an HTTP response: {:?}", String::from_utf8_lossy(bytes)))?;
     let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
     let mut lines = head.split("\r\n");
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
@@ -385,15 +389,15 @@ fn parse_response(bytes: &[u8]) -> Result<ParsedResponse, String> {
 fn decode_chunked(mut rest: &[u8]) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     loop {
-        let end = rest.windows(2).position(|window| window == b"\r\n").ok_or("a cut chunk")?;
+        let end = rest.windows(2).position(|window| window == b"\r\n").ok_or("truncated chunk")?;
         let size = std::str::from_utf8(&rest[..end]).map_err(|e| e.to_string())?;
         let size = usize::from_str_radix(size, 16).map_err(|e| e.to_string())?;
         rest = &rest[end + 2..];
         if size == 0 {
             return Ok(body);
         }
-        body.extend_from_slice(rest.get(..size).ok_or("a cut chunk")?);
-        rest = rest.get(size + 2..).ok_or("a cut chunk")?;
+        body.extend_from_slice(rest.get(..size).ok_or("truncated chunk")?);
+        rest = rest.get(size + 2..).ok_or("truncated chunk")?;
     }
 }
 

@@ -179,7 +179,7 @@ async fn container_exit_codes_map_to_statuses() {
         (
             responses(&[], r#"{"ExitCode":null,"Running":true}"#),
             expect![[
-                r#"critical "docker exec in `web`: its output ended before the program did""#
+                r#"critical "docker exec in `web`: the output stream closed before the program exited""#
             ]],
         ),
     ];
@@ -242,7 +242,7 @@ async fn no_exec_starts_while_previous_one_runs() {
             &run("web").await,
             None,
             &expect![[
-                r#"critical "docker exec in `web`: the program of an earlier run has not ended yet""#
+                r#"critical "docker exec in `web`: the program from an earlier run is still running""#
             ]],
         );
     }
@@ -271,12 +271,14 @@ async fn docker_errors_appear_in_output() {
         ),
         (
             json_response("201 Created", "[]"),
-            expect![[r#"critical "docker exec in `web`: an answer that is not Docker's""#]],
+            expect![[
+                r#"critical "docker exec in `web`: the response is not a valid Docker API response""#
+            ]],
         ),
         (
             json_response("201 Created", &format!(r#"{{"Id":"{}"}}"#, "x".repeat(70_000))),
             expect![[
-                r#"critical "docker exec in `web`: an answer that is too long to be Docker's""#
+                r#"critical "docker exec in `web`: the response is too large for a Docker API response""#
             ]],
         ),
     ];
@@ -298,7 +300,7 @@ async fn unreachable_docker_is_critical() {
         (
             "ssh://host",
             expect![[
-                r#"critical "docker exec in `web`: DOCKER_HOST `ssh://host` cannot be used; give `unix:///PATH` or `tcp://HOST:PORT`""#
+                r#"critical "docker exec in `web`: DOCKER_HOST `ssh://host` is not supported; use `unix:///PATH` or `tcp://HOST:PORT`""#
             ]],
         ),
         (

@@ -195,7 +195,7 @@ async fn grpc_passes_only_if_serving() {
         (
             "newer",
             expect![[
-                r#"critical "gRPC application didn't report service healthy: its state is an unknown one""#
+                r#"critical "gRPC application didn't report service healthy: its state is unrecognized""#
             ]],
         ),
         ("missing", expect![[r#"critical "rpc error: code = NotFound desc = unknown service""#]]),
@@ -221,19 +221,19 @@ async fn grpc_passes_only_if_serving() {
         (
             "cut",
             expect![[
-                r#"critical "rpc error: code = Internal desc = the answer is no message of the health service""#
+                r#"critical "rpc error: code = Internal desc = the response is not a valid HealthCheckResponse""#
             ]],
         ),
         (
             "compressed",
             expect![[
-                r#"critical "rpc error: code = Internal desc = the answer is no message of the health service""#
+                r#"critical "rpc error: code = Internal desc = the response is not a valid HealthCheckResponse""#
             ]],
         ),
         (
             "garbage",
             expect![[
-                r#"critical "rpc error: code = Internal desc = the answer is no message of the health service""#
+                r#"critical "rpc error: code = Internal desc = the response is not a valid HealthCheckResponse""#
             ]],
         ),
         (
@@ -252,7 +252,7 @@ async fn grpc_passes_only_if_serving() {
         &endless,
         Some(server.address),
         &expect![[
-            r#"critical "rpc error: code = Unavailable desc = an answer of more than 4096 bytes""#
+            r#"critical "rpc error: code = Unavailable desc = the response is larger than 4096 bytes""#
         ]],
     );
     let cut = run_probe(grpc_probe(server.address, "missing", None), 9).await;
@@ -367,7 +367,7 @@ async fn non_http2_servers_are_critical() {
         &run_probe(nonsense, 4096).await,
         None,
         &expect![[
-            r#"critical "rpc error: code = Internal desc = `a b:1` cannot be asked: invalid uri character""#
+            r#"critical "rpc error: code = Internal desc = invalid gRPC address `a b:1`: invalid uri character""#
         ]],
     );
 }
@@ -419,5 +419,8 @@ async fn unacknowledged_ping_times_out() {
         Some(address),
         &expect![[r#"critical "HTTP2 ping of TARGET failed: no answer within 300ms""#]],
     );
-    tokio::time::timeout(LONG_TIMEOUT, is_closed).await.expect("no connection is left").unwrap();
+    tokio::time::timeout(LONG_TIMEOUT, is_closed)
+        .await
+        .expect("the probe must close its connection")
+        .unwrap();
 }

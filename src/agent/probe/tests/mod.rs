@@ -1,4 +1,4 @@
-#![expect(clippy::disallowed_methods, reason = "what a test talks to ends with its runtime")]
+#![expect(clippy::disallowed_methods, reason = "test servers stop with the test's runtime")]
 
 mod resolver;
 
@@ -405,7 +405,7 @@ async fn exit_codes_map_to_statuses() {
     check(
         &run_probe(nothing, 4096).await,
         None,
-        &expect![[r#"critical "the check names no program""#]],
+        &expect![[r#"critical "the check has no program to run""#]],
     );
 }
 

@@ -60,7 +60,7 @@ fn http_probe_at(host: &str, port: u16, timeout: std::time::Duration) -> Probe {
     let Probe::Http { method, header, body, tls_skip_verify, timing, .. } =
         http_probe(([127, 0, 0, 1], port).into(), timeout)
     else {
-        panic!("it is HTTP");
+        panic!("expected an HTTP probe");
     };
     let url = format!("http://{host}:{port}/");
     Probe::Http {
@@ -116,7 +116,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
                 tokio::task::yield_now().await;
             }
         });
-        full.await.expect("all threads wait for an answer");
+        full.await.expect("all lookup threads must be blocked");
         for probe in [
             tcp_probe(target.to_string(), LONG_TIMEOUT),
             tcp_probe(format!("localhost:{port}"), LONG_TIMEOUT),
@@ -197,8 +197,8 @@ fn address_is_split_at_last_colon() {
     assert_eq!(split("::1:80"), "::1 80");
     assert_eq!(split("[fe80::1%eth0]:80"), "fe80::1%eth0 80");
     assert_eq!(split("web"), "missing port in address, write `host:port`");
-    assert_eq!(split("web:http"), "the port is no number from 0 to 65535");
-    assert_eq!(split("web:65536"), "the port is no number from 0 to 65535");
+    assert_eq!(split("web:http"), "the port must be a number from 0 to 65535");
+    assert_eq!(split("web:65536"), "the port must be a number from 0 to 65535");
     assert_eq!(split(":80"), "localhost 80");
     assert_eq!(split("[]:80"), "localhost 80");
     assert_eq!(split(""), "missing port in address, write `host:port`");

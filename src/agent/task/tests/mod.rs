@@ -114,7 +114,7 @@ async fn agent_is_not_synced_without_leader() {
     };
     let harness = AgentHarness::start(setup);
     let waited = tokio::time::timeout(seconds(20), harness.agent.wait_until_synced()).await;
-    assert!(waited.is_err(), "no catalog can agree");
+    assert!(waited.is_err(), "the sync cannot finish without a leader");
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.cluster.has_leader.store(true, Ordering::SeqCst);
     harness.agent.wait_until_synced().await;
@@ -136,7 +136,7 @@ async fn registration_without_leader_is_synced_later() {
     advance_time(seconds(600)).await;
     harness.cluster.has_leader.store(true, Ordering::SeqCst);
     let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog() == "service web:80").await;
+        harness.wait_until("synced", |harness| harness.format_catalog() == "service web:80").await;
     assert!(elapsed < seconds(3), "{elapsed:?}");
     harness.shutdown().await;
 }
@@ -177,7 +177,11 @@ async fn error_messages_match_consul() {
             Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true
             No service registered with ID "no""#]],
     );
-    assert_eq!(harness.agent.local().checks.len(), 1, "nothing half-done");
+    assert_eq!(
+        harness.agent.local().checks.len(),
+        1,
+        "failed calls must not leave partial changes"
+    );
     harness.shutdown().await;
 }
 
@@ -340,7 +344,7 @@ async fn reload_applies_diff_and_files_win() {
     assert_eq!(agent.reload(bad).await, Err(AgentError::ScriptsDisabled));
     assert!(
         !harness.format_local().contains("service d"),
-        "nothing of a refused reload is applied"
+        "a rejected reload must not apply any change"
     );
     harness.shutdown().await;
 }
@@ -433,7 +437,7 @@ async fn removed_or_changed_check_cancels_its_run() {
     harness.wait_until("running", |harness| harness.prober.run_count("hang") == 1).await;
     harness.agent.register_check(interval_check("hang", 2)).await.unwrap();
     // Redefining the check cancels the hung run, so a second run can start.
-    harness.wait_until("running anew", |harness| harness.prober.run_count("hang") == 2).await;
+    harness.wait_until("running again", |harness| harness.prober.run_count("hang") == 2).await;
     harness.agent.deregister_check(&check_id("hang")).await.unwrap();
     advance_time(seconds(10)).await;
     assert_eq!(harness.prober.run_count("hang"), 2);
@@ -447,16 +451,16 @@ async fn output_sync_is_deferred_but_status_is_not() {
     harness.prober.set_result("c", HealthStatus::Passing, "one");
     harness.agent.register_check(interval_check("c", 10)).await.unwrap();
     harness
-        .wait_until("told", |harness| harness.format_catalog() == r#"check c passing "one""#)
+        .wait_until("synced", |harness| harness.format_catalog() == r#"check c passing "one""#)
         .await;
     harness.prober.set_result("c", HealthStatus::Passing, "two");
-    harness.wait_until("seen here", |harness| harness.format_local().contains("two")).await;
+    harness.wait_until("updated locally", |harness| harness.format_local().contains("two")).await;
     let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog().contains("two")).await;
+        harness.wait_until("synced", |harness| harness.format_catalog().contains("two")).await;
     assert!(seconds(150) <= elapsed && elapsed <= seconds(150 + 300 + 130), "{elapsed:?}");
     harness.prober.set_result("c", HealthStatus::Warning, "three");
     let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog().contains("three")).await;
+        harness.wait_until("synced", |harness| harness.format_catalog().contains("three")).await;
     assert!(elapsed <= seconds(11), "{elapsed:?}");
     harness.shutdown().await;
 }
@@ -467,11 +471,12 @@ async fn failure_output_is_synced_at_once_then_throttled() {
     harness.prober.set_result("c", HealthStatus::Critical, "refused");
     harness.agent.register_check(interval_check("c", 10)).await.unwrap();
     let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog().contains("refused")).await;
+        harness.wait_until("synced", |harness| harness.format_catalog().contains("refused")).await;
     assert!(elapsed <= seconds(11), "{elapsed:?}");
     harness.prober.set_result("c", HealthStatus::Critical, "timed out");
-    let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog().contains("timed out")).await;
+    let elapsed = harness
+        .wait_until("synced", |harness| harness.format_catalog().contains("timed out"))
+        .await;
     assert!(seconds(130) <= elapsed && elapsed <= seconds(450), "{elapsed:?}");
     harness.shutdown().await;
 }
@@ -483,10 +488,10 @@ async fn zero_update_interval_syncs_output_at_once() {
         ..HarnessOptions::default()
     });
     harness.agent.register_check(interval_check("c", 10)).await.unwrap();
-    harness.wait_until("told", |harness| harness.format_catalog().contains("passing")).await;
+    harness.wait_until("synced", |harness| harness.format_catalog().contains("passing")).await;
     harness.prober.set_result("c", HealthStatus::Passing, "two");
     let elapsed =
-        harness.wait_until("told", |harness| harness.format_catalog().contains("two")).await;
+        harness.wait_until("synced", |harness| harness.format_catalog().contains("two")).await;
     assert!(elapsed <= seconds(11), "{elapsed:?}");
     harness.shutdown().await;
 }
@@ -511,7 +516,7 @@ async fn anti_entropy_reverts_external_changes() {
         files: file_definitions(&[("web", 1)]),
         ..HarnessOptions::default()
     });
-    harness.wait_until("told", |harness| harness.format_catalog().contains("web")).await;
+    harness.wait_until("synced", |harness| harness.format_catalog().contains("web")).await;
     harness.cluster.apply(Command::Register(Box::new(Registration {
         node: node("n1"),
         node_info: None,
@@ -552,7 +557,9 @@ async fn services_wait_during_node_name_conflict() {
     advance_time(seconds(600)).await;
     check(&harness.format_catalog(), &expect![[r#"check serfHealth passing """#]]);
     register_other_node(HealthStatus::Critical);
-    harness.wait_until("told", |harness| harness.format_catalog().contains("service web:1")).await;
+    harness
+        .wait_until("synced", |harness| harness.format_catalog().contains("service web:1"))
+        .await;
     harness.shutdown().await;
 }
 
@@ -600,7 +607,7 @@ async fn leave_deregisters_node_permanently() {
         files: file_definitions(&[("web", 1)]),
         ..HarnessOptions::default()
     });
-    harness.wait_until("told", |harness| harness.format_catalog().contains("web")).await;
+    harness.wait_until("synced", |harness| harness.format_catalog().contains("web")).await;
     harness.agent.leave().await.unwrap();
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.agent.register_service(service("late", Vec::new()), false).await.unwrap();

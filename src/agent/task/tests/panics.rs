@@ -20,7 +20,7 @@ async fn panicking_probe_is_critical_and_runs_again() {
         &harness.format_local(),
         &expect![[r#"
             service web:80 Http
-            check bug Http critical "the agent met a bug; its log says which"
+            check bug Http critical "internal error; see the agent's log for details"
             check fine Http passing """#]],
     );
     harness.shutdown().await;

@@ -90,7 +90,7 @@ async fn unchanged_heartbeat_is_persisted_within_ttl() {
         fs::remove_file(&states).unwrap();
     }
     advance_time(seconds(50)).await;
-    assert!(!states.exists(), "written although nobody spoke");
+    assert!(!states.exists(), "states were written without a TTL update");
     harness.shutdown().await;
 }
 

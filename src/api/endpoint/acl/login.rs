@@ -88,10 +88,10 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let refused = |error: LoginError| match error {
         // The details concern only the operator, so log them and return a generic error.
         LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
-            tracing::warn!("nobody can log in by the auth method `{}`: {reason}", method.name);
+            tracing::warn!("logins with the auth method `{}` are failing: {reason}", method.name);
             let node = &api.options.node;
             let message =
-                format!("the auth method cannot be asked now: the log of {node} says why");
+                format!("the auth method is unavailable: see the log of {node} for details");
             ApiError::Refused(message)
         }
         LoginError::Rejected(reason) => ApiError::Refused(reason),

@@ -238,12 +238,12 @@ async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         Some((rule, Some(policy))) => format!("`{rule}` of policy `{}`", policy.name),
         Some((rule, None)) => format!("`{rule}` of the token itself"),
         None if grants.is_some() => {
-            "no rule of the token is about it, so the default decides".to_owned()
+            "no rule of the token matches, so the default policy applies".to_owned()
         }
         None if api.options.primary_datacenter.is_some() && call.client_secret().is_some() => {
-            "the token is of the primary datacenter, which knows its rules".to_owned()
+            "the token and its rules are stored in the primary datacenter".to_owned()
         }
-        None => "this agent's own token decides".to_owned(),
+        None => "this agent's own token applies".to_owned(),
     };
     json(call.pretty, &AccessDecisionJson { allow, reason })
 }

@@ -299,7 +299,8 @@ fn is_expiry_changed(input: &TokenInput, existing: &AclToken) -> Result<bool, Ap
 
 /// Parses an RFC 3339 timestamp.
 fn parse_expiration_time(text: &str) -> Result<Now, ApiError> {
-    let invalid = |_| ApiError::Refused("Invalid Token: ExpirationTime is no time".to_owned());
+    let invalid =
+        |_| ApiError::Refused("Invalid Token: ExpirationTime is not a valid time".to_owned());
     let time = OffsetDateTime::parse(text, &Rfc3339).map_err(invalid)?;
     Ok(Now(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)))
 }
@@ -387,7 +388,6 @@ pub(super) fn stored_token_response(
 
 /// Error for bootstrapping a secondary datacenter, where the first caller would get a token that
 /// the operator does not know about.
-const BOOTSTRAP_IN_PRIMARY: &str =
-    "Permission denied: create the first token in the primary datacenter, whose tokens count here";
+const BOOTSTRAP_IN_PRIMARY: &str = "Permission denied: create the first token in the primary datacenter, whose tokens are valid here";
 
 const MISSING_ID: &str = "Bad request: Missing token ID";

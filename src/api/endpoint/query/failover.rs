@@ -64,10 +64,10 @@ pub(super) async fn fail_over(
             }
             Ok(response) => {
                 let status = response.status();
-                tracing::warn!(%datacenter, %status, "cannot look there for instances of a prepared query");
+                tracing::warn!(%datacenter, %status, "cannot fail a prepared query over to this datacenter");
             }
             Err(error) => {
-                tracing::warn!(%datacenter, error = %error, "cannot look there for instances of a prepared query");
+                tracing::warn!(%datacenter, error = %error, "cannot fail a prepared query over to this datacenter");
             }
         }
     }

@@ -317,7 +317,7 @@ fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
     Ok(usize::try_from(limit).ok().filter(|limit| 0 < *limit).unwrap_or(usize::MAX))
 }
 
-#[expect(clippy::disallowed_methods, reason = "clients spread over instances by chance")]
+#[expect(clippy::disallowed_methods, reason = "a random order spreads clients across instances")]
 fn shuffle<T>(instances: &mut [T]) {
     fastrand::shuffle(instances);
 }

@@ -74,7 +74,7 @@ pub(crate) async fn restore_snapshot(
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
     lines.extend(global_tokens_warning(&api));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
-        tracing::info!(kind, count, reason, "records of the snapshot were left out");
+        tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
     Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
 }
@@ -198,7 +198,9 @@ async fn propose_restore_command(
         | Reply::LockFailed(_)
         | Reply::Transacted(_)
         | Reply::Aborted(_)
-        | Reply::Updated(_)) => Err(ApiError::Internal(format!("a restore came to {other:?}"))),
+        | Reply::Updated(_)) => {
+            Err(ApiError::Internal(format!("unexpected reply to a restore: {other:?}")))
+        }
     }
 }
 

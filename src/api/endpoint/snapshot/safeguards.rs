@@ -18,12 +18,12 @@ pub(super) fn validate_consul_restore(
     let other =
         snapshot.datacenter.as_ref().filter(|name| name.to_lowercase() != datacenter.folded());
     let message = if snapshot.is_enterprise {
-        "this snapshot is of Consul Enterprise, and lictor has neither namespaces nor partitions: `lictor snapshot \
-         inspect` shows what would be left out"
+        "this snapshot is from Consul Enterprise, and lictor has neither namespaces nor \
+         partitions: `lictor snapshot inspect` shows what would be left out"
             .to_owned()
     } else if let Some(other) = other {
         format!(
-            "this snapshot is of the datacenter {other:?}, and this cluster is {:?}: set `datacenter` of the servers",
+            "this snapshot is from the datacenter {other:?}, but this cluster is {:?}: set `datacenter` on the servers",
             datacenter.as_str()
         )
     } else if let Some(written) = find_data_at_risk(view, catalog) {
@@ -34,7 +34,7 @@ pub(super) fn validate_consul_restore(
         return Ok(());
     };
     Err(ApiError::Refused(format!(
-        "{message}. Nothing was changed; `-force` (`?force`) restores it all the same"
+        "{message}. Nothing was changed; `-force` (`?force`) restores it anyway"
     )))
 }
 

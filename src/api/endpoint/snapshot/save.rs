@@ -69,7 +69,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
                 let duration = GoDuration(started.elapsed());
                 tracing::info!(index, %duration, "snapshot created");
             }
-            Err(error) => tracing::warn!(error = %error, "a snapshot was not sent to its end"),
+            Err(error) => tracing::warn!(error = %error, "a snapshot was not sent completely"),
         }
     };
     drop(tokio::task::spawn_blocking(produce));

@@ -137,7 +137,8 @@ impl ClaimMappings {
         let (mut value, mut list) = (BTreeMap::new(), BTreeMap::new());
         for (claim, name) in &self.values {
             if let Some(found) = find_claim(claims, claim) {
-                let invalid = || format!("error converting claim '{claim}' to string: it is none");
+                let invalid =
+                    || format!("error converting claim '{claim}' to string: not a scalar value");
                 value.insert(name.clone(), scalar_to_string(found).ok_or_else(invalid)?);
             }
         }
@@ -188,7 +189,7 @@ fn scalar_to_string(value: &Value) -> Option<String> {
 fn parse_numeric_date(claim: Option<&Value>) -> Result<Option<Now>, &'static str> {
     let Some(claim) = claim.filter(|claim| !claim.is_null()) else { return Ok(None) };
     let seconds = claim.as_f64().filter(|seconds| 0.0 <= *seconds);
-    let seconds = seconds.ok_or("a time of the token is no number of seconds")?;
+    let seconds = seconds.ok_or("a time claim is not a number of seconds")?;
     let duration = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     let instant = Now(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
     Ok((instant != Now(0)).then_some(instant))

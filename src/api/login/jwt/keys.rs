@@ -132,7 +132,7 @@ pub(in crate::login::jwt) fn parse_pem_keys(
         let key = parts.find_map(|part| JwtPublicKey::from_der(&part.label, &part.contents));
         let invalid = || {
             LoginError::InvalidConfig(format!(
-                "error parsing public key JWTValidationPubKeys[{index}]: data does not contain any valid RSA, ECDSA, or ED25519 public keys (RSA counts from 2048 bits on, ECDSA with P-256 and P-384)"
+                "error parsing public key JWTValidationPubKeys[{index}]: data does not contain any valid RSA, ECDSA, or ED25519 public keys (RSA needs at least 2048 bits, ECDSA needs P-256 or P-384)"
             ))
         };
         key.ok_or_else(invalid)

@@ -162,11 +162,11 @@ pub(in crate::login) fn parse_jwt(text: &str) -> Result<UnverifiedJwt<'_>, &'sta
     let (Some(header), Some(claims), Some(signature)) =
         (object(header), object(payload), decode(signature))
     else {
-        return Err("its parts are no JSON objects in base 64");
+        return Err("its parts are not base64-encoded JSON objects");
     };
     // RFC 7515 §4.1.11: a token with unsupported critical headers is invalid.
     if header.contains_key("crit") {
-        return Err("it has critical headers, which are not understood");
+        return Err("critical headers are not supported");
     }
     let header_field =
         |key: &str| header.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();

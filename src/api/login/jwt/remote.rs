@@ -98,7 +98,9 @@ impl RemoteKeyCache {
                 let source = Arc::clone(&self.source);
                 let fetch = async move {
                     let fetched = source.fetch(now).await.map(Arc::new);
-                    fetched.inspect_err(|error| tracing::warn!("no keys for logins: {error}"))
+                    fetched.inspect_err(|error| {
+                        tracing::warn!("cannot fetch keys for logins: {error}")
+                    })
                 };
                 let fetch = fetch.boxed().shared();
                 *last = Some((now, fetch.clone()));
@@ -122,7 +124,7 @@ impl KeySource {
         let text = |key: &str| provider.get(key).and_then(Value::as_str).unwrap_or_default();
         let issuer = text("issuer");
         if issuer.trim_end_matches('/') != url {
-            let reason = format!("it is the provider {issuer:?}, not {:?}", self.url);
+            let reason = format!("the provider's issuer is {issuer:?}, not {:?}", self.url);
             return Err(discovery_error(reason.as_str().into()));
         }
         let algorithms = provider.get("id_token_signing_alg_values_supported");
@@ -141,7 +143,7 @@ impl KeySource {
         let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
         let keys: Vec<JwtPublicKey> = keys.iter().filter_map(JwtPublicKey::from_jwk).collect();
         if keys.is_empty() {
-            return Err("none of its keys is for signatures that count here".into());
+            return Err("the key set contains no supported signing key".into());
         }
         Ok(keys)
     }

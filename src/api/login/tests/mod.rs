@@ -183,7 +183,7 @@ async fn time_claims_are_validated() {
             {}
                 error validating claims: no issue time, notbefore, or expiration time encoded in token
             {"exp":"tomorrow"}
-                error validating claims: a time of the token is no number of seconds
+                error validating claims: a time claim is not a number of seconds
         "#]],
     )
     .await;
@@ -247,7 +247,7 @@ async fn claims_are_mapped_to_configured_names() {
             {"iat":1800000000,"org":[],"groups":null}
                 {"value":{},"list":{}}
             {"iat":1800000000,"sub":["web"]}
-                error converting claim 'sub' to string: it is none
+                error converting claim 'sub' to string: not a scalar value
             {"iat":1800000000,"groups":[{}]}
                 a value in "groups" list claim could not be parsed as string
         "#]],
@@ -269,11 +269,11 @@ async fn malformed_token_is_rejected() {
     expect![[r#"
         : missing jwt
         x: error parsing token: compact JWS format must have three parts
-        a.b.c: error parsing token: its parts are no JSON objects in base 64
+        a.b.c: error parsing token: its parts are not base64-encoded JSON objects
         e30.e30: error parsing token: compact JWS format must have three parts
         e30.e30.e30.e30: error parsing token: compact JWS format must have three parts
-        e30.W10.e30: error parsing token: its parts are no JSON objects in base 64
-        eyJhbGciOiJFUzI: error parsing token: it has critical headers, which are not understood
+        e30.W10.e30: error parsing token: its parts are not base64-encoded JSON objects
+        eyJhbGciOiJFUzI: error parsing token: critical headers are not supported
     "#]]
     .assert_eq(&output);
 }
@@ -312,20 +312,20 @@ fn invalid_settings_report_the_cause() {
     expect![[r#"
         exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type "jwt"
         exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type "jwt"
-        error decoding config: it is no JSON object
+        error decoding config: it is not a JSON object
         error decoding config: 1 error(s) decoding:
 
         * '' has invalid keys: BoundIsuer
-        error parsing public key JWTValidationPubKeys[1]: data does not contain any valid RSA, ECDSA, or ED25519 public keys (RSA counts from 2048 bits on, ECDSA with P-256 and P-384)
+        error parsing public key JWTValidationPubKeys[1]: data does not contain any valid RSA, ECDSA, or ED25519 public keys (RSA needs at least 2048 bits, ECDSA needs P-256 or P-384)
         exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type "jwt"
         'JWKSCACert' should not be set unless 'JWKSURL' is set
         error checking JWKSCACert: could not parse CA PEM value successfully
         Invalid supported algorithm: HS256
         ClaimMappings contains multiple mappings for key "n"
-        error decoding config: 'ClaimMappings' has something else than texts by name
-        error decoding config: 'ExpirationLeeway' is no duration
-        error decoding config: 'BoundAudiences' is no list of texts
-        error decoding config: 'BoundAudiences' has an empty text
+        error decoding config: 'ClaimMappings' is not a map of strings
+        error decoding config: 'ExpirationLeeway' is not a duration
+        error decoding config: 'BoundAudiences' is not a list of strings
+        error decoding config: 'BoundAudiences' contains an empty string
         ES512 is not supported
         Config.CACert is required
         error parsing kubernetes ca cert: data does not contain any valid RSA or ECDSA certificates

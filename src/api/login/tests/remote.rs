@@ -190,7 +190,7 @@ async fn oidc_discovery_supplies_keys_and_issuer() {
     }
     expect![[r#"
         {"value":{},"list":{}}
-        error checking OIDCDiscoveryURL: it is the provider "https://other", not "URL"
+        error checking OIDCDiscoveryURL: the provider's issuer is "https://other", not "URL"
         error verifying token: failed to verify id token signature
         error validating claims: validation failed, invalid issuer claim (iss)
         error validating claims: validation failed, token is expired (exp)
@@ -232,7 +232,7 @@ async fn kubernetes_token_review_identifies_the_account() {
     expect![[r#"
         {"serviceaccount":{"namespace":"prod","name":"web","uid":"u1"}}
         {"serviceaccount":{"namespace":"prod","name":"db","uid":"u1"}}
-        cannot ask Kubernetes: it answered 404 Not Found
+        cannot query Kubernetes: it answered 404 Not Found
         lookup failed: unexpected username format
         lookup failed: unexpected username format
         lookup failed: service account jwt not valid
@@ -244,7 +244,7 @@ async fn kubernetes_token_review_identifies_the_account() {
     let settings = json!({ "Host": "https://127.0.0.1:1", "CACert": idp.pem, "ServiceAccountJWT": reviewer_jwt });
     let verifier = LoginVerifier::new("kubernetes", &settings.to_string()).unwrap();
     let result = login_outcome(&verifier, "e30.e30.eA", NOW).await;
-    assert!(result.starts_with("cannot ask Kubernetes: "), "{result}");
+    assert!(result.starts_with("cannot query Kubernetes: "), "{result}");
     assert_eq!(
         login_outcome(&verifier, "x", NOW).await,
         "failed to parse and validate JWT: compact JWS format must have three parts"

@@ -62,7 +62,9 @@ async fn read_limited(
     let seconds = HTTP_BODY_TIMEOUT.as_secs();
     let bytes = content_length.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(bytes_max);
     let Ok(_permit) = tokio::time::timeout_at(deadline, reserve(budget, bytes)).await else {
-        let message = format!("Request bodies of others left no room within {seconds} seconds");
+        let message = format!(
+            "Timed out after {seconds} seconds waiting for memory to buffer the request body"
+        );
         return Err(ApiError::Busy(message));
     };
     let mut stream = body.into_data_stream();

@@ -29,7 +29,10 @@ async fn stalled_body_times_out() {
 async fn exhausted_budget_rejects_body_after_timeout() {
     let budget = Semaphore::new(0);
     let error = read_all(&budget, Body::from(vec![b' '; 100_000])).await.unwrap_err();
-    assert_eq!(error.to_string(), "Request bodies of others left no room within 60 seconds");
+    assert_eq!(
+        error.to_string(),
+        "Timed out after 60 seconds waiting for memory to buffer the request body"
+    );
     // Small bodies are exempt from the budget.
     assert_eq!(read_all(&budget, Body::from("{}")).await.unwrap(), "{}");
 }

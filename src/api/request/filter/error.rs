@@ -21,7 +21,7 @@ pub enum FilterError {
         rule: &'static str,
         message: &'static str,
     },
-    #[error("the filter has {0} bytes, {FILTER_BYTES_MAX} are allowed")]
+    #[error("the filter is {0} bytes long, the maximum is {FILTER_BYTES_MAX}")]
     TooLong(usize),
     #[error("{0}: the filter is nested deeper than {FILTER_DEPTH_MAX} levels")]
     TooDeep(FilterPosition),

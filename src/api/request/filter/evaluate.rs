@@ -29,7 +29,7 @@ pub struct SchemaMismatchError(String);
 
 impl fmt::Display for SchemaMismatchError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "a filter met what its shape does not have: {}", self.0)
+        write!(out, "a filtered item does not match its schema: found {}", self.0)
     }
 }
 
@@ -307,7 +307,7 @@ impl<'c> Serializer for FilterEvaluator<'c> {
                     ..
                 }),
             ) => Ok(self.apply_negation(found == *expected)),
-            _ => schema_mismatch("a truth"),
+            _ => schema_mismatch("a boolean"),
         }
     }
 

@@ -72,7 +72,7 @@ impl QueryParams {
 /// See [`QueryParams::parse`].
 pub(crate) fn decode_percent(text: &str, context: &str) -> Result<String, ApiError> {
     String::from_utf8(decode_percent_bytes(text, context)?).map_err(|_| {
-        ApiError::Invalid(format!("Invalid {context}: the decoded bytes are no UTF-8"))
+        ApiError::Invalid(format!("Invalid {context}: the decoded bytes are not valid UTF-8"))
     })
 }
 

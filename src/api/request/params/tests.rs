@@ -39,5 +39,5 @@ fn invalid_escape_is_rejected() {
 
 #[test]
 fn invalid_utf8_is_rejected() {
-    check("a=%ff", &expect!["fault: Invalid query string: the decoded bytes are no UTF-8"]);
+    check("a=%ff", &expect!["fault: Invalid query string: the decoded bytes are not valid UTF-8"]);
 }

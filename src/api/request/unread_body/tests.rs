@@ -55,5 +55,5 @@ async fn refused_request_gets_no_100_continue_and_closes() {
 
 /// Backs a body stream that must never be read.
 fn panic_on_poll(_: &mut Context<'_>) -> Poll<Option<Result<Bytes, std::io::Error>>> {
-    panic!("the client was told to go on")
+    panic!("the body was read, which sends 100 Continue")
 }

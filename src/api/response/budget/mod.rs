@@ -60,11 +60,11 @@ impl ResponseBudget {
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);
         if HTTP_CLIENT_UNREAD_BYTES_MAX < client_bytes + bytes {
             return Err(ApiError::Busy(
-                "Read the answers before this one first: they left no room".to_owned(),
+                "Too many unread responses for this client: read the earlier ones first".to_owned(),
             ));
         }
         if HTTP_UNREAD_BYTES_MAX < unread_bytes.total + bytes {
-            let message = "Answers that other clients have not read yet left no room for this one";
+            let message = "Unread responses of other clients leave no memory for this one";
             return Err(ApiError::Busy(message.to_owned()));
         }
         unread_bytes.total += bytes;

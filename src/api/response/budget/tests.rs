@@ -52,7 +52,7 @@ fn per_client_and_total_limits_apply() {
         assert!(!is_accepted(budget, client(last), 100_000));
     }
     assert!(responses.iter().all(|response| response.status() == StatusCode::OK));
-    assert!(!is_accepted(budget, client(100), 100_000), "others have all");
+    assert!(!is_accepted(budget, client(100), 100_000), "other clients have exhausted the budget");
     responses.pop();
     assert!(is_accepted(budget, client(100), 100_000));
 }

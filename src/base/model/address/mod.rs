@@ -53,7 +53,7 @@ impl fmt::Display for AddressError {
         match self {
             Self::Empty => out.write_str("an address must not be empty"),
             Self::Unspecified => {
-                out.write_str("`0.0.0.0` and `::` are no addresses that anybody could connect to")
+                out.write_str("`0.0.0.0` and `::` are not addresses that clients can connect to")
             }
             Self::InvalidHost(text) => {
                 write!(out, "`{text}` is neither an IP address nor a host name")
@@ -61,7 +61,7 @@ impl fmt::Display for AddressError {
             Self::TooLong(bytes) => {
                 write!(
                     out,
-                    "an address of {bytes} bytes is too long, {ADDRESS_BYTES_MAX} are allowed"
+                    "an address of {bytes} bytes is too long, the limit is {ADDRESS_BYTES_MAX}"
                 )
             }
         }

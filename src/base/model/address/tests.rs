@@ -17,10 +17,10 @@ fn addresses_are_ips_or_hosts() {
     check("[2001:db8::1]", "ip 2001:db8::1 as [2001:db8::1]");
     check("2001:db8::1", "ip 2001:db8::1");
     check("2001:DB8:0:0:0:0:0:1", "ip 2001:db8::1 as 2001:DB8:0:0:0:0:0:1");
-    check("[::]", "`0.0.0.0` and `::` are no addresses that anybody could connect to");
+    check("[::]", "`0.0.0.0` and `::` are not addresses that clients can connect to");
     check("db.example.com.", "host db.example.com.");
-    check("0.0.0.0", "`0.0.0.0` and `::` are no addresses that anybody could connect to");
-    check("::", "`0.0.0.0` and `::` are no addresses that anybody could connect to");
+    check("0.0.0.0", "`0.0.0.0` and `::` are not addresses that clients can connect to");
+    check("::", "`0.0.0.0` and `::` are not addresses that clients can connect to");
     check("", "an address must not be empty");
     check("a b", "`a b` is neither an IP address nor a host name");
     check("a..b", "`a..b` is neither an IP address nor a host name");
@@ -37,7 +37,7 @@ fn lenient_parsing_accepts_any_string() {
     assert_eq!(kind("0.0.0.0"), "text 0.0.0.0");
     assert_eq!(kind("http://db/"), "text http://db/");
     assert_eq!(kind(""), "text ");
-    assert_eq!(kind(&"x".repeat(1025)), "an address of 1025 bytes is too long, 1024 are allowed");
+    assert_eq!(kind(&"x".repeat(1025)), "an address of 1025 bytes is too long, the limit is 1024");
     let stored = rmp_serde::to_vec_named(&Address::parse_lenient("").unwrap()).unwrap();
     assert_eq!(rmp_serde::from_slice::<Address>(&stored).unwrap(), Address::Text(Arc::from("")));
 }

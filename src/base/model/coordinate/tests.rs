@@ -12,7 +12,7 @@ fn check(one: (f64, f64, f64), other: (f64, f64, f64), expected: Duration) {
     let make = |(x, adjustment, height)| coordinate_at(x, adjustment, height).unwrap();
     let (one, other) = (make(one), make(other));
     assert_eq!(one.estimate_rtt(&other), expected);
-    assert_eq!(other.estimate_rtt(&one), expected, "the way back");
+    assert_eq!(other.estimate_rtt(&one), expected, "reverse direction");
 }
 
 #[test]

@@ -150,7 +150,7 @@ impl Visitor<'_> for StrOrBytesVisitor {
     type Value = Vec<u8>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("text or bytes")
+        out.write_str("a string or bytes")
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Vec<u8>, E> {

@@ -35,9 +35,9 @@ impl fmt::Display for NameError {
         match self {
             Self::Empty => out.write_str("a name must not be empty"),
             Self::TooLong { bytes, bytes_max } => {
-                write!(out, "a name of {bytes} bytes is too long, {bytes_max} are allowed")
+                write!(out, "a name of {bytes} bytes is too long, the limit is {bytes_max}")
             }
-            Self::ControlCharacter => out.write_str("a name must not hold control characters"),
+            Self::ControlCharacter => out.write_str("a name must not contain control characters"),
         }
     }
 }

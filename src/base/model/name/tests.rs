@@ -32,7 +32,7 @@ fn tags_and_ids_allow_long_arbitrary_strings() {
     let id = ServiceId::new(&"\t".repeat(SERVICE_ID_BYTES_MAX)).unwrap();
     assert_eq!(
         ServiceId::new(&format!("{id}x")).unwrap_err().to_string(),
-        "a name of 16385 bytes is too long, 16384 are allowed"
+        "a name of 16385 bytes is too long, the limit is 16384"
     );
     // Even the longest service ID must leave space for a check ID derived from it.
     assert!(CheckId::new(&format!("_service_maintenance:{id}")).is_ok());

@@ -98,7 +98,7 @@ fn ids_are_uuids() {
     );
     assert_eq!(
         parse("f23a1eaf39f8-47a9-a1a5-8a6a4a6bb8ef-"),
-        "Invalid UUID: hyphens must stand behind 8, 12, 16 and 20 digits"
+        "Invalid UUID: expected hyphens after 8, 12, 16 and 20 digits"
     );
 }
 

@@ -53,7 +53,7 @@ impl<K> Default for RepeatSuppressor<K> {
 
 impl<K: Ord + Clone> RepeatSuppressor<K> {
     /// Records an event, and returns whether the caller should log it now.
-    #[must_use = "an event that is to be told is counted as told"]
+    #[must_use = "if this returns true, the event is counted as logged"]
     pub fn record(&mut self, subject: &K, now: Now) -> bool {
         let key = Some(subject.clone());
         let has_capacity =
@@ -82,7 +82,7 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
     }
 
     /// Returns the summaries that are due.
-    #[must_use = "what is summed up is not counted any more"]
+    #[must_use = "each summary is returned only once"]
     pub fn poll(&mut self, now: Now) -> Vec<RepeatSummary<K>> {
         let mut summaries = Vec::new();
         while let Some((due, _)) = self.due.first()

@@ -58,5 +58,5 @@ fn subjects_over_the_limit_share_one_entry() {
     let summaries = repeats.poll(now.after(Duration::from_secs(60)));
     assert_eq!(summaries.len(), 1);
     assert_eq!((summaries[0].subject, summaries[0].count as usize), (None, count - logged));
-    assert_eq!((repeats.next_deadline(), repeats.bursts.len()), (None, 0), "nothing is remembered");
+    assert_eq!((repeats.next_deadline(), repeats.bursts.len()), (None, 0), "no state remains");
 }

@@ -32,15 +32,15 @@ impl TextDecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextErrorKind {
     /// The input contains a NUL byte, which text never does.
-    #[error("a binary file: it holds a zero byte")]
+    #[error("a binary file: it contains a zero byte")]
     NulByte,
     /// The input has invalid UTF-8 sequences, as Latin-1 or Windows-1252 files do.
     #[error("not UTF-8")]
     NotUtf8,
     /// The input has an unpaired surrogate or an odd number of bytes.
-    #[error("UTF-16 that is damaged or cut off")]
+    #[error("invalid or truncated UTF-16")]
     InvalidUtf16,
-    #[error("UTF-32, which is not read")]
+    #[error("UTF-32, which is not supported")]
     Utf32,
 }
 
@@ -50,7 +50,9 @@ impl TextErrorKind {
     pub fn hint(self) -> &'static str {
         match self {
             // PowerShell's `>>` appends UTF-16 to a UTF-8 file.
-            Self::NulByte => "if it is a text, part of it is UTF-16: save all of it as UTF-8",
+            Self::NulByte => {
+                "if this is a text file, part of it is UTF-16: save the whole file as UTF-8"
+            }
             Self::NotUtf8 | Self::InvalidUtf16 | Self::Utf32 => "save it as UTF-8",
         }
     }

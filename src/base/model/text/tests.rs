@@ -44,22 +44,22 @@ fn decode_error_includes_preceding_text() {
     let latin1 = b"a\nm\xfcnchen";
     check(latin1, r#""a\nm", then not UTF-8"#);
     check([&b"\xef\xbb\xbf"[..], latin1].concat(), r#""a\nm", then not UTF-8"#);
-    check(b"\x7fELF\0\xff", r#""\u{7f}ELF", then a binary file: it holds a zero byte"#);
-    check(b"\xff\0", "\"\u{fffd}\", then a binary file: it holds a zero byte");
+    check(b"\x7fELF\0\xff", r#""\u{7f}ELF", then a binary file: it contains a zero byte"#);
+    check(b"\xff\0", "\"\u{fffd}\", then a binary file: it contains a zero byte");
     // Simulates appending to a UTF-8 file with PowerShell's `>>`.
     let appended = [b"ab\n".to_vec(), utf16("c", u16::to_le_bytes)].concat();
-    check(appended, r#""ab\nc", then a binary file: it holds a zero byte"#);
+    check(appended, r#""ab\nc", then a binary file: it contains a zero byte"#);
     let cut = utf16("\u{feff}ab", u16::to_le_bytes);
-    check(&cut[..5], r#""a", then UTF-16 that is damaged or cut off"#);
-    check(b"\xff\xfea\0\0\xd8b\0", r#""a", then UTF-16 that is damaged or cut off"#);
+    check(&cut[..5], r#""a", then invalid or truncated UTF-16"#);
+    check(b"\xff\xfea\0\0\xd8b\0", r#""a", then invalid or truncated UTF-16"#);
     check(
         utf16("\u{feff}a\0b", u16::to_be_bytes),
-        r#""a", then a binary file: it holds a zero byte"#,
+        r#""a", then a binary file: it contains a zero byte"#,
     );
     for text in
         [b"\xff\xfe\0\0{\0\0\0", b"\0\0\xfe\xff\0\0\0{", b"{\0\0\0}\0\0\0", b"\0\0\0{\0\0\0}"]
     {
-        check(text, r#""", then UTF-32, which is not read"#);
+        check(text, r#""", then UTF-32, which is not supported"#);
     }
 }
 

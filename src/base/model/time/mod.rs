@@ -65,13 +65,16 @@ impl fmt::Display for DurationError {
         match self {
             Self::Empty => out.write_str("a duration must not be empty; write `10s` or `1m30s`"),
             Self::InvalidNumber(text) => {
-                write!(out, "`{text}` is no duration; write `10s` or `1m30s`")
+                write!(out, "`{text}` is not a duration; write `10s` or `1m30s`")
             }
             Self::MissingUnit(text) => {
                 write!(out, "missing unit in duration `{text}`; write `{text}s` for seconds")
             }
             Self::UnknownUnit(unit) => {
-                write!(out, "unknown unit `{unit}` in duration; known are ns, us, ms, s, m, h")
+                write!(
+                    out,
+                    "unknown unit `{unit}` in duration; valid units are ns, us, ms, s, m, h"
+                )
             }
             Self::Negative => out.write_str("a duration must not be negative"),
             Self::TooLong => out.write_str("the duration is too long"),

@@ -25,12 +25,12 @@ fn durations_parse_and_format_like_go() {
 fn invalid_durations_suggest_a_fix() {
     check("", "a duration must not be empty; write `10s` or `1m30s`");
     check("10", "missing unit in duration `10`; write `10s` for seconds");
-    check("10x", "unknown unit `x` in duration; known are ns, us, ms, s, m, h");
-    check("s", "`s` is no duration; write `10s` or `1m30s`");
+    check("10x", "unknown unit `x` in duration; valid units are ns, us, ms, s, m, h");
+    check("s", "`s` is not a duration; write `10s` or `1m30s`");
     check("-1s", "a duration must not be negative");
     check(
         "99999999999999999999s",
-        "`99999999999999999999s` is no duration; write `10s` or `1m30s`",
+        "`99999999999999999999s` is not a duration; write `10s` or `1m30s`",
     );
     check("9999999999999h", "the duration is too long");
 }

@@ -120,7 +120,7 @@ where
 
 /// Runs `work` on Tokio's blocking pool. In a simulated process it runs as a task instead, because
 /// threads finish in a nondeterministic order.
-#[expect(clippy::disallowed_methods, reason = "whoever asks for the work waits for it")]
+#[expect(clippy::disallowed_methods, reason = "the caller awaits the returned handle")]
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {

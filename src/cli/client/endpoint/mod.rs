@@ -97,7 +97,7 @@ pub(super) fn resolve_endpoint(
     let (host, prefix) =
         rest.split_once('/').map_or((rest, None), |(host, path)| (host, Some(path)));
     if host.is_empty() {
-        let text = format!("the agent's address {address} names no host");
+        let text = format!("the agent's address {address} has no host");
         return Err(CliError::WithHint { message: text, hint: ADDRESS_FORMS_HINT.to_owned() });
     }
     let name = pick(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");

@@ -67,14 +67,14 @@ fn a_password_may_be_missing() {
 #[test]
 fn invalid_address_or_boolean_is_rejected() {
     check("addr=ftp://a", "", &expect!["unknown scheme ftp:// in the agent's address ftp://a"]);
-    check("addr=http:///x", "", &expect!["the agent's address http:///x names no host"]);
+    check("addr=http:///x", "", &expect!["the agent's address http:///x has no host"]);
     check("", "CONSUL_HTTP_SSL=yes", &expect!["CONSUL_HTTP_SSL is `yes`: expected true or false"]);
 }
 
 #[test]
 fn token_file_is_trimmed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    fs_err::write(file.path(), "secret\n").expect("it is ours");
+    fs_err::write(file.path(), "secret\n").expect("the file is writable");
     let env = format!("CONSUL_HTTP_TOKEN_FILE={}", file.path().display());
     check("", &env, &expect!["http://127.0.0.1:8500 token=secret"]);
 }
@@ -99,7 +99,7 @@ fn check(flags: &str, env: &str, expected: &Expect) {
 
 fn format_endpoint(endpoint: &AgentEndpoint) -> String {
     let mut text = endpoint.base_url.clone();
-    let mut add = |word: String| write!(text, " {word}").expect("a String takes all");
+    let mut add = |word: String| write!(text, " {word}").expect("writing to a String cannot fail");
     if let Some(socket) = &endpoint.socket {
         add(format!("socket={}", socket.display()));
     }

@@ -11,7 +11,7 @@ use crate::server::OpenFileBudget;
 
 #[test]
 fn limits_page_matches_constants() {
-    let page = find_page("limits").expect("there is such a page");
+    let page = find_page("limits").expect("the page exists");
     let mut rows: BTreeMap<&str, &str> = BTreeMap::new();
     for line in page.lines().filter_map(|line| line.strip_prefix("| ")) {
         let (label, rest) = line.split_once(" | ").expect("a row has three cells");
@@ -30,7 +30,7 @@ fn limits_page_matches_constants() {
             Some(_) => {}
         }
     }
-    errors.extend(rows.keys().map(|label| format!("`{label}` is compared with nothing")));
+    errors.extend(rows.keys().map(|label| format!("`{label}` has no constant to compare with")));
     assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
@@ -358,5 +358,5 @@ fn format_time(time: Duration) -> String {
 }
 
 fn to_usize(number: u64) -> usize {
-    usize::try_from(number).expect("a machine has 64 bits")
+    usize::try_from(number).expect("usize has 64 bits")
 }

@@ -23,7 +23,7 @@ fn lint_reports_unlisted_and_malformed_pages() {
     assert_eq!(
         lint_pages(&files, &pages, "[a](src/manual/a.md)"),
         [
-            "manual/b.md: the first line is no `# ` with a title",
+            "manual/b.md: the first line is not a `# ` title",
             "manual/b.md:2: 121 characters, 120 at most",
             "manual/kv.md: `kv` is a command too",
             "manual/kv.md: neither the README nor another page links to it",
@@ -36,11 +36,11 @@ fn lint_reports_unlisted_and_malformed_pages() {
 #[test]
 fn connection_page_lists_every_flag() {
     let tree = command_tree();
-    let reload = tree.find_subcommand("reload").expect("it is a command");
+    let reload = tree.find_subcommand("reload").expect("the command exists");
     let is_connection_flag = |flag: &&clap::Arg| {
         flag.get_help_heading() == Some(CONNECTION_HEADING) && !flag.is_hide_set()
     };
-    let page = find_page("connection").expect("there is such a page");
+    let page = find_page("connection").expect("the page exists");
     let flags: Vec<_> = reload.get_arguments().filter(is_connection_flag).collect();
     assert_eq!(flags.len(), 10);
     for flag in flags {
@@ -61,7 +61,7 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
     let mut errors = Vec::new();
     for (topic, page) in pages {
         if !page.starts_with("# ") {
-            errors.push(format!("manual/{topic}.md: the first line is no `# ` with a title"));
+            errors.push(format!("manual/{topic}.md: the first line is not a `# ` title"));
         }
         for (index, line) in page.lines().enumerate() {
             let (number, length) = (index + 1, line.chars().count());
@@ -98,8 +98,8 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
 /// Returns the names of the Markdown files in `src/manual`, without the extension.
 fn page_file_names() -> BTreeSet<String> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
-    let entries = fs_err::read_dir(dir).expect("the folder of the manual is there");
-    let names = entries.map(|entry| entry.expect("it can be read").file_name());
+    let entries = fs_err::read_dir(dir).expect("the manual directory exists");
+    let names = entries.map(|entry| entry.expect("the entry is readable").file_name());
     let names: BTreeSet<String> = names
         .filter_map(|name| name.to_string_lossy().strip_suffix(".md").map(str::to_owned))
         .collect();
@@ -109,7 +109,7 @@ fn page_file_names() -> BTreeSet<String> {
 
 fn read_repo_file(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    fs_err::read_to_string(path).expect("it is there")
+    fs_err::read_to_string(path).expect("the file exists")
 }
 
 /// Line length limit for prose, so that a page fits a wide terminal.

@@ -139,14 +139,14 @@ impl ClusterDns {
                 context: format!("{context} for {question}"),
                 address: self.address.to_string(),
                 reason: error.to_string(),
-                hint: "`-old-dns` and `-dns-addr` say where the two clusters answer DNS over TCP",
+                hint: "`-old-dns` and `-dns-addr` set the addresses at which the two clusters serve DNS over TCP",
             })?;
             let records_max =
                 if question.qtype == RecordType::SRV { RECORDS_MAX } else { self.addresses_max };
             let is_truncated = NEARLY_FULL_BYTES < bytes || records_max <= message.answers.len();
             let answer = answers.facts_mut(question.to_string());
             let truncation_exemption = (is_truncated && !question.service.is_empty())
-                .then_some("the answer has a random part of the instances");
+                .then_some("the answer contains a random subset of the instances");
             answer.exemption =
                 question.is_about_servers.then_some(SERVERS_EXEMPTION).or(truncation_exemption);
             collect_facts(question, &message, &instances, answer);
@@ -195,7 +195,7 @@ fn collect_facts(
         ResponseCode::NoError => {}
         ResponseCode::NXDomain => {
             answer.add("NXDOMAIN".to_owned()).exemption =
-                Some("NODATA and NXDOMAIN both say that there is no record");
+                Some("NODATA and NXDOMAIN both mean that there is no record");
         }
         other => {
             answer.add(other.to_string());
@@ -234,7 +234,7 @@ fn collect_facts(
                     || (record.record_type() == RecordType::CNAME
                         && question.qtype != RecordType::SRV);
                 answer.add(normalize_name(data)).exemption =
-                    (!matches_qtype).then_some("the record is of another type than was asked for");
+                    (!matches_qtype).then_some("the record type differs from the query type");
             }
         }
     }

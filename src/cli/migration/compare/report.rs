@@ -64,7 +64,10 @@ impl ComparisonReport {
             let is_awaited =
                 facts().any(|fact| fact.node.as_ref().is_some_and(|it| awaited.contains(it)));
             let pending_reason = is_awaited.then(|| {
-                format!("Its agent has not come yet ({} of {agent_count} machines)", awaited.len())
+                format!(
+                    "Its agent has not joined yet ({} of {agent_count} machines)",
+                    awaited.len()
+                )
             });
             let fact_texts = |facts: &[(&String, &AnswerFact)]| {
                 let significant = facts

@@ -110,10 +110,7 @@ impl<'a> CatalogCopier<'a> {
                 Ok(warnings) => (warnings, SYNC_INTERVAL_MIN),
                 Err(error) => {
                     self.index = 0;
-                    (
-                        vec![format!("{error}; the copies stay, and this is tried again")],
-                        RETRY_DELAY,
-                    )
+                    (vec![format!("{error}; keeping the copies and retrying")], RETRY_DELAY)
                 }
             };
             for warning in warnings.iter().filter(|warning| !self.warnings.contains(*warning)) {
@@ -133,7 +130,7 @@ impl<'a> CatalogCopier<'a> {
             fetch_and_plan(self.new, &source).await?;
         if index < highest {
             removals.clear();
-            warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it is there again"));
+            warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it catches up"));
         }
         // An entry may only look deleted: the token may have lost permissions since startup, or
         // have a deny rule for that name.
@@ -224,7 +221,8 @@ async fn acquire_lock(
         return Ok(highest);
     }
     Err(CliError::Message(
-        "another `lictor import -follow` runs, or was killed less than a minute ago".to_owned(),
+        "another `lictor import -follow` is running, or was killed less than a minute ago"
+            .to_owned(),
     ))
 }
 

@@ -77,7 +77,7 @@ fn check_is_lictor(new: &AgentClient) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError::WithHint {
-        message: "the agent to import into is no lictor; nothing was changed".to_owned(),
+        message: "the target agent is not a lictor agent; nothing was changed".to_owned(),
         hint: ADDRESS_FLAGS_HINT.to_owned(),
     })
 }
@@ -95,11 +95,11 @@ fn check_clusters_differ(old: &AgentClient, new: &AgentClient) -> Result<(), Cli
 fn add_snapshot_hint(error: CliError) -> CliError {
     let hint = match &error {
         CliError::HttpStatus { code: 403, .. } => {
-            "nothing was changed. A snapshot has the secrets of all tokens, so it takes a token with `acl = \"write\"`: name \
-             one with `-token-file` or `-from-token-file`"
+            "nothing was changed. A snapshot contains the secrets of all tokens, so it requires a \
+             token with `acl = \"write\"`: set one with `-token-file` or `-from-token-file`"
         }
         CliError::HttpStatus { body, .. } if body.contains("No cluster leader") => {
-            "nothing was changed. With `-stale`, a server without a leader gives what it has"
+            "nothing was changed. With `-stale`, a server without a leader returns its local state"
         }
         _ => return error,
     };

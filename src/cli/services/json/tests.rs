@@ -57,13 +57,13 @@ fn definition_serializes_with_consul_field_names() {
     };
     let mut body = service_to_json(&definition);
     // Compare the fields that all checks share only on the first check.
-    let checks = body["Checks"].as_array_mut().expect("it is a list");
+    let checks = body["Checks"].as_array_mut().expect("`Checks` is an array");
     for check in checks.iter_mut().skip(1) {
         for key in ["CheckID", "Name", "Notes", "Status", "SuccessBeforePassing"] {
-            check.as_object_mut().expect("it is an object").shift_remove(key);
+            check.as_object_mut().expect("a check is an object").shift_remove(key);
         }
         for key in ["FailuresBeforeCritical", "DeregisterCriticalServiceAfter"] {
-            check.as_object_mut().expect("it is an object").shift_remove(key);
+            check.as_object_mut().expect("a check is an object").shift_remove(key);
         }
     }
     expect![[r#"{"ID":"web1","Name":"web","Tags":["v1"],"Address":"","TaggedAddresses":{},"Meta":{"rack":"a"},"Port":80,"Weights":{"Passing":3,"Warning":0},"EnableTagOverride":true,"Checks":[{"CheckID":"c","Name":"C","Notes":"","SuccessBeforePassing":0,"FailuresBeforeCritical":2,"TTL":"5s","Status":"passing","DeregisterCriticalServiceAfter":"1m0s"},{"TCP":"a:1","Interval":"1m30s","Timeout":"1.5s"},{"Args":["true"],"Interval":"1m30s","Timeout":"1.5s"},{"GRPC":"a:1/s","GRPCUseTLS":true,"TLSSkipVerify":true,"TLSServerName":"b","Interval":"1m30s","Timeout":"1.5s"},{"GRPC":"a:1","GRPCUseTLS":false,"Interval":"1m30s","Timeout":"1.5s"},{"H2PING":"a:1","H2PingUseTLS":false,"Interval":"1m30s","Timeout":"1.5s"},{"DockerContainerID":"d","Args":["true"],"Interval":"1m30s","Timeout":"1.5s"},{"OSService":"nginx","Interval":"1m30s","Timeout":"1.5s"},{"AliasNode":"","AliasService":""}],"Token":""}"#]].assert_eq(&body.to_string());

@@ -76,7 +76,7 @@ fn implausible_samples_are_rejected() {
     ] {
         assert!(!measure(values, 10));
     }
-    assert!(!measure(origin, 10_001), "no network is as slow");
+    assert!(!measure(origin, 10_001), "a round trip above 10 s is rejected");
     assert!(measure(origin, 0));
     assert!(measure(origin, 10));
 }

@@ -52,8 +52,8 @@ impl MemberFileWriter {
             Err(error) => {
                 tracing::warn!(
                     error = %error,
-                    "the members of the pool are not remembered; without `retry_join`, this agent waits until another \
-                     one joins it"
+                    "cannot read the saved pool members; without `retry_join`, this agent waits \
+                     until another agent joins it"
                 );
                 Vec::new()
             }
@@ -75,7 +75,7 @@ impl MemberFileWriter {
         self.writing.spawn_blocking(move || {
             let bytes = serde_json::to_vec_pretty(&content).map_err(io::Error::from);
             if let Err(error) = bytes.and_then(|bytes| durable::write_atomically(&path, &bytes)) {
-                tracing::warn!(error = %error, "the members of the pool cannot be remembered");
+                tracing::warn!(error = %error, "cannot save the pool members");
             }
         });
     }

@@ -42,14 +42,13 @@ async fn expect_converged(agents: &[SocketAgent; 2]) {
 async fn foreign_traffic_is_rejected_and_logged() {
     let log = LogCapture::start();
     let agents = start_joined_pair().await;
-    let refused = |reason: &str| {
-        format!("refused a message for the pool of agents source=127.0.0.1 reason={reason}")
-    };
+    let refused =
+        |reason: &str| format!("rejected a gossip message source=127.0.0.1 reason={reason}");
     for (bytes, reason) in [
-        (&b"GET / HTTP/1.1\r\n\r\n"[..], "it is no message between agents"),
+        (&b"GET / HTTP/1.1\r\n\r\n"[..], "it is not a gossip message"),
         (
             &[9, 0x83, 1, 2, 3],
-            "it seems to come from an agent of Consul, which cannot be in one pool with this one",
+            "it appears to come from a Consul agent, which cannot share a pool with lictor",
         ),
     ] {
         assert_eq!(send_over_udp_and_tcp(agents[0].address, bytes).await, b"");
@@ -107,7 +106,7 @@ async fn join_from_other_datacenter_is_rejected() {
     let reason = "it belongs to datacenter `dc1`, and `b` to datacenter `dc2`";
     assert_eq!(
         outcome.errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        [format!("the agent at {} refuses: {reason}", a.address)]
+        [format!("the agent at {} rejected the request: {reason}", a.address)]
     );
     log.expect_line(&format!("source=127.0.0.1 reason={reason}")).await;
 }
@@ -122,14 +121,14 @@ async fn newcomer_with_duplicate_name_stays_out() {
     let outcome = new.pool.join(&[a.address]).await;
     assert_eq!(
         outcome.errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        [format!("the agent `b` at {older} has the name or the node id of this one")]
+        [format!("the agent `b` at {older} has the same name or node id as this agent")]
     );
-    log
-        .expect_line(&format!(
-            "ERROR the agent `b` at {older} has the same name as this agent at {newer}, which stays out of the pool until \
-             that one is gone. To run both, start this agent with another name (`-node`)"
-        ))
-        .await;
+    log.expect_line(&format!(
+        "ERROR the agent `b` at {older} has the same name as this agent at {newer}, which \
+             stays out of the pool until the other agent is gone. To run both, start this agent \
+             with another name (`-node`)"
+    ))
+    .await;
     log
         .expect_line(&format!(
             "WARN another agent at {newer} has the same name as this agent, `b` at {older}, and stays out of the pool. To \
@@ -148,13 +147,13 @@ async fn newcomer_with_duplicate_node_id_stays_out() {
     let [old, new] = [start("a").await, start("b").await];
     assert_eq!(new.pool.join(&[old.address]).await.joined, []);
     let (newer, older) = (new.address, old.address);
-    log
-        .expect_line(&format!(
-            "ERROR the agent `a` at {older} has the same node id {id} as this agent at {newer}, which stays out of the pool \
-             until that one is gone. To run both, start this agent with another node id: delete the file `node-id` in its \
-             data dir, or set `-node-id`"
-        ))
-        .await;
+    log.expect_line(&format!(
+        "ERROR the agent `a` at {older} has the same node id {id} as this agent at {newer}, \
+             which stays out of the pool until the other agent is gone. To run both, start this \
+             agent with another node id: delete the file `node-id` in its data dir, or set \
+             `-node-id`"
+    ))
+    .await;
     expect_members(&old, &[("a", MemberStatus::Alive)]).await;
     expect_members(&new, &[("b", MemberStatus::Alive)]).await;
 }

@@ -66,7 +66,11 @@ fn existing_agent_keeps_its_name() {
         network.run_for(Duration::from_secs(20));
         assert!(is_member(&network, 1), "seed {seed}");
         assert_eq!(observed_failures(&network), [], "seed {seed}");
-        assert_eq!(network.agents[newcomer].members.len(), 1, "seed {seed}: it takes part");
+        assert_eq!(
+            network.agents[newcomer].members.len(),
+            1,
+            "seed {seed}: the newcomer must stay out of the pool"
+        );
         assert_eq!(
             reported_conflicts(&network, newcomer),
             [("10.0.0.2".to_owned(), true)],
@@ -88,7 +92,12 @@ fn existing_agent_keeps_its_name() {
         network.agents[1].state = ProcessState::Killed;
         await_member(&mut network, newcomer, 30, &format!("seed {seed}, the newcomer"));
         network.restart(1);
-        await_member(&mut network, 1, 5, &format!("seed {seed}, back after all"));
+        await_member(
+            &mut network,
+            1,
+            5,
+            &format!("seed {seed}, after the original owner returned"),
+        );
         network.run_for(Duration::from_secs(30));
         assert!(is_member(&network, 1), "seed {seed}");
     }
@@ -154,7 +163,11 @@ fn cloned_host_stays_out() {
         network.join(copied, 3);
         network.run_for(Duration::from_secs(20));
         assert!(is_member(&network, 1), "seed {seed}");
-        assert_eq!(network.agents[copied].members.len(), 1, "seed {seed}: it takes part");
+        assert_eq!(
+            network.agents[copied].members.len(),
+            1,
+            "seed {seed}: the newcomer must stay out of the pool"
+        );
         assert_eq!(
             reported_conflicts(&network, copied),
             [("10.0.0.2".to_owned(), true)],

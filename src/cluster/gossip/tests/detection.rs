@@ -22,7 +22,9 @@ fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) 
         let failed =
             |network: &GossipNetwork| network.all_see_status(1, Some(MemberStatus::Failed));
         let time = network.run_until(Duration::from_secs(20), failed);
-        time.unwrap_or_else(|| panic!("seed {seed}: nobody misses one of {count}: {condition:?}"))
+        time.unwrap_or_else(|| {
+            panic!("seed {seed}: failure not detected in a pool of {count}: {condition:?}")
+        })
     });
     times.max().unwrap_or_default()
 }
@@ -40,7 +42,7 @@ fn dead_member_is_detected_within_seconds() {
         let time = worst_detection_time(count, condition, is_probed);
         assert!(
             time <= Duration::from_millis(limit_ms),
-            "{condition:?}, one of {count}, missed: {is_probed}: {time:?}"
+            "{condition:?}, pool of {count}, probed: {is_probed}: {time:?}"
         );
     }
 }
@@ -83,7 +85,7 @@ fn latency_of_600_ms_fails_no_member() {
         network.loss_percent = loss_percent;
         (3..5).for_each(|agent| network.agents[agent].position_ms = 300 * (agent as u64 - 2));
         network.run_for(Duration::from_secs(120));
-        assert_eq!(observed_failures(&network), [], "{loss_percent} % are lost");
+        assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss");
     }
 }
 
@@ -93,10 +95,6 @@ fn packet_loss_fails_no_member() {
         let mut network = converged_pool(1, count);
         network.loss_percent = loss_percent;
         network.run_for(Duration::from_secs(secs));
-        assert_eq!(
-            observed_failures(&network),
-            [],
-            "{loss_percent} % are lost between {count} agents"
-        );
+        assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss, {count} agents");
     }
 }

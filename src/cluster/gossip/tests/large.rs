@@ -33,7 +33,11 @@ fn time_to_propagate(
     let mut pending: Vec<usize> = (0..network.agents.len()).filter(|n| *n != member).collect();
     while !pending.is_empty() {
         let time = network.now.since(started);
-        assert!(time < Duration::from_secs(30), "{} agents do not know", pending.len());
+        assert!(
+            time < Duration::from_secs(30),
+            "{} agents have not received the update",
+            pending.len()
+        );
         network.run_for(step);
         pending.retain(|agent| {
             let records =
@@ -71,9 +75,9 @@ fn change_reaches_300_agents_within_three_seconds() {
     network.agents[8].state = ProcessState::Killed;
     let death = time_to_propagate(&mut network, 8, |record| record.state == foca::State::Down);
     assert!(time <= Duration::from_secs(3), "a change took {time:?}");
-    assert!(death <= Duration::from_secs(6), "a death took {death:?}");
-    assert!(idle <= 1_500, "a calm agent sends {idle} bytes a second");
-    assert!(busy <= 5_000, "an agent that passes on a change sends {busy} bytes a second");
+    assert!(death <= Duration::from_secs(6), "failure detection took {death:?}");
+    assert!(idle <= 1_500, "an idle agent sends {idle} bytes per second");
+    assert!(busy <= 5_000, "an agent that propagates a change sends {busy} bytes per second");
 }
 
 #[test]
@@ -85,7 +89,7 @@ fn synced_agents_skip_full_state_exchange() {
     network.run_for(Duration::from_secs(60));
     let rate = (network.sent_bytes - before) / count / 60;
     // Exchanging full member lists would add 600 bytes per second.
-    assert!(rate <= 550, "a calm agent sends {rate} bytes a second");
+    assert!(rate <= 550, "an idle agent sends {rate} bytes per second");
 }
 
 #[test]
@@ -99,7 +103,7 @@ fn hundred_agents_join_concurrently() {
         network.is_converged()
     };
     while !is_converged(&mut network) {
-        assert!(secs < 10, "they do not know each other after {secs} s");
+        assert!(secs < 10, "the pool has not converged after {secs} s");
         network.run_for(Duration::from_secs(1));
         secs += 1;
     }

@@ -40,7 +40,7 @@ fn converged_pool(seed: u64, count: usize) -> GossipNetwork {
         network.join(agent, 0);
     }
     let time = network.run_until(Duration::from_secs(30), GossipNetwork::is_converged);
-    assert!(time.is_some(), "seed {seed}: {count} agents do not know each other");
+    assert!(time.is_some(), "seed {seed}: a pool of {count} agents did not converge");
     network
 }
 

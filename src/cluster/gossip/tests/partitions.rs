@@ -50,7 +50,7 @@ fn time_to_heal(seed: u64, count: usize, partition: Partition, secs: u64) -> Dur
         let is_partitioned = partition.side(number(&observer)) != partition.side(number(&member));
         assert!(
             is_partitioned || secs < 10,
-            "{observer} missed {member}: {count} agents, {partition:?}, {secs} s, seed {seed}"
+            "{observer} marked {member} as failed: {count} agents, {partition:?}, {secs} s, seed {seed}"
         );
     }
     network.now.since(restored_at)

@@ -79,7 +79,7 @@ fn pool_options(
 }
 
 /// Returns the milliseconds since the Unix epoch.
-#[expect(clippy::disallowed_methods, reason = "these agents run on the clock of the system")]
+#[expect(clippy::disallowed_methods, reason = "these agents use the system clock")]
 pub(super) fn current_generation() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     since.as_millis().try_into().unwrap()
@@ -237,7 +237,11 @@ async fn encryption_can_be_enabled_agent_by_agent() {
     let strict = start_encrypted_agent("c", [1; 16], true).await;
     assert_eq!(new.pool.join(&[strict.address]).await.joined.len(), 0);
     let outcome = strict.pool.join(&[new.address]).await;
-    assert_eq!(outcome.joined.len(), 0, "it accepts no plain answer: {outcome:?}");
+    assert_eq!(
+        outcome.joined.len(),
+        0,
+        "a strict agent must reject a plaintext response: {outcome:?}"
+    );
     expect_members(&plain, &["a", "b"].map(|name| (name, MemberStatus::Alive))).await;
 }
 
@@ -317,7 +321,7 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
     is_blocked.store(true, Ordering::Relaxed);
     b.pool.leave().await;
     expect_members(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
-    assert!(!log.contents().contains("counts as failed"), "{}", log.contents());
+    assert!(!log.contents().contains("marked as failed"), "{}", log.contents());
 }
 
 /// A UDP socket whose outgoing datagrams are dropped while the flag is set.

@@ -77,7 +77,11 @@ fn events_of_restarted_agent_are_delivered() {
     network.agents[1].state = ProcessState::Killed;
     network.restart(1);
     network.run_for(Duration::from_secs(5));
-    assert_eq!(fire_event(&mut network, 1, 5), 6, "later than all that were fired before");
+    assert_eq!(
+        fire_event(&mut network, 1, 5),
+        6,
+        "the Lamport time must exceed that of all earlier events"
+    );
     network.run_for(Duration::from_secs(5));
     assert_eq!(received_ids(&network, 2), [0, 1, 2, 3, 4, 5]);
 }
@@ -96,8 +100,8 @@ fn event_flood_delivers_no_duplicates() {
     let mut seen = received_ids(&network, 2);
     let all = seen.len();
     seen.dedup();
-    assert_eq!(seen.len(), all, "some came twice");
-    assert!(EVENT_BROADCASTS_MAX <= all, "only {all} came");
+    assert_eq!(seen.len(), all, "some events were delivered twice");
+    assert!(EVENT_BROADCASTS_MAX <= all, "only {all} events were delivered");
     assert_eq!(seen.last(), Some(&(count as u128 - 1)), "the last one is missing");
 }
 

@@ -19,7 +19,7 @@ pub(in crate::gossip) enum SwimCodecError {
     Decode(#[from] rmp_serde::decode::Error),
     #[error("the datagram is full")]
     DatagramFull,
-    #[error("{0} is no kind of message that this version knows")]
+    #[error("unknown gossip message type {0}")]
     MessageParts(u8),
 }
 

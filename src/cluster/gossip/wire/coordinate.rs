@@ -22,7 +22,10 @@ pub(in crate::gossip) struct WireCoordinate {
 }
 
 impl WireCoordinate {
-    #[expect(clippy::cast_possible_truncation, reason = "nobody measures as exactly")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "f32 is more precise than the measurements"
+    )]
     pub(in crate::gossip) fn new(coordinate: &Coordinate) -> Self {
         let CoordinateValues { vec, error, adjustment, height } = coordinate.values();
         Self {

@@ -42,11 +42,11 @@ pub(in crate::gossip) enum DatagramError {
     Version(#[from] WireFormatError),
     #[error("its sender belongs to another datacenter")]
     WrongDatacenter,
-    #[error("it is damaged")]
+    #[error("it is malformed")]
     Malformed(#[from] SwimCodecError),
-    #[error("this agent knows as many members as it can")]
+    #[error("this agent's member list is full")]
     TooManyMembers,
-    #[error("it makes no sense here")]
+    #[error("it is not a valid SWIM message for this agent")]
     Rejected(#[from] foca::Error),
 }
 

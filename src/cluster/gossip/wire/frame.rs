@@ -120,7 +120,7 @@ pub(in crate::gossip) enum FrameError {
     TooLong(usize),
     #[error("a frame carries too many or too long datagrams")]
     DatagramLimit,
-    #[error("a frame cannot be understood")]
+    #[error("a frame is malformed")]
     Malformed(#[from] rmp_serde::decode::Error),
     #[error("a frame cannot be written")]
     Encode(#[from] rmp_serde::encode::Error),

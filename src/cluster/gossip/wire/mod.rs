@@ -110,7 +110,7 @@ mod state_number {
     use foca::State;
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
     pub(super) fn serialize<S: Serializer>(
         state: &State,
         serializer: S,
@@ -129,7 +129,7 @@ mod state_number {
             1 => Ok(State::Alive),
             2 => Ok(State::Suspect),
             3 => Ok(State::Down),
-            number => Err(de::Error::custom(format_args!("{number} is no state of a member"))),
+            number => Err(de::Error::custom(format_args!("{number} is not a valid member state"))),
         }
     }
 }

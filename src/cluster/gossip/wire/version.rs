@@ -6,19 +6,19 @@
 /// A protocol or encryption mismatch that makes a datagram or frame unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::gossip) enum WireFormatError {
-    #[error("the other agent speaks version {0} of the protocol, and this one version {VERSION}")]
+    #[error("the other agent uses protocol version {0}, but this agent uses version {VERSION}")]
     UnsupportedVersion(u8),
-    #[error("it seems to come from an agent of Consul, which cannot be in one pool with this one")]
+    #[error("it appears to come from a Consul agent, which cannot share a pool with lictor")]
     ConsulProtocol,
-    #[error("it is no message between agents")]
+    #[error("it is not a gossip message")]
     UnknownProtocol,
     #[error("it is encrypted, and this agent has no key: set `encrypt`")]
     MissingKey,
     #[error(
-        "it is not encrypted, and this agent accepts only what is (`encrypt`, `encrypt_verify_incoming`)"
+        "it is not encrypted, and this agent accepts only encrypted messages (`encrypt`, `encrypt_verify_incoming`)"
     )]
     Unencrypted,
-    #[error("it is encrypted with another key than this agent has (`encrypt`)")]
+    #[error("it is encrypted with a key that this agent does not have (`encrypt`)")]
     WrongKey,
 }
 

@@ -109,7 +109,7 @@ fn check_reconcile(catalog: &mut Catalog, members: &[Member], expected: &Expect)
     let lines: Vec<String> = commands.iter().map(format_command).collect();
     apply_all(catalog, &commands);
     let left = reconcile(&View::new(catalog.clone()), members, &datacenter);
-    assert_eq!(left, Vec::new(), "told, but still different");
+    assert_eq!(left, Vec::new(), "the catalog still differs after reconciling");
     expected.assert_eq(&lines.join("\n"));
 }
 
@@ -201,7 +201,7 @@ fn orphaned_node_is_reaped_after_pool_converges() {
     let members = [client_member("alive", MemberStatus::Alive)];
     let early = POOL_CONVERGED_AFTER.saturating_sub(Duration::from_millis(1));
     let removed = |time_in_pool| reap_orphaned_nodes(&view, &members, time_in_pool, Now(0));
-    assert_eq!(removed(early), Vec::new(), "others may not be found yet");
+    assert_eq!(removed(early), Vec::new(), "the pool may not have converged yet");
     let lines: Vec<String> = removed(POOL_CONVERGED_AFTER).iter().map(format_command).collect();
     assert_eq!(lines, ["deregister forgotten"]);
 }
@@ -255,7 +255,7 @@ fn restored_nodes_await_agents_for_grace_period() {
     assert_eq!(
         reap_and_apply(&mut catalog, grace_end),
         ["deregister old-server", "deregister web1"],
-        "whoever never had an agent stays"
+        "nodes that never had an agent are kept"
     );
 }
 

@@ -241,7 +241,9 @@ fn bootstrap_is_ready_once_expected_servers_are_alive() {
         ([expecting(3, "3"), without_expect(1), expecting(2, "3")], [2, 3, 1]),
         ([without_expect(2), without_expect(1), expecting(3, "3")], [3, 1, 2]),
     ] {
-        let BootstrapReadiness::Ready(peers) = readiness(&members) else { panic!("all are there") };
+        let BootstrapReadiness::Ready(peers) = readiness(&members) else {
+            panic!("expected the servers to be ready to bootstrap")
+        };
         assert_eq!(peers.iter().map(|peer| peer.id).collect::<Vec<_>>(), ids);
     }
     let node = NodeName::new("n2").unwrap();

@@ -39,7 +39,7 @@ impl SessionTimers {
     /// Call this when sessions are created, destroyed or renewed, and at
     /// [`SessionTimers::next_deadline`]. `now` must be monotonic, but may have any epoch. A command
     /// that has no effect is returned again after ten seconds.
-    #[must_use = "a session lives on until the Command is proposed"]
+    #[must_use = "a session does not expire until the command is proposed"]
     pub fn poll(
         &mut self,
         now: Now,

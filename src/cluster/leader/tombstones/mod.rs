@@ -24,7 +24,7 @@ pub struct TombstoneReaper {
 impl TombstoneReaper {
     /// Samples the KV revision, and returns a command that removes expired tombstones, if there are
     /// any. Call this at least every [`SAMPLE_INTERVAL`].
-    #[must_use = "nothing is forgotten until the Command is proposed"]
+    #[must_use = "nothing is deleted until the command is proposed"]
     pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let latest = self.samples.back().map(|(at, _)| *at);
         if latest.is_none_or(|latest| SAMPLE_INTERVAL <= now.since(latest)) {

@@ -58,7 +58,7 @@ fn consul_data_dir_is_rejected_unmodified() {
         fs::create_dir(file.parent().unwrap()).unwrap();
         fs::write(&file, "").unwrap();
         let result = open_result(dir.path());
-        assert!(result.starts_with("the data dir `DIR` is one of Consul's"), "{result}");
+        assert!(result.starts_with("the data dir `DIR` belongs to Consul"), "{result}");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was written");
     }
 }
@@ -83,7 +83,7 @@ fn newer_format_is_rejected() {
     check(
         newer,
         &expect![
-            "the data dir `DIR` has format 2, this version knows formats up to 1: start the newer version that wrote it, or choose an empty `-data-dir`"
+            "the data dir `DIR` has format 2, but this version supports formats up to 1: start the newer version that wrote it, or choose an empty `-data-dir`"
         ],
     );
 }
@@ -94,7 +94,7 @@ fn invalid_format_file_is_rejected() {
         check(
             change,
             &expect![
-                "`DIR/format` does not say which format the data dir has: it is damaged, or this is no data dir of lictor; choose an empty `-data-dir`, or put the file back from a backup"
+                "`DIR/format` does not say which format the data dir has: it is damaged, or this is not a lictor data dir; choose an empty `-data-dir`, or restore the file from a backup"
             ],
         );
     };
@@ -110,7 +110,7 @@ fn log_without_watermark_is_rejected() {
     check(
         remove,
         &expect![
-            "the log in `DIR/raft` is damaged: this server must not go on with it; move the data dir away and join the cluster as a new server, or put the whole data dir back from a backup of the file system: `DIR/watermark` is missing"
+            "the log in `DIR/raft` is damaged: this server cannot use it; move the data dir away and join the cluster as a new server, or restore the whole data dir from a file system backup: `DIR/watermark` is missing"
         ],
     );
 }
@@ -226,8 +226,8 @@ fn vote_older_than_watermark_is_rejected() {
     assert_eq!(result(None, None), Ok(()));
     assert_eq!(result(Some(older), Some(newer)), Ok(()));
     assert_eq!(result(Some(newer), Some(newer)), Ok(()));
-    expect!["it lost acknowledged data: it holds the vote <T1-N1:->, but <T2-N1:Q> was durable"]
+    expect!["it lost acknowledged data: its vote is <T1-N1:->, but <T2-N1:Q> was durable"]
         .assert_eq(&result(Some(newer), Some(older)).unwrap_err());
-    expect!["it lost acknowledged data: it holds the vote nothing, but <T2-N1:Q> was durable"]
+    expect!["it lost acknowledged data: its vote is nothing, but <T2-N1:Q> was durable"]
         .assert_eq(&result(Some(newer), None).unwrap_err());
 }

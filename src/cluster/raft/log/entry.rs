@@ -14,7 +14,7 @@ use crate::raft::types::{EncodedCommand, Entry, LeaderId, LogId, Membership};
 #[derive(Debug, thiserror::Error)]
 pub enum EntryDecodeError {
     /// The data is too short for the checksum and the version byte.
-    #[error("log entry {0} is cut short")]
+    #[error("log entry {0} is truncated")]
     Truncated(u64),
     #[error("log entry {0} is damaged: its checksum does not match")]
     Checksum(u64),
@@ -23,7 +23,7 @@ pub enum EntryDecodeError {
     #[error("log entry {index} cannot be read")]
     Decode { index: u64, source: rmp_serde::decode::Error },
     /// The entry is stored under the wrong index.
-    #[error("log entry {found} stands where log entry {index} belongs")]
+    #[error("log entry {found} is stored at index {index}")]
     IndexMismatch {
         index: u64,
         /// The index recorded in the entry itself.
@@ -71,7 +71,7 @@ pub(in crate::raft) fn encode(entry: &Entry) -> Bytes {
     if let Err(error) = rmp_serde::encode::write_named(&mut bytes, &row) {
         // Encoding cannot fail: these types contain only bytes, strings and numbers, and writing to
         // a `Vec` always succeeds.
-        unreachable!("an entry did not encode: {error}");
+        unreachable!("failed to encode a log entry: {error}");
     }
     if let Some((checksum, rest)) = bytes.split_first_chunk_mut::<4>() {
         *checksum = crc32fast::hash(rest).to_le_bytes();

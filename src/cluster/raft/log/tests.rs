@@ -174,7 +174,7 @@ fn rows_are_deleted_only_after_durable_purge() {
     shared.lock().purge(purged);
     assert!(
         !matches!(writer.next_maintenance(), Some((_, LogOperation::DeletePurged(_)))),
-        "swept before it was purged"
+        "rows were deleted before the purge was durable"
     );
     writer
         .execute(LogOperation::Commit(CommitGroup { purged: Some(purged), ..Default::default() }))
@@ -284,7 +284,7 @@ async fn stalled_write_completes_when_disk_recovers() {
     };
     tokio::select! {
         () = hang => {}
-        () = log.clone().monitor_stalls() => panic!("the watch ended"),
+        () = log.clone().monitor_stalls() => panic!("the stall monitor exited"),
     }
     assert_eq!(health.ensure_writable(), Ok(()));
     writer.save_vote(&Vote::new(1, 1)).await.unwrap();
@@ -327,7 +327,7 @@ fn corrupt_or_truncated_entry_is_rejected() {
 #[test]
 fn entry_at_wrong_index_is_rejected() {
     let error = entry::decode(6, &entry::encode(&command_entry(5))).unwrap_err();
-    assert_eq!(error.to_string(), "log entry 5 stands where log entry 6 belongs");
+    assert_eq!(error.to_string(), "log entry 5 is stored at index 6");
 }
 
 #[test]

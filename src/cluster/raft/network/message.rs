@@ -95,7 +95,7 @@ pub(in crate::raft) fn encode<T: Serialize>(message: &T) -> Bytes {
         Ok(bytes) => Bytes::from(bytes),
         // Encoding cannot fail: messages contain only strings, numbers and lists, and writing to a
         // `Vec` always succeeds.
-        Err(error) => unreachable!("a message did not encode: {error}"),
+        Err(error) => unreachable!("failed to encode a message: {error}"),
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
 
     /// Checks the exact wire encoding of a message. Servers of different versions communicate
     /// during a rolling upgrade, so adding fields is the only permitted change.
-    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
     fn check_encoding<T: Serialize>(body: T, expected: Expect) {
         let envelope = RaftEnvelope { cluster: Some(7), from: 1, to: 2, body };
         expected.assert_eq(&encode(&envelope).escape_ascii().to_string());

@@ -104,13 +104,13 @@ impl PeerNetwork {
             // Abort if the server's address changes, so that the call is retried there. A forwarded
             // leader request instead waits until its connection closes.
             Ok(_) = addresses.wait_for(|addresses| current_address(addresses) != address), if !is_for_leader => {
-                let reason = "the server is reached elsewhere now".to_owned();
+                let reason = "the server's address has changed".to_owned();
                 return Err(RpcError::Unanswered { to: address, reason });
             }
         };
         decode(&response).map_err(|error| RpcError::Unanswered {
             to: address,
-            reason: format!("its answer cannot be read: {error}"),
+            reason: format!("cannot decode its response: {error}"),
         })
     }
 }
@@ -267,7 +267,7 @@ impl PeerConnection {
 fn read_chunk(reader: &mut impl Read) -> Bytes {
     let mut bytes = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
     if let Err(error) = reader.take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut bytes) {
-        unreachable!("a state is in memory and a Vec takes every write: {error}");
+        unreachable!("reading an in-memory snapshot into a Vec cannot fail: {error}");
     }
     Bytes::from(bytes)
 }

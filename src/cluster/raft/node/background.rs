@@ -40,7 +40,7 @@ impl RaftNode {
         }
         match self.consensus().raft.with_raft_state(|_| ()).await {
             Err(fatal) => fatal.to_string(),
-            Ok(()) => "the task that applies entries is gone".to_owned(),
+            Ok(()) => "the state machine task has exited".to_owned(),
         }
     }
 
@@ -109,7 +109,7 @@ impl RaftNode {
         }
         tracing::info!(
             factor = timing.multiplier(),
-            "heartbeats and elections take another time from now on, as round trips between servers and their disks do"
+            "adjusting heartbeat and election timeouts to the measured network and disk latency"
         );
         let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
         match running.restart_with_timing(inner.id, network, publisher, timing).await {
@@ -120,7 +120,7 @@ impl RaftNode {
             }
             // `supervise_consensus` sees that openraft has stopped, and restarts it from disk.
             Err(error) => {
-                tracing::error!(fault = %error, "the consensus does not start at another pace")
+                tracing::error!(fault = %error, "cannot restart Raft with the new timing")
             }
         }
     }
@@ -201,26 +201,24 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         }
         match node.inner.health.failure() {
             Some(_) if was_full => {
-                tracing::info!("the disk has room again: the consensus starts again from it");
+                tracing::info!("disk space is available again: restarting Raft from disk");
             }
-            Some(_) => tracing::warn!("the consensus starts again from the disk"),
+            Some(_) => tracing::warn!("restarting Raft from disk"),
             None => tracing::error!(
-                "the consensus met a bug, and starts again from the disk; please report it"
+                "Raft stopped because of a bug and is restarting from disk; please report this"
             ),
         }
         match node.restart_consensus().await {
             Ok(()) => {
                 let took_ms = now.elapsed().as_millis();
-                tracing::info!(took_ms, "the consensus runs again");
+                tracing::info!(took_ms, "Raft has restarted");
             }
             // Another process used up the freed disk space first.
             Err(error) if error.is_disk_full() => {
-                node.inner
-                    .health
-                    .record_io_error("the start of the consensus", &StorageFull.into());
+                node.inner.health.record_io_error("restarting Raft", &StorageFull.into());
             }
             Err(error) => {
-                tracing::error!(fault = %error, "the consensus does not start again");
+                tracing::error!(fault = %error, "cannot restart Raft");
                 node.inner.terminated.cancel();
                 return;
             }
@@ -273,7 +271,7 @@ async fn pause_elections_while_removed(raft: Raft, is_removed: Arc<watch::Sender
             return;
         }
         tracing::warn!(
-            "this server was removed from its cluster; a leader that sees it among the agents of the pool adds it again"
+            "this server was removed from its cluster; the leader adds it again if it sees it in the gossip pool"
         );
         raft.runtime_config().elect(false);
         if is_removed.wait_for(|is_removed| !*is_removed).await.is_err() {

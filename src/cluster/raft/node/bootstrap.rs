@@ -79,7 +79,7 @@ impl ClusterBootstrapper {
         servers: Vec<RaftPeer>,
     ) -> Result<(), ProposeError> {
         let bootstrap_error =
-            |reason: String| ProposeError::Peers(format!("cannot found a cluster: {reason}"));
+            |reason: String| ProposeError::Peers(format!("cannot bootstrap a cluster: {reason}"));
         {
             let mut phase = lock(&self.state);
             if let BootstrapPhase::Promised { initiator, .. } = &*phase
@@ -105,7 +105,7 @@ impl ClusterBootstrapper {
         {
             let mut phase = lock(&self.state);
             if *phase != BootstrapPhase::CollectingPromises {
-                return Err(bootstrap_error("another server founds one".to_owned()));
+                return Err(bootstrap_error("another server is bootstrapping one".to_owned()));
             }
             *phase =
                 if promised.is_ok() { BootstrapPhase::Bootstrapped } else { BootstrapPhase::Idle };
@@ -147,7 +147,7 @@ impl ClusterBootstrapper {
                 let cluster = self.network.cluster.id();
                 if *phase == BootstrapPhase::Bootstrapped || cluster == Some(self.network.local_id)
                 {
-                    return Err(rejection(format!("{name} has founded a cluster")));
+                    return Err(rejection(format!("{name} has already bootstrapped a cluster")));
                 }
                 if *phase == BootstrapPhase::CollectingPromises {
                     *phase = BootstrapPhase::Idle;
@@ -155,7 +155,7 @@ impl ClusterBootstrapper {
                 Ok(())
             }
             BootstrapMessage::Promise { .. } if self.is_member(consensus) => {
-                Err(rejection(format!("{name} belongs to a cluster already")))
+                Err(rejection(format!("{name} already belongs to a cluster")))
             }
             BootstrapMessage::Promise { founder: address } => {
                 self.transition_to(
@@ -233,10 +233,12 @@ impl ClusterBootstrapper {
                         return Err(rejection(format!("{name} belongs to cluster {joined}")));
                     }
                     BootstrapPhase::Bootstrapped => {
-                        return Err(rejection(format!("{name} has founded a cluster")));
+                        return Err(rejection(format!(
+                            "{name} has already bootstrapped a cluster"
+                        )));
                     }
                     BootstrapPhase::CollectingPromises if self.network.local_id < rank => {
-                        return Err(rejection(format!("{name} founds a cluster itself")));
+                        return Err(rejection(format!("{name} is bootstrapping its own cluster")));
                     }
                     BootstrapPhase::Idle
                     | BootstrapPhase::Promised { .. }
@@ -247,7 +249,8 @@ impl ClusterBootstrapper {
                     }
                 };
                 if other < rank {
-                    let reason = format!("{name} waits for server {other} to found a cluster");
+                    let reason =
+                        format!("{name} is waiting for server {other} to bootstrap a cluster");
                     return Err(rejection(reason));
                 }
                 (other, address)
@@ -255,7 +258,7 @@ impl ClusterBootstrapper {
             let (call, message) = ((RpcMethod::Bootstrap, YIELD_TIMEOUT), BootstrapMessage::Yield);
             let yielded = self.network.call::<_, ()>((other, address), call, message).await;
             yielded.map_err(|bootstrap_error| {
-                let reason = "has promised to found a cluster with server";
+                let reason = "has promised to bootstrap a cluster with server";
                 rejection(format!(
                     "{name} {reason} {other}, which does not yield: {bootstrap_error}"
                 ))

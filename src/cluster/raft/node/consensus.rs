@@ -167,7 +167,7 @@ impl Consensus {
     /// writes.
     pub(super) async fn stop(&self) -> std::io::Result<()> {
         if self.raft.shutdown().await.is_err() {
-            tracing::warn!("the consensus had stopped before it was told to");
+            tracing::warn!("Raft had already stopped before the shutdown");
         }
         lock(&self.tasks).abort_all();
         let closed = self.mirror_writer.close().await;

@@ -192,6 +192,6 @@ mod tests {
         assert_eq!(*contact.committed.borrow(), None);
         contact.record_contact(Instant::now(), &vote, entry(2, 9));
         contact.record_contact(Instant::now(), &vote, entry(2, 11));
-        assert_eq!(*contact.committed.borrow(), Some(9), "the first word counts");
+        assert_eq!(*contact.committed.borrow(), Some(9), "the first commit index is kept");
     }
 }

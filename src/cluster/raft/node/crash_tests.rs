@@ -17,7 +17,8 @@ use crate::raft::store::to_io_error;
 /// Triggers a panic in openraft's state machine task.
 async fn panic_in_state_machine(node: &RaftNode) {
     let raft = node.consensus().raft.clone();
-    let result = raft.with_state_machine(|_| Box::pin(async { panic!("a bug of the machine") }));
+    let result =
+        raft.with_state_machine(|_| Box::pin(async { panic!("injected state machine panic") }));
     assert!(result.await.is_err());
 }
 
@@ -37,7 +38,7 @@ async fn core_panic_is_detected() {
 async fn idle_state_machine_panic_is_detected() {
     let (node, _reader) = start_node(None).await;
     panic_in_state_machine(&node).await;
-    assert_eq!(node.wait_for_fatal_error().await, "the task that applies entries is gone");
+    assert_eq!(node.wait_for_fatal_error().await, "the state machine task has exited");
     node.shutdown().await.unwrap();
 }
 
@@ -69,7 +70,7 @@ async fn consensus_restarts_when_space_is_freed() {
     is_full.store(true, Ordering::Release);
     let message =
         node.propose(&Principal::Agent, kv_set("lost", "x")).await.unwrap_err().to_string();
-    let expected = "no storage space; reads go on, writes as soon as there is room";
+    let expected = "no storage space; reads continue, writes resume as soon as there is space";
     assert!(message.ends_with(expected), "{message}");
     assert_eq!(reader.load().keys().count(), 3);
     while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {

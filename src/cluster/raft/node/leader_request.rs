@@ -131,7 +131,10 @@ impl RaftNode {
             return Ok(result);
         }
         self.inner.health.ensure_writable().map_err(to_unconfirmed_error::<O>)?;
-        tracing::warn!(index, "this server is too far behind to show what the leader did");
+        tracing::warn!(
+            index,
+            "this server is too far behind the leader to reflect a completed request"
+        );
         // The write has been committed, so it is reported as successful even though the local
         // `View` lags behind.
         if O::IS_IDEMPOTENT { Err(ProposeError::NoLeader) } else { Ok(result) }
@@ -222,7 +225,7 @@ impl RaftNode {
                 // long on a slow disk.
                 Err(_elapsed) if self.is_in_contact_with(*leader) => {}
                 Err(_elapsed) => {
-                    let (to, reason) = (node.address, "it does not lead any more".to_owned());
+                    let (to, reason) = (node.address, "it is no longer the leader".to_owned());
                     break Err(RpcError::Unanswered { to, reason });
                 }
             }

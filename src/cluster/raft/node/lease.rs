@@ -154,7 +154,7 @@ mod tests {
             assert_eq!(
                 has_published_current_term(&metrics, published_index),
                 expected,
-                "term {term}, {published_index} is shown"
+                "term {term}, published index {published_index}"
             );
         }
     }

@@ -91,8 +91,8 @@ impl RaftNode {
         retain_as_learner: bool,
     ) -> Result<LeaderResponse<()>, ProposeError> {
         if self.metrics().membership_config.voter_ids().all(|voter| voter == id) {
-            let message = "Need at least one voter in configuration: this is the only one, and what it keeps is kept \
-                        nowhere else";
+            let message = "Need at least one voter in configuration: this is the only one, and no other \
+                 server has its data";
             return Err(ProposeError::Peers(message.to_owned()));
         }
         self.change_membership(
@@ -164,9 +164,9 @@ impl RaftNode {
         };
         let Some(target) = target else {
             let message = match to {
-                Some(to) if to == inner.id => "this server leads already",
-                Some(_) => "that server does not vote, so it cannot lead",
-                None => "there is no other server that votes, so none that could lead",
+                Some(to) if to == inner.id => "this server is already the leader",
+                Some(_) => "that server is not a voter, so it cannot become the leader",
+                None => "there is no other voter that could become the leader",
             };
             return Err(ProposeError::Peers(format!("failed to transfer leadership: {message}")));
         };
@@ -215,10 +215,10 @@ pub(super) async fn finish_joint_consensus(raft: Raft, membership_lock: Arc<Mute
         let no_change = ChangeMembers::<u64, PeerNode>::AddVoterIds(BTreeSet::new());
         match raft.change_membership(no_change, false).await {
             Ok(_) => {
-                tracing::info!("finished a change of the servers that an earlier leader began");
+                tracing::info!("completed a membership change that an earlier leader started");
             }
             Err(RaftError::<TypeConfig, _>::APIError(error)) => {
-                tracing::debug!(fault = %error, "cannot finish a change of the servers yet");
+                tracing::debug!(fault = %error, "cannot complete the membership change yet");
             }
             Err(RaftError::Fatal(_)) => return,
         }

@@ -171,8 +171,9 @@ impl RaftNode {
             Ok(()) if self.inner.is_stopping() => ProposeError::Stopping,
             Ok(()) => {
                 let storage_error = self.inner.health.write_error();
-                storage_error
-                    .unwrap_or_else(|| restart_required_error("the consensus forgot a write"))
+                storage_error.unwrap_or_else(|| {
+                    restart_required_error("Raft dropped a write without a result")
+                })
             }
         };
         match error {
@@ -190,7 +191,7 @@ impl RaftNode {
             Some(storage_error) => storage_error,
             // openraft will restart, and the outcome of its last writes is unknown until then.
             None if self.inner.can_restart() => ProposeError::Unknown,
-            None => restart_required_error(&format!("the consensus stopped ({fatal})")),
+            None => restart_required_error(&format!("Raft stopped ({fatal})")),
         }
     }
 }

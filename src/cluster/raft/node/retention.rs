@@ -138,7 +138,11 @@ mod tests {
             min_follower_index(&[(2, 10), (3, 50), (4, 90)].into(), &mut transfers),
             Some(50)
         );
-        assert_eq!(transfers, [(2, 80)].into(), "one has arrived, and one server is gone");
+        assert_eq!(
+            transfers,
+            [(2, 80)].into(),
+            "one transfer completed, and one server was removed"
+        );
         assert_eq!(min_follower_index(&BTreeMap::new(), &mut transfers), None);
     }
 }

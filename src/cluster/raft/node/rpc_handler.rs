@@ -85,7 +85,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::SubscribePrimary
                 | RpcMethod::Diagnostics
                 | RpcMethod::SubscribeCrossDc => {
-                    Err(rejection("the consensus does not answer agents that are no servers"))
+                    Err(rejection("Raft does not handle requests from client agents"))
                 }
             }
         })
@@ -101,7 +101,7 @@ impl RaftNode {
         let envelope: RaftEnvelope<T> = decode(body).map_err(rejection)?;
         let (name, id) = (&self.inner.local_node.name, self.inner.id);
         if envelope.to != id {
-            let message = "has another data dir now, and is another server of Raft";
+            let message = "has a new data dir, and therefore a different Raft ID";
             return Err(rejection(format!("{name} {message}: {id}, not {}", envelope.to)));
         }
         Ok(envelope)
@@ -214,7 +214,7 @@ async fn handle_heartbeat(
         biased;
         response = &mut appended => response.map_err(rejection),
         Ok(true) = has_same_vote => Ok(AppendEntriesResponse::Success),
-        else => Err(rejection("the consensus has ended")),
+        else => Err(rejection("Raft has stopped")),
     }
 }
 

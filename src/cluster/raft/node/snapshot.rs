@@ -37,7 +37,7 @@ impl SnapshotReceiver {
         }
         let matching = snapshot.filter(|snapshot| snapshot.is_next_chunk(chunk));
         let mut snapshot =
-            matching.ok_or_else(|| rejection("the parts before this one are missing"))?;
+            matching.ok_or_else(|| rejection("the preceding snapshot chunks are missing"))?;
         snapshot.decoder.push(&chunk.bytes).map_err(rejection)?;
         snapshot.next_chunk += 1;
         if chunk.is_last {

@@ -121,7 +121,7 @@ pub(in crate::raft) fn open_storage(
         Err(error) if purged.is_none() && error.is_corruption() => {
             tracing::warn!(
                 reason = format_error_sources(&error),
-                "the state is damaged and made anew from the log; the old one is in `state.damaged`"
+                "the state is damaged and will be rebuilt from the log; the old one is in `state.damaged`"
             );
             data_dir.quarantine_mirror()?;
             CatalogMirror::open(&path)?
@@ -190,7 +190,7 @@ pub(in crate::raft) async fn start_with_storage(
     };
     let result = activate(&node).await;
     if result.is_err() && node.shutdown().await.is_err() {
-        tracing::warn!("a start that failed could not close its files");
+        tracing::warn!("cannot close the Raft files after a failed start");
     }
     result?;
     node.spawn_background_tasks();
@@ -230,7 +230,7 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
             Err(RaftError::APIError(error)) => return Err(consensus_error(error)),
             // The disk has failed. Continue, so that the existing catalog is still published.
             Err(RaftError::Fatal(error)) => {
-                tracing::error!(error = %error, "cannot found a cluster");
+                tracing::error!(error = %error, "cannot bootstrap a cluster");
             }
         }
     }
@@ -283,7 +283,7 @@ async fn update_local_address(node: &RaftNode, running: &Consensus) {
     }
     let change = ChangeMembers::SetNodes(BTreeMap::from([(*id, local_node.clone())]));
     if let Err(error) = running.raft.change_membership(change, true).await {
-        tracing::warn!(error = %error, "the cluster still knows this server under its old address");
+        tracing::warn!(error = %error, "cannot update this server's address in the Raft membership");
     }
 }
 

@@ -65,7 +65,7 @@ impl RaftTestHooks<'_> {
     /// Triggers a panic in openraft's core task.
     pub async fn panic_in_core(&self) {
         let raft = self.0.consensus().raft.clone();
-        assert!(raft.with_raft_state(|_| panic!("a bug of the core")).await.is_err());
+        assert!(raft.with_raft_state(|_| panic!("injected openraft core panic")).await.is_err());
     }
 
     /// Records a simulated disk failure.

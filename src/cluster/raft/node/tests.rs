@@ -332,7 +332,7 @@ async fn corrupt_journal_opens_intact_or_is_rejected() {
     }
     // Nearly all corrupted copies must be rejected. Otherwise the corruption missed the relevant
     // bytes.
-    assert!(100 < rejected, "only {rejected} refused, {intact} whole");
+    assert!(100 < rejected, "only {rejected} rejected, {intact} intact");
 }
 
 #[derive(Debug)]
@@ -473,7 +473,8 @@ async fn start_with_hanging_disk(dir: &Path) -> (RaftNode, ViewReader, mpsc::Sen
 async fn hung_disk_rejects_writes_until_it_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let (node, reader, release) = start_with_hanging_disk(dir.path()).await;
-    let message = "the disk did not answer for 60 s; reads go on, writes as soon as it answers";
+    let message =
+        "the disk did not answer for 60 s; reads continue, writes resume as soon as it answers";
     let rejected = ProposeError::Storage(message.to_owned());
     // The write is unconfirmed rather than rejected, because the hung disk may still complete it.
     let unconfirmed = ProposeError::Unconfirmed(rejected.to_string());
@@ -509,8 +510,7 @@ async fn failed_disk_rejects_writes_but_serves_reads() {
     let (node, reader) = start_with_failing_disk(dir.path(), &is_broken).await;
     write_keys(&node, 0..3).await;
     is_broken.store(true, Ordering::Release);
-    let message =
-        "a write to the log failed: input/output error; reads go on, writes only after a restart";
+    let message = "a write to the log failed: input/output error; reads continue, writes resume only after a restart";
     let rejected = ProposeError::Storage(message.to_owned());
     let proposed = futures_util::future::join_all(
         (0..8).map(|n| node.propose(&Principal::Agent, kv_set(&format!("lost{n}"), "x"))),
@@ -551,7 +551,7 @@ async fn database_panic_fails_pending_writes() {
         node.propose(&Principal::Agent, kv_set("lost", "x")),
     )
     .await;
-    let error = result.expect("the writer is told").unwrap_err().to_string();
+    let error = result.expect("the write should fail without timing out").unwrap_err().to_string();
     assert!(error.contains("a journal that makes no sense"), "{error}");
     assert_eq!(reader.load().keys().count(), 3);
     assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));

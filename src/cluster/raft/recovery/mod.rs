@@ -60,7 +60,7 @@ fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
     sync_dir(&data_dir.path().join("raft"))?;
     let format_node = |(_, node): (_, &PeerNode)| format!("{} ({})", node.name, node.address);
     let servers = remaining.nodes().map(format_node).collect::<Vec<_>>().join(", ");
-    tracing::warn!(servers, "the cluster consists of the servers in `peers.json` from now on");
+    tracing::warn!(servers, "the cluster now consists of the servers in `peers.json`");
     Ok(())
 }
 

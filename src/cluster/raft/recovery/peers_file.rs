@@ -63,9 +63,9 @@ pub(super) fn parse(
         return Err(format!("does not name this server, whose id is {local_id}"));
     }
     if voters.is_empty() {
-        return Err("names no server that votes".to_owned());
+        return Err("does not name any voter".to_owned());
     }
-    Membership::new(vec![voters], nodes).map_err(|error| format!("is wrong: {error}"))
+    Membership::new(vec![voters], nodes).map_err(|error| format!("is invalid: {error}"))
 }
 
 /// Returns the ID, address and voter status of each server in `peers.json`. Also accepts Consul's

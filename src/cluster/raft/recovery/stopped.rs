@@ -248,7 +248,7 @@ impl TempDataDir {
 impl Drop for TempDataDir {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::warn!(error = %error, "a temporary copy of a data dir stays");
+            tracing::warn!(error = %error, "cannot remove the temporary copy of a data dir");
         }
     }
 }

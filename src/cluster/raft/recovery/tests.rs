@@ -71,7 +71,7 @@ fn peers_file_accepts_uuid_raft_id_or_address() {
         (r#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "names the server `1` twice"),
         (
             r#"[{"id": 1, "address": "10.0.0.1:8300", "non_voter": true}]"#,
-            "names no server that votes",
+            "does not name any voter",
         ),
     ] {
         check_peers_file(text, reason);

@@ -37,7 +37,7 @@ pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
     // A zero byte after the last batch is unwritten space rather than a torn write.
     let is_torn = BufReader::new(journal).bytes().next().transpose()?.is_some_and(|byte| byte != 0);
     if is_torn {
-        tracing::info!(journal = %path.display(), end = end_offset, "cut off a write that was not finished");
+        tracing::info!(journal = %path.display(), end = end_offset, "truncated an incomplete journal write");
         let file = OpenOptions::new().write(true).open(&path)?;
         file.set_len(end_offset)?;
         file.sync_all()?;

@@ -179,7 +179,7 @@ pub(in crate::raft) fn to_io_error(fault: fjall::Error) -> io::Error {
 /// fjall rejects all writes because an earlier write or a background thread failed. The cause
 /// appears only in fjall's log output.
 #[derive(Debug, thiserror::Error)]
-#[error("the database gave up after an earlier failure")]
+#[error("the database rejects writes after an earlier failure")]
 pub(in crate::raft) struct DatabasePoisonedError;
 
 /// Returns the disk space allocated to the files under `dir`, which for sparse files is less than

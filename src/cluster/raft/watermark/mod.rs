@@ -42,7 +42,7 @@ pub enum WatermarkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Neither slot of the file is intact.
-    #[error("`{}` is damaged: neither of its two slots is whole", .0.display())]
+    #[error("`{}` is damaged: neither of its two slots is intact", .0.display())]
     Corrupt(PathBuf),
 }
 

@@ -58,12 +58,12 @@ fn two_torn_slots_are_rejected() {
         bytes[20] ^= 1;
         bytes[4096 + 20] ^= 1;
     };
-    check(both, &expect!["`FILE` is damaged: neither of its two slots is whole"]);
+    check(both, &expect!["`FILE` is damaged: neither of its two slots is intact"]);
 }
 
 #[test]
 fn empty_file_is_rejected() {
-    check(Vec::clear, &expect!["`FILE` is damaged: neither of its two slots is whole"]);
+    check(Vec::clear, &expect!["`FILE` is damaged: neither of its two slots is intact"]);
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl CacheFile {
         let mut file = Self { path, snapshot: None, log: None };
         let opened = file.read_snapshot().and_then(|snapshot| Ok((snapshot, file.read_log()?)));
         let (snapshot, updates) = opened.unwrap_or_else(|error| {
-            tracing::warn!(error = %error, "what was known of the catalog before the start is lost");
+            tracing::warn!(error = %error, "cannot read the catalog cache file; starting with an empty cache");
             (file.snapshot, file.log) = (None, None);
             (CacheSnapshot::default(), Vec::new())
         });
@@ -190,7 +190,7 @@ impl CacheFile {
     /// Creates an empty log for the current snapshot, replacing the previous log.
     fn create_log(&self) -> io::Result<(File, u64)> {
         let (checksum, _) =
-            self.snapshot.ok_or_else(|| io::Error::other("there is nothing to go on from"))?;
+            self.snapshot.ok_or_else(|| io::Error::other("there is no snapshot to append to"))?;
         let mut options = OpenOptions::new();
         let options = options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(self.log_path())?;

@@ -31,7 +31,7 @@ fn create_cache_files() -> (TempDir, PathBuf) {
     let path = dir.path().join("held");
     let (mut file, snapshot, log) = CacheFile::open(path.clone());
     assert_eq!((snapshot, log), (CacheSnapshot::default(), Vec::new()));
-    assert!(file.needs_snapshot(), "there is nothing that news could follow on");
+    assert!(file.needs_snapshot(), "there is no snapshot to append to");
     file.write(&CacheWrite::Snapshot(cache_snapshot(1))).unwrap();
     for revision in [2, 3] {
         assert!(!file.needs_snapshot());
@@ -90,7 +90,7 @@ fn snapshot_is_needed_once_log_outgrows_it() {
         file.write(&CacheWrite::Append(large.clone())).unwrap();
         writes += 1;
     }
-    assert_eq!(writes, 1, "the log is longer than the file now");
+    assert_eq!(writes, 1, "the log is now longer than the snapshot");
     let excerpts = large.changes.into_iter().map(|change| (change.key, change.excerpt.unwrap()));
     let excerpts = excerpts.collect::<Vec<_>>();
     file.write(&CacheWrite::Snapshot(CacheSnapshot { excerpts, ..CacheSnapshot::default() }))

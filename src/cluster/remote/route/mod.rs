@@ -161,7 +161,7 @@ impl ServerRoute {
         attempt: impl Fn() -> F,
     ) -> Result<T, RemoteQueryError> {
         let started = Instant::now();
-        let mut reason = "none is known".to_owned();
+        let mut reason = "no server is known".to_owned();
         let mut delay = RETRY_DELAY;
         loop {
             let is_lost = fail_fast && lock(&self.shared.state).should_fail_fast();

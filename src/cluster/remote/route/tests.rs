@@ -130,7 +130,7 @@ async fn request_fails_fast_while_all_servers_refuse() {
 async fn request_fails_fast_while_all_servers_time_out() {
     let (servers, route) = FakeServers::new(ServerBehavior::Blackhole);
     let (is_answered, ms) = servers.timed_request(&route).await;
-    assert!(!is_answered && 2_000 < ms, "they may be far away: {ms}");
+    assert!(!is_answered && 2_000 < ms, "the first request allows for a slow link: {ms}");
     sleep(Duration::from_millis(100)).await;
     let (is_answered, ms) = servers.timed_request(&route).await;
     assert!(!is_answered && ms <= FAIL_FAST_MS, "{ms}");
@@ -169,7 +169,7 @@ async fn timeout_counts_from_start_of_outage() {
     assert_eq!(
         route.effective_timeout(hold_timeout),
         OUTAGE_TIMEOUT,
-        "there is time to look whether one is back"
+        "some time remains to find a recovered server"
     );
     // A new server does not count as lost until a call to it fails.
     route.set_servers(&server_addresses(3..=4));

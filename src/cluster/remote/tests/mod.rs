@@ -202,7 +202,7 @@ impl RpcTransport for FakeTransport {
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     answer
                 }
-                () = sleep(call.timeout) => panic!("a server answers in time"),
+                () = sleep(call.timeout) => panic!("the server did not respond in time"),
             }
         })
     }
@@ -223,7 +223,7 @@ impl TestClientAgent {
         output
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    #[expect(clippy::needless_pass_by_value, reason = "keeps the test cases short")]
     fn assert_services(&self, expected: Expect) {
         expected.assert_eq(&self.format_services());
     }
@@ -270,7 +270,7 @@ async fn subscribed_service_stays_up_to_date() {
     assert!(agent.cache.is_cached(&service_key("web")));
     let calls = cluster.call_count();
     sleep(Duration::from_secs(250)).await;
-    assert_eq!(cluster.call_count(), calls, "nobody polls");
+    assert_eq!(cluster.call_count(), calls, "the agent does not poll");
     agent.stop().await;
 }
 
@@ -343,7 +343,7 @@ async fn cache_ages_but_survives_outage() {
     sleep(Duration::from_secs(10)).await;
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.cache.age(), Duration::ZERO, "they say so, though nothing changed");
+    assert_eq!(agent.cache.age(), Duration::ZERO, "the age resets even though nothing changed");
     agent.stop().await;
 }
 
@@ -459,7 +459,7 @@ async fn remote_datacenter_sees_only_global_tokens() {
     cluster.set_token("b1", true);
     let other = cluster.start_agent_with(RpcMethod::SubscribeCrossDc, Vec::new(), None, Now(0));
     wait_for_updates().await;
-    assert_eq!(cluster.call_count(), 0, "nobody asked about anything");
+    assert_eq!(cluster.call_count(), 0, "an agent without subscriptions makes no calls");
     let token = |secret: &str| ExcerptKey::Token(SecretHash::from_secret(secret));
     let grants = |secret: &str| {
         other.cache.reader().load().grants_for_secret(SecretHash::from_secret(secret)).is_some()
@@ -476,7 +476,7 @@ async fn remote_datacenter_sees_only_global_tokens() {
     }
     cluster.set_servers_up(false);
     wait_for_updates().await;
-    assert!(grants("a1"), "what is known goes on");
+    assert!(grants("a1"), "a cached token stays valid during an outage");
     cluster.set_servers_up(true);
     wait_for_updates().await;
     cluster.apply(serde_json::json!({

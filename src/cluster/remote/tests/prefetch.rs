@@ -73,7 +73,10 @@ async fn prefetch_answers_first_query_in_outage_after_restart() {
     cluster.register("n4", "db", "passing");
     cluster.deregister("n3", "old");
     wait_for_updates().await;
-    assert!(!agent.cache.is_cached(&service_key("web")), "changes of it are not urgent yet");
+    assert!(
+        !agent.cache.is_cached(&service_key("web")),
+        "prefetching does not subscribe to the service"
+    );
     cluster.set_servers_up(false);
     agent.kill().await;
     let agent = cluster.start_agent(file, Now(60_000));
@@ -83,7 +86,7 @@ async fn prefetch_answers_first_query_in_outage_after_restart() {
     assert_eq!(agent.cache.subscribe(&node_key("n4")).await, Ok(SubscribeOutcome::Cached));
     assert!(
         agent.cache.subscribe(&service_key("old")).await.is_err(),
-        "an old copy denies no name"
+        "a stale copy must not report a name as absent"
     );
     agent.assert_services(expect![[r#"
         web: n1 passing n2 warning

@@ -157,7 +157,7 @@ async fn connect_and_handshake<D: Dialer>(
             Err(RpcConnectError { reason, is_refused: true })
         }
         Err(_) => {
-            let reason = "it accepts connections, and says nothing".to_owned();
+            let reason = "the RPC handshake timed out".to_owned();
             Err(RpcConnectError { reason, is_refused: false })
         }
     }

@@ -91,7 +91,7 @@ impl<D: Dialer> RpcClient<D> {
                 .should_restart_after(shared.maintain_connection(to, lane, &queue))
                 .await
             {
-                queue.fail_sent_calls("the connection met a bug");
+                queue.fail_sent_calls("the connection task panicked");
             }
         }));
         pending
@@ -103,7 +103,8 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
         Box::pin(async move {
             let bytes = call.body.len();
             if RPC_BODY_BYTES_MAX < bytes {
-                let reason = format!("a call of {bytes} bytes is more than {RPC_BODY_BYTES_MAX}");
+                let reason =
+                    format!("a call of {bytes} bytes exceeds the limit of {RPC_BODY_BYTES_MAX}");
                 return Err(RpcError::Refused(reason));
             }
             let started = Instant::now();

@@ -196,7 +196,7 @@ impl PendingCall {
         // Dequeue the call now, so that the connection task cannot send a call that was reported as
         // unsent.
         if state.queued.remove(&self.id).is_none() {
-            return self.queue.unanswered_error("its time is over".to_owned());
+            return self.queue.unanswered_error("the call timed out".to_owned());
         }
         let reason =
             state.last_error.clone().unwrap_or_else(|| "the connection is busy".to_owned());

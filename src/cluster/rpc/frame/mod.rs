@@ -53,11 +53,9 @@ pub(in crate::rpc) enum FrameKind {
 /// unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::rpc) enum RpcFrameError {
-    #[error("a frame of the unknown kind {0}")]
+    #[error("unknown frame kind {0}")]
     UnknownKind(u8),
-    #[error(
-        "a frame of kind {kind:?} with {bytes} bytes, more than the {bytes_max} that are allowed"
-    )]
+    #[error("a frame of kind {kind:?} with {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge { kind: FrameKind, bytes: u32, bytes_max: usize },
 }
 

@@ -54,7 +54,7 @@ impl RpcHello {
         stream.read_exact(&mut reply).await?;
         let mut reply = &reply[..];
         if reply.get_u64() != SERVER_MAGIC {
-            return Err(HandshakeError::WrongProtocol("no lictor agent answers there"));
+            return Err(HandshakeError::WrongProtocol("the peer is not a lictor agent"));
         }
         let (version, length) = (reply.get_u8(), reply.get_u16());
         if version != REFUSED {
@@ -152,8 +152,10 @@ fn negotiate_version((oldest, newest): (u8, u8)) -> (u8, String) {
         return (version, String::new());
     }
     let advice =
-        if newest < local_oldest { "update the one that connects" } else { "update this one" };
-    let versions = format!("this agent speaks version {local_newest} of the RPC, you {newest}");
+        if newest < local_oldest { "update the connecting agent" } else { "update this agent" };
+    let versions = format!(
+        "this agent supports RPC version {local_newest}, the connecting agent version {newest}"
+    );
     (REFUSED, format!("{versions}: {advice}"))
 }
 
@@ -171,10 +173,10 @@ async fn refuse_wrong_protocol(
             let _ = stream.write_all(HTTP_RESPONSE.as_bytes()).await;
             "this port is for agents; the HTTP API has port 8500"
         }
-        [0x16, 3, ..] => "the client speaks TLS, and this agent has none on its RPC port",
+        [0x16, 3, ..] => "the client uses TLS, but this agent's RPC port has no TLS configured",
         // Consul uses a first byte in this range to select the protocol on its RPC port.
         [0..=8, ..] => "a Consul agent cannot join lictor's servers; start lictor in its place",
-        _ => "the client speaks an unknown protocol; this port is for agents",
+        _ => "the client uses an unknown protocol; this port is for agents",
     })
 }
 

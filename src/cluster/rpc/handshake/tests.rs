@@ -50,8 +50,14 @@ async fn refusal_includes_reason() {
     let older = RpcHello { versions: (0, 0), ..sample_hello() }.to_bytes();
     let cases = [
         (unknown_lane, "this agent knows no lane 9: update it"),
-        (newer, "this agent speaks version 1 of the RPC, you 4: update this one"),
-        (older, "this agent speaks version 1 of the RPC, you 0: update the one that connects"),
+        (
+            newer,
+            "this agent supports RPC version 1, the connecting agent version 4: update this agent",
+        ),
+        (
+            older,
+            "this agent supports RPC version 1, the connecting agent version 0: update the connecting agent",
+        ),
     ];
     for (sent, reason) in cases {
         assert_refused(&sent, reason, reason).await;
@@ -61,9 +67,9 @@ async fn refusal_includes_reason() {
 #[tokio::test]
 async fn other_protocols_are_identified() {
     let http = "this port is for agents; the HTTP API has port 8500";
-    let tls = "the client speaks TLS, and this agent has none on its RPC port";
+    let tls = "the client uses TLS, but this agent's RPC port has no TLS configured";
     let consul = "a Consul agent cannot join lictor's servers; start lictor in its place";
-    let unknown = "the client speaks an unknown protocol; this port is for agents";
+    let unknown = "the client uses an unknown protocol; this port is for agents";
     let cases: [(&[u8], &str, &str); 6] = [
         (b"GET / HTTP/1.1\r\n\r\n", http, http),
         (b"PRI * HTTP/2.0\r\n\r\n", http, http),
@@ -81,7 +87,7 @@ async fn other_protocols_are_identified() {
 #[tokio::test]
 async fn client_reports_invalid_or_refusing_server() {
     let cases: [(&[u8], &str); 3] = [
-        (b"HTTP/1.1 400 Bad Request\r\n", "no lictor agent answers there"),
+        (b"HTTP/1.1 400 Bad Request\r\n", "the peer is not a lictor agent"),
         (b"", "early eof"),
         (b"\xFFlictor<\x00\x00\x05later", "later"),
     ];

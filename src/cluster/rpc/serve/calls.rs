@@ -80,7 +80,7 @@ impl<'a> ActiveCalls<'a> {
             ));
         };
         if !(self.is_allowed)(method) {
-            return Some(refusal_frame(id, "this connection may not carry such a call"));
+            return Some(refusal_frame(id, "this method is not allowed on this connection"));
         }
         if self.handles.contains_key(&id) {
             return Some(refusal_frame(id, "the id of this call is in use"));
@@ -153,15 +153,17 @@ pub(super) fn refusal_frame(id: u64, reason: &str) -> RpcFrame {
 }
 
 fn panic_frame(id: u64, panic: &CaughtPanic) -> RpcFrame {
-    tracing::error!(%panic, "a call of another agent met a bug; please report it with this line");
-    RpcFrame::Failure { id, reason: truncate_reason(format!("a bug ended it: {panic}")) }
+    tracing::error!(%panic, "an RPC handler panicked; please report this bug and include this line");
+    RpcFrame::Failure { id, reason: truncate_reason(format!("the handler panicked: {panic}")) }
 }
 
 fn response_frame(id: u64, result: Result<Bytes, RpcError>) -> RpcFrame {
     match result {
         Ok(body) if RPC_BODY_BYTES_MAX < body.len() => {
-            let message =
-                format!("its answer has {} bytes, more than {RPC_BODY_BYTES_MAX}", body.len());
+            let message = format!(
+                "the response has {} bytes, more than the limit of {RPC_BODY_BYTES_MAX}",
+                body.len()
+            );
             RpcFrame::Failure { id, reason: truncate_reason(message) }
         }
         Ok(body) => RpcFrame::Answer { id, body },

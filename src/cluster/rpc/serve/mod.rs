@@ -125,7 +125,7 @@ pub async fn serve_streams<L>(
     .await;
     drop(listener);
     if !drain_connections(&mut connections).await {
-        tracing::info!("open calls of other agents were cut off");
+        tracing::info!("aborted RPC calls that were still in flight at shutdown");
     }
 }
 
@@ -185,7 +185,7 @@ impl RpcListenerContext {
                 self.log_refusal(peer, &HandshakeError::Refused(format!("TLS: {error}")));
             }
             Some(Ok(Err(_)) | Err(_)) | None => {
-                tracing::debug!(%peer, "an RPC connection was closed before it was open");
+                tracing::debug!(%peer, "an RPC connection was closed before the handshake");
             }
         }
     }
@@ -212,7 +212,7 @@ impl RpcListenerContext {
                 return lingering_close(stream, LINGER_TIMEOUT, &self.stop).await;
             }
             Some(Err(_)) => {
-                tracing::debug!(%peer, "an RPC connection without a first message was closed");
+                tracing::debug!(%peer, "closed an RPC connection after a handshake timeout");
                 return;
             }
         };
@@ -245,7 +245,7 @@ impl RpcListenerContext {
     /// Logs a refused connection, with rate limiting.
     fn log_refusal(&self, peer: SocketAddr, error: &HandshakeError) {
         if let HandshakeError::Io(error) = error {
-            tracing::debug!(%peer, error = %error, "an RPC connection broke before it was open");
+            tracing::debug!(%peer, error = %error, "an RPC connection broke during the handshake");
             return;
         }
         if self.refusal_warning.should_log() {
@@ -261,4 +261,5 @@ pub const RPC_CONNECTION_METRICS: ConnectionMetrics =
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The refusal message for an HTTP connection that this agent cannot serve.
-const NO_HTTP_MESSAGE: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";
+const NO_HTTP_MESSAGE: &str =
+    "this is a client agent, or a server that is starting, stopping or has a failing disk";

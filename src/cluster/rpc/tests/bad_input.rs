@@ -31,7 +31,7 @@ async fn protocol_violation_closes_connection() {
         ("4 GiB", raw_frame_header(u32::MAX, 1, 8), 0..=0),
         ("an unknown kind", raw_frame_header(0, 9, 0), 0..=0),
         ("an answer", raw_frame_header(0, 3, 0), 0..=0),
-        ("half a head", vec![0, 0], 10..=11),
+        ("half a header", vec![0, 0], 10..=11),
         ("half a small frame", half(100), 10..=11),
         ("half a large frame", half(8_000_000), 10..=11),
     ];

@@ -50,11 +50,11 @@ async fn every_handler_outcome_reaches_caller() {
         ("refuse", "not now"),
         ("unsent", "cannot reach 10.0.0.9:8300: gone"),
         ("unanswered", "no answer from 10.0.0.1:8300: no answer from 10.0.0.9:8300: gone"),
-        ("panic", "no answer from 10.0.0.1:8300: a bug ended it: at once"),
-        ("panic later", "no answer from 10.0.0.1:8300: a bug ended it: later"),
+        ("panic", "no answer from 10.0.0.1:8300: the handler panicked: at once"),
+        ("panic later", "no answer from 10.0.0.1:8300: the handler panicked: later"),
         (
             "too much",
-            "no answer from 10.0.0.1:8300: its answer has 8388609 bytes, more than 8388608",
+            "no answer from 10.0.0.1:8300: the response has 8388609 bytes, more than the limit of 8388608",
         ),
         // The connection survives all of the failures above.
         ("echo", "echo"),
@@ -72,7 +72,10 @@ async fn dropped_call_is_cancelled_on_server() {
     let started = Instant::now();
     assert!(timeout(Duration::from_millis(50), server.request("wait 60000")).await.is_err());
     server.wait_until_finished(1).await;
-    assert!(started.elapsed() < Duration::from_secs(1), "its time limit ended it");
+    assert!(
+        started.elapsed() < Duration::from_secs(1),
+        "the call was not cancelled before its timeout"
+    );
     // The cancellation does not affect other calls.
     assert_eq!(server.request("echo").await, "echo");
     assert_eq!(server.wait_until_finished(1).now_or_never(), Some(()));
@@ -85,7 +88,7 @@ async fn call_times_out() {
     let started = Instant::now();
     let call = RpcCall { timeout: Duration::from_millis(700), ..test_call("wait 60000") };
     let response = format_response(network.client.call(server.address, call).await);
-    assert_eq!(response, "no answer from 10.0.0.1:8300: its time is over");
+    assert_eq!(response, "no answer from 10.0.0.1:8300: the call timed out");
     assert_eq!(started.elapsed(), Duration::from_millis(700));
     server.wait_until_finished(1).await;
 }

@@ -78,7 +78,7 @@ impl ForwardCache {
         options.shards(SHARDS).weight_capacity(bytes_max).estimated_items_capacity(entry_count);
         #[expect(
             clippy::expect_used,
-            reason = "it fails where one of the two capacities is missing"
+            reason = "`build` fails only if one of the two capacities is missing"
         )]
         let options = options.build().expect("both capacities are set");
         let hasher = DefaultHashBuilder::default();

@@ -111,7 +111,7 @@ fn recovery_clears_cached_failures() {
     cache.record_recovery(Now(3_000));
     assert_eq!(found(3_000), ["stale 2s Due NoError A 30 |  | ", "missing"]);
     cache.insert_failure(a_query("b."), UpstreamError::Unreachable, Now(3_000));
-    assert_eq!(found(3_001)[1], "failed Unreachable", "this one came after it");
+    assert_eq!(found(3_001)[1], "failed Unreachable", "this failure came after the recovery");
 }
 
 #[test]
@@ -301,8 +301,12 @@ fn random_names_do_not_evict_hot_entries() {
         assert!(cache.usage().1 <= BYTES_MAX, "{:?}", cache.usage());
     }
     // Expect one miss per name, plus a few while the cache warms up.
-    assert!(misses <= 240, "{misses} of 40,000 questions for 200 names were not answered");
-    assert!(BYTES_MAX / 2 < cache.usage().1, "the flood was there: {:?}", cache.usage());
+    assert!(misses <= 240, "{misses} of 40,000 lookups for 200 names missed the cache");
+    assert!(
+        BYTES_MAX / 2 < cache.usage().1,
+        "the flood should fill the cache: {:?}",
+        cache.usage()
+    );
 }
 
 #[test]

@@ -120,10 +120,8 @@ impl Forwarder {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        let (prober_shared, mut component) = (
-            Arc::clone(&shared),
-            TaskSupervisor::new("search for loops of recursors", &shared.stop),
-        );
+        let (prober_shared, mut component) =
+            (Arc::clone(&shared), TaskSupervisor::new("recursor loop detection", &shared.stop));
         shared.spawn(async move {
             while component
                 .should_restart_after(prober::run_prober(Arc::clone(&prober_shared)))
@@ -244,7 +242,7 @@ impl Forwarder {
         if lock(&self.shared.upstreams.load().selector).set_path(recursor, ForwardingPath::Loop) {
             tracing::warn!(
                 %recursor,
-                "the recursor forwards to this agent and is not asked; take one of the two out of the other's configuration"
+                "the recursor forwards to this agent and is no longer queried; remove one of the two from the other's configuration"
             );
         }
         true

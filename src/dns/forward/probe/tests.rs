@@ -55,7 +55,7 @@ fn probe_expires_after_a_minute() {
     );
     assert_eq!(probes.mark_returned(1, Now(60_000)), None);
     assert_eq!(probes.mark_returned(2, Now(60_000)), Some(recursor(2)));
-    assert_eq!(probes.mark_returned(3, Now(1_000)), None, "another agent's");
+    assert_eq!(probes.mark_returned(3, Now(1_000)), None, "a probe from another agent");
 }
 
 #[test]

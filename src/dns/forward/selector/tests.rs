@@ -42,7 +42,7 @@ fn failed_recursor_backs_off_exponentially() {
         selector.record_failure(address(1), Now(50_000));
     }
     assert_eq!(ports_in_order(&selector, 50 + 15), [2, 3, 1]);
-    assert_eq!(ports_in_order(&selector, 50 + 16), [1, 2, 3], "others may not know its names");
+    assert_eq!(ports_in_order(&selector, 50 + 16), [1, 2, 3], "the backoff is capped");
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn random_strategy_puts_failed_recursor_last() {
 fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     assert!(!selector.is_all_looping());
-    assert!(selector.set_path(address(2), ForwardingPath::Loop), "this is news");
-    assert!(!selector.set_path(address(2), ForwardingPath::Loop), "this is not");
+    assert!(selector.set_path(address(2), ForwardingPath::Loop), "the path changed");
+    assert!(!selector.set_path(address(2), ForwardingPath::Loop), "the path is unchanged");
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
     selector.set_path(address(1), ForwardingPath::Loop);
     selector.set_path(address(3), ForwardingPath::Loop);
@@ -72,10 +72,7 @@ fn looping_recursor_is_excluded_until_loop_ends() {
     assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
     assert!(selector.set_path(address(3), ForwardingPath::Onward));
     assert_eq!(ports_in_order(&selector, 0), [3]);
-    assert!(
-        !selector.set_path(address(9), ForwardingPath::Loop),
-        "who is not there forwards nothing"
-    );
+    assert!(!selector.set_path(address(9), ForwardingPath::Loop), "unknown recursors are ignored");
     assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).is_all_looping());
     assert_eq!(
         ports_in_order(&RecursorSelector::new(&[], RecursorStrategy::Random), 0),
@@ -108,12 +105,12 @@ fn probe_detects_recovery() {
     selector.disable_edns(address(1));
     assert!(selector.is_any_unhealthy());
     selector.record_missed_probe(address(1));
-    assert_eq!(ports_in_order(&selector, 16), [1, 2, 3], "some never answer a probe");
-    assert!(!selector.record_probe_response(address(1), false), "it fails at questions");
+    assert_eq!(ports_in_order(&selector, 16), [1, 2, 3], "some recursors never answer probes");
+    assert!(!selector.record_probe_response(address(1), false), "it still fails real queries");
     assert_eq!(ports_in_order(&selector, 1), [2, 3, 1]);
     selector.record_missed_probe(address(1));
-    assert_eq!(ports_in_order(&selector, 1_000), [2, 3, 1], "it is away");
-    assert!(selector.record_probe_response(address(1), true), "it was away");
+    assert_eq!(ports_in_order(&selector, 1_000), [2, 3, 1], "it is down");
+    assert!(selector.record_probe_response(address(1), true), "it has recovered");
     assert_eq!(ports_in_order(&selector, 1), [1, 2, 3]);
     assert!(!selector.is_any_unhealthy());
     let candidate = selector.candidates(Now(0), &mut fastrand::Rng::with_seed(0))[0];

@@ -99,7 +99,7 @@ fn format_verdict(action: ScriptedAction, transport: QueryTransport) -> String {
     match classify_reply(&sent_query, transport, &bytes) {
         ReplyVerdict::Answer(answer, echo) => {
             let name = answer.answers.first().map(|record| record.name.to_ascii());
-            format!("told {:?} {name:?} {echo:?}", answer.rcode)
+            format!("answer {:?} {name:?} {echo:?}", answer.rcode)
         }
         verdict => format!("{verdict:?}"),
     }
@@ -132,8 +132,8 @@ fn replies_are_classified() {
         writeln!(formatted, "{action:?}: {udp}{tcp}").unwrap();
     }
     expect![[r#"
-        Answer: told NoError Some("www.example.") Exact
-        NxDomain: told NXDomain None Exact
+        Answer: answer NoError Some("www.example.") Exact
+        NxDomain: answer NXDomain None Exact
         Code(ServFail): Error(ServFail, Edns)
         PlainCode(FormErr): Error(FormErr, None)
         Code(BADVERS): Error(BADSIG, Edns)
@@ -141,7 +141,7 @@ fn replies_are_classified() {
         WrongId: Wrong(Id)
         WrongQuestion: Wrong(Question)
         Mirror: Wrong(Kind)
-        OtherCase: OtherCase; over TCP told NoError Some("www.example.") Folded
+        OtherCase: OtherCase; over TCP answer NoError Some("www.example.") Folded
         Garbage: Nonsense
         Short: Wrong(Short)
         Truncated: Truncated
@@ -223,13 +223,13 @@ fn answer_keeps_order_and_drops_non_data_records() {
     let ReplyVerdict::Answer(answer, CaseEcho::Exact) =
         classify_reply(&sent_query, QueryTransport::Udp, &bytes)
     else {
-        panic!("this is an answer");
+        panic!("expected an answer");
     };
     let formatted: Vec<_> = answer.answers.iter().map(ToString::to_string).collect();
     assert_eq!(
         formatted,
         ["www.example. 9 IN CNAME Z.www.example.", "Z.www.example. 9 IN A 2.2.2.2"],
-        "the question's scrambled letters are in no name"
+        "no name inherits the question's randomized case"
     );
 }
 
@@ -293,5 +293,5 @@ fn recursor_is_queried_at_most_three_times() {
         }
     }
     let error = &verdicts[6];
-    assert_eq!(retry_format(INITIAL_FORMAT, error), None, "the next recursor is asked");
+    assert_eq!(retry_format(INITIAL_FORMAT, error), None, "the next recursor is queried");
 }

@@ -30,10 +30,10 @@ pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
 /// Describes what a query name refers to.
 pub(super) fn describe_target(target: &Target<'_>) -> String {
     match &target.kind {
-        NameKind::Apex => "the suffix itself".to_owned(),
-        NameKind::NameServer => "the servers of the suffix".to_owned(),
+        NameKind::Apex => "the zone apex".to_owned(),
+        NameKind::NameServer => "the name servers of the domain".to_owned(),
         NameKind::Network(network) => format!("the network {network}"),
-        NameKind::Supernet => "what networks are part of".to_owned(),
+        NameKind::Supernet => "a parent of reverse zones".to_owned(),
         NameKind::Resolver => "a question about this resolver itself, never forwarded".to_owned(),
         NameKind::Empty => "a name that only has names below it".to_owned(),
         NameKind::Service { name, tag: None } => format!("service `{name}`"),
@@ -44,16 +44,16 @@ pub(super) fn describe_target(target: &Target<'_>) -> String {
         NameKind::Node { name } => format!("node `{name}`"),
         NameKind::Query { name } => format!("prepared query `{name}`"),
         NameKind::Addresses(ips) => format!("the address {ips}"),
-        NameKind::Reverse(ip) => format!("who has the address {ip}"),
-        NameKind::InDatacenter { name, .. } => format!("a name of datacenter `{name}`"),
+        NameKind::Reverse(ip) => format!("reverse lookup of {ip}"),
+        NameKind::InDatacenter { name, .. } => format!("a name in datacenter `{name}`"),
         NameKind::Absent(reason) => NxDomainReason::InvalidName(*reason).to_string(),
         NameKind::Elsewhere => match target.zone {
-            MatchedZone::Static(_) => "a name of a zone file".to_owned(),
-            MatchedZone::Unloaded(_) => "a name of a zone that the servers keep".to_owned(),
+            MatchedZone::Static(_) => "a name in a zone file".to_owned(),
+            MatchedZone::Unloaded(_) => "a name in a dynamic zone stored on the servers".to_owned(),
             MatchedZone::Domain(_)
             | MatchedZone::Reverse4
             | MatchedZone::Reverse6
-            | MatchedZone::Outside => "a name of somebody else's".to_owned(),
+            | MatchedZone::Outside => "an external name".to_owned(),
         },
     }
 }
@@ -67,8 +67,8 @@ pub(super) fn describe_outcome(
     match outcome {
         LookupOutcome::NotReady(cause) | LookupOutcome::Refused(cause) => cause.to_string(),
         LookupOutcome::NxDomain(reason) => format!("no such name: {reason}"),
-        LookupOutcome::NoData => "no data, but names below it".to_owned(),
-        LookupOutcome::Network => "a zone of its own, with an SOA and no more".to_owned(),
+        LookupOutcome::NoData => "no data, but names exist below it".to_owned(),
+        LookupOutcome::Network => "a reverse zone with only an SOA record".to_owned(),
         LookupOutcome::Apex(servers) | LookupOutcome::NameServers(servers) => {
             format!("{} to choose name servers from", pluralize(servers.len(), "node"))
         }
@@ -81,7 +81,7 @@ pub(super) fn describe_outcome(
             )
         }
         LookupOutcome::Node(node) => format!("node `{}` at {}", node.name.as_str(), node.address),
-        LookupOutcome::Addresses(ips) => format!("{ips}, as the name spells it"),
+        LookupOutcome::Addresses(ips) => format!("{ips}, encoded in the name"),
         LookupOutcome::NodeAt(node) => format!("node `{}`", node.name.as_str()),
         LookupOutcome::ServiceAt(name) => format!("service `{}`", name.as_str()),
         LookupOutcome::DnsSdNames(_) => "names for DNS-SD".to_owned(),
@@ -91,16 +91,16 @@ pub(super) fn describe_outcome(
             ExtendedErrorKind::NoServer.to_string()
         }
         LookupOutcome::FromServer(result) => describe_upstream_result(result, "a server"),
-        LookupOutcome::Pending(PendingLookup::Recursor(_)) => "asks recursors".to_owned(),
+        LookupOutcome::Pending(PendingLookup::Recursor(_)) => "needs a recursor".to_owned(),
         LookupOutcome::Pending(PendingLookup::Excerpt(_) | PendingLookup::Server(_)) => {
-            "asks a server".to_owned()
+            "needs a server".to_owned()
         }
         LookupOutcome::Pending(PendingLookup::Datacenter(name, _)) => {
-            format!("asks datacenter `{name}`")
+            format!("needs datacenter `{name}`")
         }
         LookupOutcome::Pending(PendingLookup::Failover(_, datacenters, _)) => {
             let names: Vec<&str> = datacenters.iter().map(Datacenter::as_str).collect();
-            format!("no instance here; asks other datacenters: {}", names.join(", "))
+            format!("no local instance; fails over to datacenters: {}", names.join(", "))
         }
     }
 }
@@ -116,7 +116,7 @@ fn describe_instances(drafts: &[InstanceReportDraft]) -> String {
         (count(InstanceVerdict::Warning), "warning"),
     ];
     let eligible = drafts.len() - dropped.iter().map(|(count, _)| count).sum::<usize>();
-    let text = format!("{eligible} of {} may be told", pluralize(drafts.len(), "instance"));
+    let text = format!("{eligible} of {} eligible", pluralize(drafts.len(), "instance"));
     let dropped = dropped.into_iter().filter(|(count, _)| 0 < *count);
     dropped.fold(text, |text, (count, cause)| format!("{text}, {count} {cause}"))
 }
@@ -128,32 +128,30 @@ fn describe_zone_answer(found: &ZoneAnswer<'_>) -> String {
             let records = pluralize(set.data().len(), "record");
             format!("{records} of type {} at {name}", text::type_mnemonic(set.record_type()))
         }
-        ZoneOutcome::NoData => format!("no data of the type at {name}"),
+        ZoneOutcome::NoData => format!("no data of this type at {name}"),
         ZoneOutcome::NxDomain => format!("no such name: {name}"),
         ZoneOutcome::Referral(referral) => {
-            format!("delegated to others at {}", zone::format_name(&referral.cut))
+            format!("delegated to other name servers at {}", zone::format_name(&referral.cut))
         }
-        ZoneOutcome::OutOfZone => format!("an alias of {name}, which is not in this zone"),
-        ZoneOutcome::NameTooLong => "a DNAME makes a name of more than 255 bytes".to_owned(),
-        ZoneOutcome::ChainOnly => "aliases and no end of them".to_owned(),
+        ZoneOutcome::OutOfZone => format!("a CNAME to {name}, which is not in this zone"),
+        ZoneOutcome::NameTooLong => "a DNAME yields a name longer than 255 bytes".to_owned(),
+        ZoneOutcome::ChainOnly => "the answer has only the CNAME chain".to_owned(),
     };
     match found.cname_chain.len() {
         0 => end,
-        1 => format!("after 1 alias {end}"),
-        count => format!("after {count} aliases {end}"),
+        1 => format!("after 1 alias: {end}"),
+        count => format!("after {count} aliases: {end}"),
     }
 }
 
 fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
     match result {
         UpstreamResult::Answered(answer) => {
-            let stale = answer
-                .stale_for
-                .map(|age| format!(", which should not be told since {} s", age.as_secs()));
+            let stale = answer.stale_for.map(|age| format!(", stale for {} s", age.as_secs()));
             let (rcode, answers) =
                 (text::rcode_mnemonic(answer.rcode.into()), answer.answers.len());
             let answers = pluralize(answers, "answer");
-            format!("{source} said {rcode}, {answers}{}", stale.unwrap_or_default())
+            format!("{source} returned {rcode}, {answers}{}", stale.unwrap_or_default())
         }
         UpstreamResult::Failed(failure) => failure.to_string(),
     }
@@ -166,19 +164,19 @@ pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled:
     match dependency {
         Some(CacheDependency::Service(name, revision)) => {
             let name = name.as_str();
-            format!("kept while service `{name}` stays at revision {revision}{time_max}")
+            format!("cached while service `{name}` stays at revision {revision}{time_max}")
         }
         Some(CacheDependency::Prepared(queries, name, revision)) => format!(
-            "kept while prepared queries stay at revision {queries} and service `{}` at revision {revision}{time_max}",
+            "cached while prepared queries stay at revision {queries} and service `{}` at revision {revision}{time_max}",
             name.as_str()
         ),
         Some(CacheDependency::Node(name, revision)) => {
-            format!("kept while node `{}` stays at revision {revision}", name.as_str())
+            format!("cached while node `{}` stays at revision {revision}", name.as_str())
         }
         Some(CacheDependency::View(revision)) => {
-            format!("kept while the catalog stays at revision {revision}")
+            format!("cached while the catalog stays at revision {revision}")
         }
-        None => "not kept: made anew for each query".to_owned(),
+        None => "not cached: rebuilt for each query".to_owned(),
     }
 }
 

@@ -180,16 +180,16 @@ pub(super) fn trace_instance_outcomes<'k>(
                 InstanceOutcome::Cname(_) => dropped = Some(cname_conflict_verdict(instance)),
                 InstanceOutcome::Duplicate(index) => {
                     let source = record_sources.get(index).map(String::as_str).unwrap_or_default();
-                    let reason = format!("{source} has the same record, which is told once");
+                    let reason = format!("{source} has the same record, which is sent once");
                     dropped = Some((InstanceVerdict::Duplicate, reason));
                 }
                 InstanceOutcome::OtherFamily(ip) => {
                     let qtype = text::type_mnemonic(answer_context.qtype());
-                    let reason = format!("it is reached at {ip}, which is no {qtype} record");
+                    let reason = format!("its address {ip} does not match the query type {qtype}");
                     dropped = dropped.or(Some((InstanceVerdict::OtherType, reason)));
                 }
                 InstanceOutcome::Unrepresentable => {
-                    let reason = "DNS cannot spell where it is reached".to_owned();
+                    let reason = "its address cannot be represented in DNS".to_owned();
                     dropped = Some((InstanceVerdict::Unspellable, reason));
                 }
             }
@@ -201,12 +201,12 @@ pub(super) fn trace_instance_outcomes<'k>(
 
 fn cname_conflict_verdict(instance: &Instance) -> (InstanceVerdict, String) {
     let host = instance.address();
-    let reason = format!("`{host}` would be an alias, and others have addresses");
+    let reason = format!("`{host}` needs a CNAME, but other instances have IP addresses");
     (InstanceVerdict::AliasBesideAddresses, reason)
 }
 
 pub(super) fn hidden_reason() -> String {
-    "the token of this agent may not see its node or its service".to_owned()
+    "the agent's token may not read its node or its service".to_owned()
 }
 
 fn eligible_reason(instance: &Instance) -> String {

@@ -271,10 +271,10 @@ impl WrittenMessage<'_> {
         let bytes = self.budget().bytes;
         let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
         add("answers", self.encoded.answer_count(), answers, &self.describe_limit(answers));
-        let full = format!("{bytes} bytes are the most");
+        let full = format!("the size limit is {bytes} bytes");
         add("authority records", self.encoded.authorities().len(), authorities, &full);
         let additionals = self.answer.additional_sets.iter().map(|set| set.records.len()).sum();
-        let reason = format!("what they help with is left out, or {full}");
+        let reason = format!("their answer record was left out, or {full}");
         add("additional records", additionals, parsed.additionals.len(), &reason);
         omissions
     }
@@ -289,20 +289,20 @@ impl WrittenMessage<'_> {
         if written == self.encoded.answers_max {
             let first = self.answer.answers.first();
             return if first.is_some_and(|entry| entry.record.data.cname_target().is_some()) {
-                "a name has one alias".to_owned()
+                "a name can have only one CNAME".to_owned()
             } else if self.answer.weights.is_empty() {
                 format!("`a_record_limit` is {written}")
             } else {
-                format!("{written} of them are drawn by weight (`answers`)")
+                format!("{written} of them are chosen by weight (`answers`)")
             };
         }
         if written != budget.records {
-            format!("{} bytes are the most", budget.bytes)
+            format!("the size limit is {} bytes", budget.bytes)
         } else if self.envelope.incoming.transport == DnsTransport::Udp {
             let cnames = self.encoded.limit_offset.map_or(0, usize::from);
             format!("`udp_answer_limit` is {}", written - cnames)
         } else {
-            format!("{written} are the most")
+            format!("the limit is {written} records")
         }
     }
 }

@@ -108,7 +108,7 @@ impl NameTrace {
                 draft.report.verdict = InstanceVerdict::Included;
             } else {
                 draft.report.verdict = InstanceVerdict::OverLimit;
-                draft.report.reason = format!("{limit}; each message draws anew");
+                draft.report.reason = format!("{limit}; records are selected for each message");
             }
         })
     }

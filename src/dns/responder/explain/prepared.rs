@@ -71,7 +71,7 @@ pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authori
     // An unnamed query is looked up by its id, so the caller already knows the id.
     let is_visible = query.acl_name().is_none_or(|name| viewer.can_read_query(name));
     if !is_visible {
-        return "a query that you may not see".to_owned();
+        return "a query that your token may not read".to_owned();
     }
     let kind = if query.is_template() { "template" } else { "query" };
     let near = match query.service.near.as_str() {
@@ -98,9 +98,7 @@ fn evaluate_instance(instance: &Instance, filter: &InstanceFilter) -> InstanceEv
             (InstanceVerdict::OtherMeta, format!("its metadata is {:?}", instance.service.meta))
         }
         FilterVerdict::Tags => (InstanceVerdict::OtherTag, describe_tags(&instance.service.tags)),
-        FilterVerdict::Mesh => {
-            (InstanceVerdict::Mesh, "it is no proxy of a service mesh".to_owned())
-        }
+        FilterVerdict::Mesh => (InstanceVerdict::Mesh, "it is not a service mesh proxy".to_owned()),
     };
     InstanceEvaluation { verdict, reason }
 }
@@ -109,7 +107,7 @@ fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
     let ignored = instance.checks().filter(|check| !filter.should_consider(check)).count();
     let counted = instance.checks().count() - ignored;
     let checks = match (filter.status(instance), counted) {
-        (_, 0) => "it has no checks that count".to_owned(),
+        (_, 0) => "it has no applicable checks".to_owned(),
         (HealthStatus::Passing, 1) => "its check passes".to_owned(),
         (HealthStatus::Passing, count) => format!("its {count} checks pass"),
         (HealthStatus::Warning | HealthStatus::Critical, _) => {

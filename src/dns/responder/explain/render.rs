@@ -28,7 +28,7 @@ pub fn render(explanation: &DnsExplanation) -> String {
     let mut lines = question_lines(&explanation.question);
     for (number, name) in explanation.names.iter().enumerate() {
         if 0 < number {
-            lines.push(labeled_line("alias", &name.name));
+            lines.push(labeled_line("cname", &name.name));
         }
         lines.push(labeled_line("target", &describe_target(name)));
         let revision = name.revision.map(|revision| format!("; revision {revision}"));
@@ -38,12 +38,9 @@ pub fn render(explanation: &DnsExplanation) -> String {
         ));
         lines.extend(instance_lines(&name.instances));
     }
-    lines.extend(
-        explanation
-            .asks
-            .iter()
-            .map(|upstream_query| labeled_line("asks", &format!("recursors for {upstream_query}"))),
-    );
+    lines.extend(explanation.asks.iter().map(|upstream_query| {
+        labeled_line("pending", &format!("recursor query for {upstream_query}"))
+    }));
     lines.extend(explanation.answer.iter().flat_map(answer_lines));
     lines.extend(explanation.message.iter().flat_map(message_lines));
     lines.join("\n")
@@ -74,7 +71,7 @@ fn describe_target(name: &NameReport) -> String {
         ZoneKind::Domain => format!("in the domain {apex}"),
         ZoneKind::StaticZone => format!("in the zone {apex}"),
         ZoneKind::Reverse => format!("in {apex}"),
-        ZoneKind::Outside => "in no domain or zone of ours".to_owned(),
+        ZoneKind::Outside => "outside the served domains and zones".to_owned(),
     };
     format!("{}, {location}", name.meaning)
 }
@@ -111,8 +108,8 @@ fn instance_lines(instances: &[InstanceReport]) -> Vec<String> {
 fn answer_lines(answer: &AnswerReport) -> Vec<String> {
     let authoritative = if answer.is_authoritative { ", authoritative" } else { "" };
     let is_shuffled = answer.is_shuffled && 1 < answer.answers.len();
-    let order = if is_shuffled { ", in an order drawn for each message" } else { "" };
-    let max = answer.answers_max.map(|max| format!(", {max} told at most")).unwrap_or_default();
+    let order = if is_shuffled { ", shuffled for each message" } else { "" };
+    let max = answer.answers_max.map(|max| format!(", at most {max} sent")).unwrap_or_default();
     let rcode = &answer.rcode;
     let mut lines = vec![labeled_line("answer", &format!("{rcode}{authoritative}{order}{max}"))];
     lines.extend(answer.answers.iter().map(|record| labeled_line("", record)));

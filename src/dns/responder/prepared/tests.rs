@@ -94,7 +94,7 @@ fn check(lines: &str, expected: &Expect) {
         assert_eq!(actual, uncached, "after {line}");
         let answers = uncached.lines().filter(|line| line.starts_with("answer"));
         let answers: Vec<&str> = answers.filter_map(|line| line.rsplit(' ').next()).collect();
-        let cached = if is_cached { ", kept" } else { "" };
+        let cached = if is_cached { ", cached" } else { "" };
         let rcode = uncached.split([' ', ',']).nth(1).unwrap();
         writeln!(text, "{line}: {rcode} {}{cached}", answers.join(" ")).unwrap();
     }
@@ -116,9 +116,9 @@ fn answer_is_cached_until_query_or_service_changes() {
         &expect![[r#"
             web on n1 192.0.2.1: NXDOMAIN 
             query web: NOERROR 192.0.2.1
-            db on n2 192.0.2.2: NOERROR 192.0.2.1, kept
+            db on n2 192.0.2.2: NOERROR 192.0.2.1, cached
             web on n3 192.0.2.3: NOERROR 192.0.2.3 192.0.2.1
-            place n3 1: NOERROR 192.0.2.3 192.0.2.1, kept
+            place n3 1: NOERROR 192.0.2.3 192.0.2.1, cached
             query db: NOERROR 192.0.2.2
             query web: NOERROR 192.0.2.3 192.0.2.1
             delete query: NXDOMAIN 

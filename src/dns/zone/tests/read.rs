@@ -57,9 +57,9 @@ fn include_count_is_limited() {
     let output = parse_and_format(text.as_bytes(), &[("x", Vec::new())]);
     expect![[r#"
         x:1:1: more than 1000 files are included
-          hint: put them together
+          hint: combine them into fewer files
         x:1:1: more than 1000 files are included
-          hint: put them together
+          hint: combine them into fewer files
     "#]]
     .assert_eq(&output);
 }
@@ -71,8 +71,8 @@ fn tokens_per_record_are_limited() {
         text.as_bytes(),
         &[],
         &expect![[r#"
-        zone:1:131075: more than 65536 words in one record
-        zone:2:7: `x` is no IPv4 address
+        zone:1:131075: more than 65536 tokens in one record
+        zone:2:7: `x` is not a valid IPv4 address
     "#]],
     );
 }

@@ -203,7 +203,7 @@ impl DatacenterRouter {
 
 /// Creates a route with a random server order, which spreads the load over the remote datacenter's
 /// servers.
-#[expect(clippy::disallowed_methods, reason = "nothing is decided by it but who gets whose calls")]
+#[expect(clippy::disallowed_methods, reason = "the seed only affects load balancing")]
 fn new_route() -> ServerRoute {
     ServerRoute::new(fastrand::u64(..))
 }

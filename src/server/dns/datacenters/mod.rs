@@ -24,7 +24,7 @@ pub(super) async fn query_datacenter(
     let pending =
         send_query(datacenters, (folded_name, REMOTE_DATACENTER_TIMEOUT), question, caller, visit);
     pending.await.unwrap_or_else(|error| {
-        tracing::debug!(name = %question.name, error = %error, "another datacenter does not answer a DNS question");
+        tracing::debug!(name = %question.name, error = %error, "DNS query to another datacenter failed");
         UpstreamResult::Failed(UpstreamError::Unreachable)
     })
 }
@@ -55,7 +55,7 @@ pub(super) async fn query_with_failover(
             }
             Ok(result) => last = result,
             Err(error) => {
-                tracing::debug!(%datacenter, error = %error, "cannot look there for instances of a prepared query");
+                tracing::debug!(%datacenter, error = %error, "cannot fail a prepared query over to this datacenter");
             }
         }
     }

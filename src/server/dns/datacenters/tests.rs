@@ -112,7 +112,7 @@ async fn remote_names_are_resolved_in_their_datacenter() {
             expect![[r#"
         web.service.dc2.consul A asks a server
           status SERVFAIL
-          ede 23 Network Error: this agent does not know it, and no server says it
+          ede 23 Network Error: the name is not cached, and no server has answered
         web.service.dc3.consul A asks a server
           status NXDOMAIN
     "#]],

@@ -322,7 +322,7 @@ fn handle_panic(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDi
         reason,
         place = location,
         ?query,
-        "a DNS query met a bug; please report it with this line"
+        "a DNS query panicked; please report it with this line"
     );
     write_servfail(query, out)
 }

@@ -15,7 +15,7 @@ struct PanickingUpstream;
 
 impl UpstreamSource for PanickingUpstream {
     fn recursor_result(&self, _: &UpstreamQuery) -> Option<UpstreamResult> {
-        panic!("a bug of the cache")
+        panic!("simulated cache bug")
     }
 }
 

@@ -73,7 +73,7 @@ impl ServerResolver {
     /// Brings a cached excerpt up to date, if a server is reachable.
     pub(in crate::server::dns) async fn refresh_excerpt(&self, key: &ExcerptKey) {
         if let Err(error) = self.cache.refresh(key, Revision(0)).await {
-            tracing::debug!(?key, error = %error, "what is held is explained");
+            tracing::debug!(?key, error = %error, "cannot refresh the cache; explaining from cached data");
         }
     }
 
@@ -134,7 +134,7 @@ impl ServerResolver {
                 UpstreamResult::Answered(Arc::new(answer))
             }
             Err(error) => {
-                tracing::debug!(name = %upstream_query.name, error = %error, "no server answers a DNS question");
+                tracing::debug!(name = %upstream_query.name, error = %error, "no server answered a DNS question");
                 let answer = cached().and_then(|cached| {
                     Some((query.parse_reply(&cached.bytes)?, cached.received_at))
                 });

@@ -316,19 +316,19 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
             expect![[r#"
                 web.service.consul A
                   status NOERROR
-                  ede 3 Stale Answer: this was true 60 s ago
+                  ede 3 Stale Answer: current as of 60 s ago
                   answer web.service.consul. 0 IN A 10.0.0.1
                 best.query.consul A asks a server
                   status NOERROR
-                  ede 3 Stale Answer: this was true 60 s ago
+                  ede 3 Stale Answer: current as of 60 s ago
                   answer best.query.consul. 0 IN A 10.0.0.1
                 1.0.0.10.in-addr.arpa PTR asks a server
                   status NOERROR
-                  ede 3 Stale Answer: this was true 60 s ago
+                  ede 3 Stale Answer: current as of 60 s ago
                   answer 1.0.0.10.in-addr.arpa. 0 IN PTR n1.node.dc1.consul.
                 worst.query.consul A asks a server
                   status SERVFAIL
-                  ede 23 Network Error: this agent does not know it, and no server says it
+                  ede 23 Network Error: the name is not cached, and no server has answered
             "#]],
         )
         .await;
@@ -338,10 +338,10 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
             expect![[r#"
         db.service.consul A asks a server
           status SERVFAIL
-          ede 23 Network Error: this agent does not know it, and no server says it
+          ede 23 Network Error: the name is not cached, and no server has answered
         n1.node.consul A asks a server
           status NOERROR
-          ede 3 Stale Answer: this was true 60 s ago
+          ede 3 Stale Answer: current as of 60 s ago
           answer n1.node.consul. 0 IN A 10.0.0.1
     "#]],
         )

@@ -88,17 +88,15 @@ impl Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the client closed it"),
-            Self::Malformed => f.write_str("what came was no query"),
-            Self::TimeoutKind(TimeoutKind::Handshake) => {
-                f.write_str("the handshake did not end in time")
-            }
-            Self::TimeoutKind(TimeoutKind::Idle) => f.write_str("no query came"),
+            Self::Malformed => f.write_str("the message was not a query"),
+            Self::TimeoutKind(TimeoutKind::Handshake) => f.write_str("the handshake timed out"),
+            Self::TimeoutKind(TimeoutKind::Idle) => f.write_str("no query arrived"),
             Self::TimeoutKind(TimeoutKind::PartialMessage) => {
-                f.write_str("the rest of a message did not come in time")
+                f.write_str("timed out waiting for the rest of a message")
             }
             Self::TimeoutKind(TimeoutKind::Write) => f.write_str("replies were not read"),
-            Self::Evicted => f.write_str("another connection needed its place"),
-            Self::Overloaded => f.write_str("all connections together hold too many bytes"),
+            Self::Evicted => f.write_str("evicted for a new connection"),
+            Self::Overloaded => f.write_str("the total buffer limit for connections was exceeded"),
             Self::Stopped => f.write_str("the server stops"),
             Self::Failed(error) => write!(f, "{error}"),
         }

@@ -58,9 +58,7 @@ impl DnsStreamService {
                 self.answer_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
             }
             Ok(Err(_)) => error_response(TOO_LARGE),
-            Err(_) => {
-                error_response((StatusCode::REQUEST_TIMEOUT, "the query did not come in time"))
-            }
+            Err(_) => error_response((StatusCode::REQUEST_TIMEOUT, "timed out reading the query")),
         };
         response.map(Body::from)
     }
@@ -119,7 +117,7 @@ impl DnsStreamService {
             Err(error) => return error_response(error),
         };
         let Some(reply) = self.answer(&query, DnsTransport::Https, client).await.next() else {
-            return error_response((StatusCode::BAD_REQUEST, "this is no DNS query"));
+            return error_response((StatusCode::BAD_REQUEST, "this is not a DNS query"));
         };
         // RFC 8484 §5.1. Permissions and proximity depend on the client, so shared caches must not
         // store the response.
@@ -160,9 +158,9 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
         }
         Method::POST => Err((
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "the type of a query is application/dns-message",
+            "the content type must be application/dns-message",
         )),
-        _ => Err((StatusCode::METHOD_NOT_ALLOWED, "queries come by GET or POST")),
+        _ => Err((StatusCode::METHOD_NOT_ALLOWED, "the method must be GET or POST")),
     }
 }
 
@@ -248,7 +246,7 @@ const BLOCKED: (StatusCode, &str) =
     (StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration");
 
 const TOO_LARGE: (StatusCode, &str) =
-    (StatusCode::PAYLOAD_TOO_LARGE, "a query has at most 65535 bytes");
+    (StatusCode::PAYLOAD_TOO_LARGE, "a query must not exceed 65535 bytes");
 
 /// How long to wait for an HTTP/2 connection to close after GOAWAY.
 const GOAWAY_TIMEOUT: Duration = Duration::from_millis(250);

@@ -148,7 +148,7 @@ async fn serve_listener(
 
 async fn drain_and_log(mut connections: JoinSet<()>) {
     if !drain_connections(&mut connections).await {
-        tracing::info!("DNS connections were cut off that did not take their answers");
+        tracing::info!("closed DNS connections whose clients did not read their answers");
     }
 }
 

@@ -66,7 +66,7 @@ impl QueryBatch {
     pub(in crate::server::dns::udp) fn new() -> Self {
         #[expect(
             clippy::large_stack_arrays,
-            reason = "128 KiB, once a thread, on its way to the heap"
+            reason = "128 KiB, once per thread, and moved to the heap"
         )]
         let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE]);
         Self { buffers, headers: headers() }

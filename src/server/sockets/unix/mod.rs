@@ -82,7 +82,7 @@ fn remove_stale(path: &Path) -> io::Result<()> {
         Err(error) => return Err(error),
     };
     if !metadata.file_type().is_socket() {
-        let message = "there is something that is no socket";
+        let message = "the path exists and is not a socket";
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;

@@ -114,7 +114,9 @@ impl CatalogChangeLogger {
                 let name = peer_name(&cluster, leader);
                 tracing::info!(payload = name, term = cluster.term, "New leader elected");
             }
-            None => tracing::warn!("cluster leadership lost: nobody leads, so writes have to wait"),
+            None => tracing::warn!(
+                "cluster leadership lost: writes must wait until a new leader is elected"
+            ),
         }
     }
 }
@@ -189,7 +191,7 @@ fn log_summary(summary: &RepeatSummary<LogSubject>) {
     let (node, during) = (node.map(NodeName::as_str), GoDuration(*span));
     tracing::info!(
         node, service, check, changes = count, %during, by = "catalog",
-        "Registrations change again and again"
+        "Registrations change repeatedly"
     );
 }
 

@@ -66,7 +66,7 @@ fn parse_command(line: &str) -> Command {
         ["expire", number] => {
             json!({ "op": "session_destroy", "id": session(number), "is_expired": true })
         }
-        _ => panic!("no command: {line}"),
+        _ => panic!("unknown test command: {line}"),
     };
     serde_json::from_value(value).unwrap_or_else(|error| panic!("{line}: {error}"))
 }

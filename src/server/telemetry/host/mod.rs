@@ -40,7 +40,7 @@ pub(in crate::server) fn collect_host_info(now: Now) -> Value {
     let disk = match root_disk_usage(&mounts) {
         Ok(disk) => disk,
         Err(error) => {
-            errors.push(format!("the file system of / cannot be asked: {error}"));
+            errors.push(format!("cannot query the file system at /: {error}"));
             Value::Null
         }
     };
@@ -156,7 +156,7 @@ fn root_fs_type(mounts: &str) -> &str {
     fs_types.next_back().unwrap_or_default()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a share is for people")]
+#[expect(clippy::cast_precision_loss, reason = "the percentage is only displayed")]
 fn percent(part: u64, total: u64) -> f64 {
     if total == 0 { 0.0 } else { part as f64 * 100.0 / total as f64 }
 }

@@ -58,7 +58,7 @@ impl io::Write for SyslogWriter {
         let sent = self.socket.send_to(line, SOCKET_PATH);
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, sent.is_err()), &sent)
         {
-            tracing::warn!(%error, "syslog takes no lines at {SOCKET_PATH}");
+            tracing::warn!(%error, "failed to write to syslog at {SOCKET_PATH}");
         }
         sent
     }

@@ -100,7 +100,7 @@ impl MetricsRecorder {
             interval_ended: watch::Sender::default(),
         };
         if metrics::set_global_recorder(metrics.clone()).is_err() {
-            tracing::debug!("metrics are recorded elsewhere");
+            tracing::debug!("another metrics recorder is already installed");
         }
         metrics
     }
@@ -291,7 +291,7 @@ fn bucket_exponent(value: f64) -> i32 {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
+#[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
 fn to_f64(count: u64) -> f64 {
     count as f64
 }

@@ -40,13 +40,17 @@ fn interval_snapshot_resets_but_cumulative_does_not() {
     assert_eq!(
         format_snapshot(&metrics.interval_snapshot()),
         "a 2, t 1x5",
-        "the first one, while it runs"
+        "the first interval is still running"
     );
     metrics.rotate_interval(Now(10_000));
     increment_counter(&metrics, "a", 3);
     increment_counter(&metrics, "b", 1);
     record_sample(&metrics, "t", 1.0);
-    assert_eq!(format_snapshot(&metrics.interval_snapshot()), "a 2, t 1x5", "the last whole one");
+    assert_eq!(
+        format_snapshot(&metrics.interval_snapshot()),
+        "a 2, t 1x5",
+        "the last completed interval"
+    );
     metrics.rotate_interval(Now(20_000));
     assert_eq!(format_snapshot(&metrics.interval_snapshot()), "a 3, b 1, t 1x1");
     assert_eq!(metrics.interval_snapshot().timestamp, "1970-01-01 00:00:10 +0000 UTC");

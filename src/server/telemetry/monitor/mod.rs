@@ -72,7 +72,9 @@ impl LogMonitors {
             has_capacity
         });
         if !has_capacity {
-            return Err(format!("{MONITORS_MAX} clients watch this log already, as many as may"));
+            return Err(format!(
+                "the limit of {MONITORS_MAX} clients monitoring the log has been reached"
+            ));
         }
         let guard = Box::new(LogWatcherGuard { monitors: self.clone(), watcher });
         Ok(LogSubscription { lines, guard })

@@ -68,7 +68,7 @@ fn slow_monitor_drops_lines_and_gets_a_notice() {
         assert!(lines[0].starts_with("[WARN]  monitor: lines are missing"), "{lines:?}");
         assert!(lines[0].ends_with("count=7") && lines[1].ends_with("later"), "{lines:?}");
         tracing::info!("again");
-        assert_eq!(drain(&mut slow).len(), 1, "said once");
+        assert_eq!(drain(&mut slow).len(), 1, "the notice is sent only once");
     });
 }
 

@@ -20,7 +20,7 @@ macro_rules! commands {
             Unknown,
         }
 
-        #[allow(unused_variables, reason = "most metrics and texts do not depend on the payload")]
+        #[allow(unused_variables, reason = "most metrics and descriptions do not depend on the payload")]
         impl Command {
             fn execute(&self, catalog: &mut Catalog, revision: Revision, changes: &mut Changes) -> Reply {
                 match self {

@@ -155,7 +155,7 @@ commands! {
     ReapTombstones(ReapTombstones) {
         handler: kv::reap_tombstones(it),
         metrics: fsm_metrics("consul.fsm.tombstone", "reap"),
-        description: "forget old deletions",
+        description: "remove old tombstones",
     }
     /// Sets a node's network coordinate.
     UpdateCoordinate(Box<CoordinateUpdate>) {
@@ -167,7 +167,7 @@ commands! {
     AutopilotSet(AutopilotSet) {
         handler: autopilot::set_config(it),
         metrics: fsm_metrics("consul.fsm.autopilot", ""),
-        description: "change the settings of autopilot",
+        description: "change the autopilot configuration",
     }
     /// Stages one part of a backup for a later `Restore`.
     StagePart(StageRestorePart) {
@@ -282,7 +282,7 @@ commands! {
     DnsSettingsChanged(DnsSettingsChanged) {
         handler: serial::record_dns_settings(it.digest),
         metrics: None,
-        description: "note new settings of DNS",
+        description: "record new DNS settings",
     }
 }
 

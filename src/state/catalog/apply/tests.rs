@@ -319,7 +319,7 @@ fn tree_delete_publishes_one_topic() {
     }
     let mut topics = |line| apply(&mut catalog, Revision(9), Now(0), &parse_command(line)).1.topics;
     assert_eq!(topics("delete-tree a/"), BTreeSet::from([Topic::KeyTree(KvPrefix::new("a/"))]));
-    assert_eq!(topics("delete-tree a/"), BTreeSet::new(), "nobody wakes for nothing");
+    assert_eq!(topics("delete-tree a/"), BTreeSet::new(), "a no-op wakes no watchers");
 }
 
 #[test]

@@ -46,8 +46,7 @@ pub enum ArchiveError {
     Hash(&'static str),
     /// The checksum trailer is missing or invalid.
     #[error(
-        "failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another \
-         program"
+        "failed to read snapshot file: it was truncated, modified, or repacked by another program"
     )]
     Trailer,
     /// `state.bin` is malformed or inconsistent.

@@ -207,11 +207,11 @@ fn recompressed_snapshot_is_rejected() {
     check_error(
         &gzip.finish().unwrap(),
         &expect![[r"
-        failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another program"]],
+        failed to read snapshot file: it was truncated, modified, or repacked by another program"]],
     );
     let mut longer = write_archive(&random_catalog(30));
     longer.push(0);
-    assert!(read_archive(&longer).is_err(), "something stands behind it");
+    assert!(read_archive(&longer).is_err(), "trailing data is rejected");
 }
 
 #[test]

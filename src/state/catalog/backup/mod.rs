@@ -31,7 +31,7 @@ pub enum BackupError {
 pub fn encode(catalog: &Catalog) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Err(error) = BackupEncoder::new(catalog).read_to_end(&mut bytes) {
-        unreachable!("rows are in memory and a Vec takes every write: {error}");
+        unreachable!("encoding in-memory rows into a Vec cannot fail: {error}");
     }
     bytes
 }

@@ -72,7 +72,7 @@ fn segments_per_node_are_limited() {
         assert_eq!(update(segment), Reply::Done(Revision(2)));
     }
     assert!(matches!(update(COORDINATE_SEGMENTS_MAX), Reply::Rejected(_)));
-    assert_eq!(update(0), Reply::Done(Revision(2)), "a known one may change");
+    assert_eq!(update(0), Reply::Done(Revision(2)), "an existing segment can be updated");
 }
 
 #[test]

@@ -224,7 +224,7 @@ impl Catalog {
         session: SessionId,
     ) -> Vec<PreparedQueryId> {
         let Ok(lower_bound) = PreparedQueryId::new(ID_LOWER_BOUND) else {
-            unreachable!("zeros are a UUID")
+            unreachable!("the nil UUID is valid")
         };
         let bound = self.prepared_sessions.range((session, lower_bound)..);
         bound.take_while(|(found, _)| *found == session).map(|(_, id)| id.clone()).collect()
@@ -252,13 +252,14 @@ impl Catalog {
             }
             let is_found = name.is_empty() || self.prepared_names.get(&name) == Some(id);
             if !is_found {
-                violations.push(format!("prepared query {id} is not found by its name"));
+                violations.push(format!("prepared query {id} is not indexed by its name"));
             }
             if query.is_template() && self.prepared_templates.get(&name) != Some(id) {
-                violations.push(format!("the template {id} is not found by its prefix"));
+                violations.push(format!("template {id} is not indexed by its prefix"));
             }
             if name.contains('.') && !self.prepared_dotted.contains(&reverse_labels(&name)) {
-                violations.push(format!("prepared query {id} does not stand below its last label"));
+                violations
+                    .push(format!("prepared query {id} is missing from the index of dotted names"));
             }
             let session = query.session;
             if session.is_some_and(|session| !self.sessions.contains_key(&session)) {
@@ -266,7 +267,7 @@ impl Catalog {
             }
             let is_bound = |session| self.prepared_sessions.contains(&(session, id.clone()));
             if session.is_some_and(|session| !is_bound(session)) {
-                violations.push(format!("prepared query {id} does not end with its session"));
+                violations.push(format!("prepared query {id} is not indexed by its session"));
             }
             bound += usize::from(session.is_some());
             named += usize::from(!name.is_empty());
@@ -280,7 +281,7 @@ impl Catalog {
             self.prepared_sessions.len(),
         ];
         if found != [named, templates, dotted, bound] {
-            violations.push("lookups of prepared queries hold some that are gone".to_owned());
+            violations.push("the prepared query indexes contain stale entries".to_owned());
         }
     }
 }

@@ -77,7 +77,7 @@ macro_rules! tables {
             }
         }
 
-        const _: () = assert!(super::key::ascend(&[$($prefix),+]), "tables stand in the order of their letters");
+        const _: () = assert!(super::key::ascend(&[$($prefix),+]), "tables must be sorted by prefix");
     };
 }
 
@@ -144,7 +144,7 @@ fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     match rmp_serde::to_vec_named(value) {
         Ok(bytes) => bytes,
         // Rows contain only strings, numbers and lists, and writing to a `Vec` cannot fail.
-        Err(error) => unreachable!("a row did not encode: {error}"),
+        Err(error) => unreachable!("failed to encode a row: {error}"),
     }
 }
 

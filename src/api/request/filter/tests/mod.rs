@@ -319,7 +319,7 @@ fn limits_are_enforced_early() {
             fault: 1:261 (260): the filter is nested deeper than 64 levels
             fault: 1:8193 (8192): the filter has more than 512 comparisons
             fault: the filter has more than 16 regular expressions
-            fault: the filter has 16395 bytes, 16384 are allowed
+            fault: the filter is 16395 bytes long, the maximum is 16384
             fault: Failed to compile regular expression "(((a{99}){99}){99}){99}": error parsing regexp: Compiled regex exceeds size limit of 262144 bytes.
             fault: Failed to compile regular expression "((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))": error parsing regexp: exceed the maximum number of nested parentheses/brackets (64)"#]],
     );

@@ -119,7 +119,7 @@ fn mass_delete_frees_disk_space() {
     assert_eq!(
         fs_err::read_dir(fixture.dir.path()).unwrap().count(),
         1,
-        "nothing stands beside it"
+        "no temporary directory is left"
     );
 }
 
@@ -147,5 +147,5 @@ fn bloated_mirror_is_compacted() {
     }
     let compacted = compact(&mut fixture);
     assert!(compacted < 1024 * 1024, "{disk_bytes} bytes became {compacted}");
-    fixture.reopen_and_compare("written anew");
+    fixture.reopen_and_compare("compacted");
 }

@@ -71,7 +71,7 @@ fn forwarder(config: &ForwardConfig, options: ForwarderOptions) -> Forwarder {
 fn advance_clock(forwarder: &Forwarder, duration: Duration) {
     let ms = u64::try_from(duration.as_millis()).unwrap();
     let MonotonicClock::Manual(clock) = &forwarder.shared.clock else {
-        unreachable!("tests turn it")
+        unreachable!("tests use the manual clock")
     };
     clock.fetch_add(ms, Ordering::Relaxed);
 }
@@ -317,7 +317,7 @@ async fn stale_answer_is_served_before_client_timeout() {
     advance_clock(&forwarder, Duration::from_secs(61));
     let first = forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(format_fetched(&first), "NoError, www.example. 30 A, stale");
-    assert_eq!(forwarder.stats().in_flight, 1, "the fetch goes on");
+    assert_eq!(forwarder.stats().in_flight, 1, "the fetch continues");
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
     let second = forwarder.lookup_cached(&a_query("www.example.")).unwrap();
     assert_eq!(format_fetched(&second), "NoError, www.example. 30 A, stale");
@@ -365,7 +365,7 @@ async fn cancelled_client_does_not_cancel_fetch() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let gone = forwarder.fetch(a_query("www.example.")).now_or_never();
-    assert!(gone.is_none(), "nothing can have come yet");
+    assert!(gone.is_none(), "no reply can have arrived yet");
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
     let cached = forwarder.lookup_cached(&a_query("www.example.")).unwrap();
     assert_eq!(format_fetched(&cached), "NoError, www.example. 60 A");
@@ -386,7 +386,7 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
         }
         let refused = forwarder.fetch(c.clone()).await;
         assert!(matches!(refused, UpstreamResult::Failed(UpstreamError::Overloaded)));
-        assert!(forwarder.lookup_cached(&c).is_none(), "another moment, another answer");
+        assert!(forwarder.lookup_cached(&c).is_none(), "overload errors are not cached");
         let stale = forwarder.fetch(a_query("known.example.")).await;
         assert_eq!(format_fetched(&stale), "NoError, known.example. 30 A, stale");
         assert_eq!(forwarder.stats().in_flight, 2);
@@ -423,7 +423,11 @@ async fn looped_query_joins_its_own_fetch() {
     });
     let fetched = forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "no recursor could be reached");
-    assert_eq!(received.load(Ordering::Relaxed), 2, "sent, and sent again at half time");
+    assert_eq!(
+        received.load(Ordering::Relaxed),
+        2,
+        "sent once, and retransmitted after half the timeout"
+    );
     recursor.abort_all();
 }
 
@@ -437,11 +441,17 @@ async fn query_looped_by_recursor_triggers_probe() {
         forwarder.observe_client_query(client.into(), &a_query(name));
         is_suspected()
     };
-    assert!(!triggers_probe(Ipv4Addr::LOCALHOST, "www.example."), "it is asked nothing");
+    assert!(!triggers_probe(Ipv4Addr::LOCALHOST, "www.example."), "no query is in flight");
     let mut fetch = std::pin::pin!(forwarder.fetch(a_query("www.example.")));
     assert!(futures_util::poll!(&mut fetch).is_pending());
-    assert!(!triggers_probe(Ipv4Addr::new(127, 0, 0, 2), "www.example."), "somebody else asks");
-    assert!(!triggers_probe(Ipv4Addr::LOCALHOST, "other.example."), "it asks something else");
+    assert!(
+        !triggers_probe(Ipv4Addr::new(127, 0, 0, 2), "www.example."),
+        "the client is not a recursor"
+    );
+    assert!(
+        !triggers_probe(Ipv4Addr::LOCALHOST, "other.example."),
+        "a different query is in flight"
+    );
     assert!(triggers_probe(Ipv4Addr::LOCALHOST, "www.example."));
 }
 

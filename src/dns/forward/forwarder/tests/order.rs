@@ -93,7 +93,7 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     assert_eq!(status(), RecursorStatus::Loops);
     let fetched = forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "the recursors forward to this agent");
-    assert_eq!(recursors[0].transport_log(), "", "it is not asked");
+    assert_eq!(recursors[0].transport_log(), "", "a looping recursor is not queried");
     *lock(&back) = None;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
@@ -140,7 +140,7 @@ async fn negative_answer_from_fallback_is_not_trusted() {
         let recursors = start_recursors(&[script, public]).await;
         let forwarder = forwarder(&config(&recursors, SHORT_TIMEOUT), test_options());
         let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
-        assert_eq!(format_fetched(&fetched), "NXDomain, example. 1 SOA", "nobody is to keep it");
+        assert_eq!(format_fetched(&fetched), "NXDomain, example. 1 SOA", "the TTL is shortened");
         advance_clock(&forwarder, Duration::from_secs(pause));
         let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 60 A", "{pause}");
@@ -185,7 +185,10 @@ async fn changing_recursors_clears_cache() {
         .reconfigure(&ForwardConfig { strategy: RecursorStrategy::Random, ..first })
         .await
         .unwrap();
-    assert!(forwarder.lookup_cached(&a_query("www.example.")).is_some(), "the same said it");
+    assert!(
+        forwarder.lookup_cached(&a_query("www.example.")).is_some(),
+        "the recursors are unchanged"
+    );
     forwarder.reconfigure(&second).await.unwrap();
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.fetch(a_query("www.example.")).await;

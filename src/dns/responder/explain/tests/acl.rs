@@ -144,9 +144,9 @@ fn names_hidden_by_acl_return_nxdomain() {
         web.service.consul A: NXDOMAIN [0 0 of 1 instances passing] n1=hidden n2=critical
         db.service.consul A: NOERROR 10.0.9.9 n3=told
         nope.service.consul A: NXDOMAIN [0 no such service]
-        n1.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        nope.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
+        n1.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        nope.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
         9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]],
@@ -159,23 +159,23 @@ fn names_hidden_by_acl_return_nxdomain() {
         &all,
         &expect![[r#"
         web.service.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        db.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n3=hidden
-        nope.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
+        db.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n3=hidden
+        nope.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
         n1.node.consul A: NOERROR 10.0.0.1
         nope.node.consul A: NXDOMAIN [0 no such node]
         1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
-        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
+        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]],
     );
     fixture.check(&Authorizer::deny_all(), &all, &expect![[r#"
-        web.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden n2=hidden
-        db.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n3=hidden
-        nope.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        n1.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        nope.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
-        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
+        web.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n1=hidden n2=hidden
+        db.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n3=hidden
+        nope.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        n1.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        nope.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
+        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]]);
     // Answers cached under the restrictive ACLs must not be served under this one, and vice versa.
@@ -205,13 +205,13 @@ fn explanation_omits_instances_hidden_from_the_caller() {
         &Authorizer::deny_all(),
         &Authorizer::from_rules(viewer),
         &expect![[r#"
-        web.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden
-        db.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        nope.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        n1.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        nope.node.consul A: NXDOMAIN [17 the token of this agent may not see this]
-        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
-        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 nobody is registered at this address]
+        web.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n1=hidden
+        db.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        nope.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        n1.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        nope.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
+        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]],
     );
@@ -282,16 +282,16 @@ fn prepared_query_uses_its_own_token() {
     expect![[r#"
         plain.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
         own.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        lost.query.consul A: SERVFAIL [0 the prepared query's own token opens nothing]
+        lost.query.consul A: SERVFAIL [0 the token of the prepared query was rejected]
         none.query.consul A: NXDOMAIN [0 no such service]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]
     "#]]
     .assert_eq(&explain_all(&Authorizer::allow_all()));
     expect![[r#"
-        plain.query.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden n2=hidden
+        plain.query.consul A: NXDOMAIN [17 the agent's token may not read this name] n1=hidden n2=hidden
         own.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        lost.query.consul A: SERVFAIL [0 the prepared query's own token opens nothing]
-        none.query.consul A: NXDOMAIN [17 the token of this agent may not see this]
+        lost.query.consul A: SERVFAIL [0 the token of the prepared query was rejected]
+        none.query.consul A: NXDOMAIN [17 the agent's token may not read this name]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]
     "#]].assert_eq(&explain_all(&Authorizer::deny_all()));
 }

@@ -176,11 +176,11 @@ fn restored_node_is_reported_as_awaiting_agent() {
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, in the domain consul.
-        outcome   1 of 1 instance may be told; revision 1
+        outcome   1 of 1 instance eligible; revision 1
                   told  n1  web  192.0.2.1:80  its check passes; its node was restored from a snapshot, and its agent has until 1970-01-01T01:00:00Z to join
         answer    NOERROR, authoritative
                   web.service.consul. 0 IN A 192.0.2.1
-                  kept while service `web` stays at revision 1
+                  cached while service `web` stays at revision 1
         message   63 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -202,15 +202,15 @@ fn each_instance_reports_the_deciding_rule() {
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, in the domain consul.
-        outcome   3 of 4 instances may be told, 1 critical; revision 4
+        outcome   3 of 4 instances eligible, 1 critical; revision 4
                   critical   n1  web    192.0.2.1:80  node check `node-check` is critical
                   told       n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
                   told       n3  web    192.0.2.3:80  its check passes
-                  duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is told once
-        answer    NOERROR, authoritative, in an order drawn for each message
+                  duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
+        answer    NOERROR, authoritative, shuffled for each message
                   web.service.consul. 0 IN A 192.0.2.2
                   web.service.consul. 0 IN A 192.0.2.3
-                  kept while service `web` stays at revision 4
+                  cached while service `web` stays at revision 4
         message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -223,17 +223,17 @@ fn srv_answer_lists_additional_records() {
         question  v2.web.service.consul. IN SRV, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, tag `v2`, in the domain consul.
-        outcome   2 of 4 instances may be told, 2 with another tag; revision 4
+        outcome   2 of 4 instances eligible, 2 with another tag; revision 4
                   other_tag  n1  web    192.0.2.1:80  its tags are v1
                   told       n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
                   told       n3  web    192.0.2.3:80  its check passes
                   other_tag  n3  web-b  192.0.2.3:80  it has no tags
-        answer    NOERROR, authoritative, in an order drawn for each message
+        answer    NOERROR, authoritative, shuffled for each message
                   v2.web.service.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
                   v2.web.service.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
                   additional n2.node.dc1.consul. 0 IN A 192.0.2.2
                   additional n3.node.dc1.consul. 0 IN A 192.0.2.3
-                  kept while service `web` stays at revision 4
+                  cached while service `web` stays at revision 4
         message   158 bytes of 1232 at most; records: 2 answer, 0 authority, 2 additional"#]],
     );
 }
@@ -254,7 +254,7 @@ fn only_passing_excludes_warning_instances() {
         answer    NXDOMAIN, authoritative
                   authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 2 3600 600 86400 0
                   ede 0: 0 of 2 instances passing, 1 warning
-                  not kept: made anew for each query
+                  not cached: rebuilt for each query
         message   138 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }
@@ -275,7 +275,7 @@ fn unknown_tag_is_explained() {
         answer    NXDOMAIN, authoritative
                   authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                   ede 0: 0 of 4 instances carry the tag
-                  not kept: made anew for each query
+                  not cached: rebuilt for each query
         message   136 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }
@@ -292,7 +292,7 @@ fn unknown_service_is_explained() {
         answer    NXDOMAIN, authoritative
                   authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                   ede 0: no such service
-                  not kept: made anew for each query
+                  not cached: rebuilt for each query
         message   119 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }
@@ -306,13 +306,13 @@ fn address_family_mismatch_is_explained() {
         question  web.service.consul. IN AAAA, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, in the domain consul.
-        outcome   3 of 3 instances may be told; revision 3
-                  other_type              n1  web  192.0.2.1:80       it is reached at 192.0.2.1, which is no AAAA record
+        outcome   3 of 3 instances eligible; revision 3
+                  other_type              n1  web  192.0.2.1:80       its address 192.0.2.1 does not match the query type AAAA
                   told                    n2  web  [2001:db8::2]:80   it has no checks
-                  alias_beside_addresses  n3  web  db.example.com:80  `db.example.com` would be an alias, and others have addresses
+                  alias_beside_addresses  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses
         answer    NOERROR, authoritative
                   web.service.consul. 0 IN AAAA 2001:db8::2
-                  kept while service `web` stays at revision 3
+                  cached while service `web` stays at revision 3
         message   75 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -328,19 +328,19 @@ fn instances_over_the_limit_are_reported() {
             question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                       no edns
             target    service `web`, in the domain consul.
-            outcome   5 of 5 instances may be told; revision 5
+            outcome   5 of 5 instances eligible; revision 5
                       told        n1  web  192.0.2.1:80  it has no checks
-                      over_limit  n2  web  192.0.2.2:80  `udp_answer_limit` is 3; each message draws anew
+                      over_limit  n2  web  192.0.2.2:80  `udp_answer_limit` is 3; records are selected for each message
                       told        n3  web  192.0.2.3:80  it has no checks
                       told        n4  web  192.0.2.4:80  it has no checks
-                      over_limit  n5  web  192.0.2.5:80  `udp_answer_limit` is 3; each message draws anew
-            answer    NOERROR, authoritative, in an order drawn for each message
+                      over_limit  n5  web  192.0.2.5:80  `udp_answer_limit` is 3; records are selected for each message
+            answer    NOERROR, authoritative, shuffled for each message
                       web.service.consul. 0 IN A 192.0.2.1
                       web.service.consul. 0 IN A 192.0.2.2
                       web.service.consul. 0 IN A 192.0.2.3
                       web.service.consul. 0 IN A 192.0.2.4
                       web.service.consul. 0 IN A 192.0.2.5
-                      kept while service `web` stays at revision 5
+                      cached while service `web` stays at revision 5
             message   84 bytes of 512 at most; records: 3 answer, 0 authority, 0 additional
                       left out: 2 of 5 answers: `udp_answer_limit` is 3"#]],
     );
@@ -351,19 +351,19 @@ fn instances_over_the_limit_are_reported() {
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, in the domain consul.
-        outcome   5 of 5 instances may be told; revision 5
+        outcome   5 of 5 instances eligible; revision 5
                   told        n1  web  192.0.2.1:80  it has no checks
-                  over_limit  n2  web  192.0.2.2:80  `a_record_limit` is 2; each message draws anew
-                  over_limit  n3  web  192.0.2.3:80  `a_record_limit` is 2; each message draws anew
+                  over_limit  n2  web  192.0.2.2:80  `a_record_limit` is 2; records are selected for each message
+                  over_limit  n3  web  192.0.2.3:80  `a_record_limit` is 2; records are selected for each message
                   told        n4  web  192.0.2.4:80  it has no checks
-                  over_limit  n5  web  192.0.2.5:80  `a_record_limit` is 2; each message draws anew
-        answer    NOERROR, authoritative, in an order drawn for each message, 2 told at most
+                  over_limit  n5  web  192.0.2.5:80  `a_record_limit` is 2; records are selected for each message
+        answer    NOERROR, authoritative, shuffled for each message, at most 2 sent
                   web.service.consul. 0 IN A 192.0.2.1
                   web.service.consul. 0 IN A 192.0.2.2
                   web.service.consul. 0 IN A 192.0.2.3
                   web.service.consul. 0 IN A 192.0.2.4
                   web.service.consul. 0 IN A 192.0.2.5
-                  kept while service `web` stays at revision 5
+                  cached while service `web` stays at revision 5
         message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional
                   left out: 3 of 5 answers: `a_record_limit` is 2"#]],
     );
@@ -378,15 +378,15 @@ fn cname_is_followed_within_the_domain() {
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    service `web`, in the domain consul.
-        outcome   1 of 1 instance may be told; revision 1
+        outcome   1 of 1 instance eligible; revision 1
                   told  n1  web  n2.node.consul:80  it has no checks
-        alias     n2.node.consul.
+        cname     n2.node.consul.
         target    node `n2`, in the domain consul.
         outcome   node `n2` at 192.0.2.2; revision 2
         answer    NOERROR, authoritative
                   web.service.consul. 0 IN CNAME n2.node.consul.
                   n2.node.consul. 0 IN A 192.0.2.2
-                  not kept: made anew for each query
+                  not cached: rebuilt for each query
         message   85 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -399,20 +399,20 @@ fn explain_does_not_query_recursors() {
         &expect![[r#"
         question  example.com. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
-        target    a name of somebody else's, in no domain or zone of ours
-        outcome   asks recursors
-        asks      recursors for example.com. A"#]],
+        target    an external name, outside the served domains and zones
+        outcome   needs a recursor
+        pending   recursor query for example.com. A"#]],
     );
     check(
         ExplainCase { question: "example.com A", ..ExplainCase::default() },
         &expect![[r#"
         question  example.com. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
-        target    a name of somebody else's, in no domain or zone of ours
-        outcome   the name is in no domain of this agent
+        target    an external name, outside the served domains and zones
+        outcome   the name is outside the served domains
         answer    REFUSED
-                  ede 20: the name is in no domain of this agent
-                  not kept: made anew for each query
+                  ede 20: the name is outside the served domains
+                  not cached: rebuilt for each query
         message   84 bytes of 1232 at most; records: 0 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -428,7 +428,7 @@ fn node_and_ptr_answers_report_cache_dependency() {
         outcome   node `n3` at 192.0.2.3; revision 4
         answer    NOERROR, authoritative
                   n3.node.consul. 0 IN A 192.0.2.3
-                  kept while node `n3` stays at revision 4
+                  cached while node `n3` stays at revision 4
         message   59 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
     check(
@@ -436,11 +436,11 @@ fn node_and_ptr_answers_report_cache_dependency() {
         &expect![[r#"
         question  3.2.0.192.in-addr.arpa. IN PTR, udp from 127.0.0.1, flags rd
                   edns udp 1232
-        target    who has the address 192.0.2.3, in in-addr.arpa.
+        target    reverse lookup of 192.0.2.3, in in-addr.arpa.
         outcome   node `n3`; revision 4
         answer    NOERROR, authoritative
                   3.2.0.192.in-addr.arpa. 0 IN PTR n3.node.dc1.consul.
-                  kept while the catalog stays at revision 4
+                  cached while the catalog stays at revision 4
         message   83 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -453,10 +453,10 @@ fn unready_catalog_is_reported() {
             question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                       edns udp 1232
             target    service `web`, in the domain consul.
-            outcome   this agent does not know the catalog yet
+            outcome   the agent has not loaded the catalog yet
             answer    SERVFAIL
-                      ede 14: this agent does not know the catalog yet
-                      not kept: made anew for each query
+                      ede 14: the agent has not loaded the catalog yet
+                      not cached: rebuilt for each query
             message   93 bytes of 1232 at most; records: 0 answer, 0 authority, 0 additional"#]],
     );
 }
@@ -469,7 +469,7 @@ fn rejected_queries_have_no_lookup() {
         question  consul. IN AXFR, udp from 127.0.0.1, flags rd
                   edns udp 1232
         answer    NOTIMP
-                  not kept: made anew for each query
+                  not cached: rebuilt for each query
         message   35 bytes of 1232 at most; records: 0 answer, 0 authority, 0 additional"#]],
     );
     let configure: fn(&mut DnsConfig) =
@@ -480,8 +480,8 @@ fn rejected_queries_have_no_lookup() {
         question  web.service.consul. IN A, tcp from 127.0.0.1, flags rd
                   edns udp 1232
         answer    REFUSED
-                  ede 18: this client may not ask
-                  not kept: made anew for each query
+                  ede 18: client is not permitted
+                  not cached: rebuilt for each query
         message   76 bytes of 65535 at most; records: 0 answer, 0 authority, 0 additional"#]],
     );
 }

@@ -51,14 +51,14 @@ fn prepared_query_reports_the_deciding_filter() {
             question  q1.query.consul. IN A, udp from 127.0.0.1, flags rd
                       edns udp 1232
             target    prepared query `q1`, in the domain consul.
-            outcome   query 11111111-0000-0000-0000-000000000000 for service `web`: 2 of 4 instances may be told, 2 with another tag; revision 5
+            outcome   query 11111111-0000-0000-0000-000000000000 for service `web`: 2 of 4 instances eligible, 2 with another tag; revision 5
                       other_tag  n1  web    192.0.2.1:80  its tags are v1
                       other_tag  n2  web    192.0.2.2:80  its tags are v1, v2
                       told       n3  web    192.0.2.3:80  its check passes
-                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is told once
+                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
             answer    NOERROR, authoritative
                       q1.query.consul. 0 IN A 192.0.2.3
-                      kept while prepared queries stay at revision 5 and service `web` at revision 4
+                      cached while prepared queries stay at revision 5 and service `web` at revision 4
             message   60 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
     check_query(
@@ -68,15 +68,15 @@ fn prepared_query_reports_the_deciding_filter() {
             question  q1.query.consul. IN A, udp from 127.0.0.1, flags rd
                       edns udp 1232
             target    prepared query `q1`, in the domain consul.
-            outcome   no such name: 0 of 4 instances fit the prepared query; revision 5
+            outcome   no such name: 0 of 4 instances match the query filter; revision 5
                       other_meta  n1  web    192.0.2.1:80  its node's metadata is {}
                       other_meta  n2  web    192.0.2.2:80  its node's metadata is {}
                       other_meta  n3  web    192.0.2.3:80  its node's metadata is {}
                       other_meta  n3  web-b  192.0.2.3:80  its node's metadata is {}
             answer    NXDOMAIN, authoritative
                       authority query.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
-                      ede 0: 0 of 4 instances fit the prepared query
-                      not kept: made anew for each query
+                      ede 0: 0 of 4 instances match the query filter
+                      not cached: rebuilt for each query
             message   139 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }
@@ -90,17 +90,17 @@ fn template_is_explained_and_not_cached() {
             question  test.query.consul. IN SRV, udp from 127.0.0.1, flags rd
                       edns udp 1232
             target    prepared query `test`, in the domain consul.
-            outcome   template 11111111-0000-0000-0000-000000000000 for service `web`, near `n3`: 3 of 4 instances may be told, 1 critical; revision 5
+            outcome   template 11111111-0000-0000-0000-000000000000 for service `web`, near `n3`: 3 of 4 instances eligible, 1 critical; revision 5
                       critical   n1  web    192.0.2.1:80  node check `node-check` is critical
                       told       n2  web    192.0.2.2:80  service check `service-check` is warning, and `OnlyPassing` is not set
                       told       n3  web    192.0.2.3:80  its check passes
-                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is told once
+                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
             answer    NOERROR, authoritative
                       test.query.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
                       test.query.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
                       additional n3.node.dc1.consul. 0 IN A 192.0.2.3
                       additional n2.node.dc1.consul. 0 IN A 192.0.2.2
-                      not kept: made anew for each query
+                      not cached: rebuilt for each query
             message   154 bytes of 1232 at most; records: 2 answer, 0 authority, 2 additional"#]],
     );
 }

@@ -127,14 +127,14 @@ async fn every_query_is_answered() {
 async fn replies_are_sent_as_soon_as_ready() {
     check(
         vec![Query(&["2a", "1b", "c"]), Sleep(1), Query(&["d"])],
-        &["0s c", "1s 1b", "1s d", "2s 2a", "12s no query came"],
+        &["0s c", "1s 1b", "1s d", "2s 2a", "12s no query arrived"],
     )
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn in_flight_queries_are_answered_before_close() {
-    let (malformed, stops) = ("2s what came was no query", "2s the server stops");
+    let (malformed, stops) = ("2s the message was not a query", "2s the server stops");
     check(vec![Query(&["2a", "b"]), Finish], &["0s b", "2s 2a", "2s the client closed it"]).await;
     check(vec![Query(&["2a", "!", "b"])], &["2s 2a", malformed]).await;
     check(vec![Query(&["2a"]), Raw(vec![0]), Finish], &["2s 2a", malformed]).await;
@@ -143,7 +143,7 @@ async fn in_flight_queries_are_answered_before_close() {
 
 #[tokio::test(start_paused = true)]
 async fn malformed_message_closes_connection() {
-    let malformed = "0s what came was no query";
+    let malformed = "0s the message was not a query";
     check(vec![Raw(vec![0, 0])], &[malformed]).await;
     check(vec![Query(&["a", "!", "b"])], &["0s a", malformed]).await;
     check(vec![Raw(vec![0]), Finish], &[malformed]).await;
@@ -152,37 +152,37 @@ async fn malformed_message_closes_connection() {
     check(vec![Query(&["a"]), Raw(vec![0, 9, 1]), Finish], &["0s a", malformed]).await;
     // The first two bytes, `GE`, are read as a message length of 18,245.
     let http = b"GET / HTTP/1.1\r\n\r\n".to_vec();
-    check(vec![Raw(http)], &["5s the rest of a message did not come in time"]).await;
+    check(vec![Raw(http)], &["5s timed out waiting for the rest of a message"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn idle_connection_times_out() {
-    check(vec![], &["10s no query came"]).await;
-    check(vec![Sleep(9), Query(&["a"])], &["9s a", "19s no query came"]).await;
+    check(vec![], &["10s no query arrived"]).await;
+    check(vec![Sleep(9), Query(&["a"])], &["9s a", "19s no query arrived"]).await;
     // The connection is not idle while the client waits for an answer.
     let slow = vec![Query(&["9a"]), Sleep(5), Query(&["9b"])];
-    check(slow, &["9s 9a", "14s 9b", "24s no query came"]).await;
+    check(slow, &["9s 9a", "14s 9b", "24s no query arrived"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn partial_message_times_out() {
-    let late = "5s the rest of a message did not come in time";
+    let late = "5s timed out waiting for the rest of a message";
     let byte = || [Raw(vec![0]), Sleep(1)];
-    check((0..60).flat_map(|_| byte()).collect(), &["1s what came was no query"]).await;
+    check((0..60).flat_map(|_| byte()).collect(), &["1s the message was not a query"]).await;
     let slow = framed(&[b'x'; 100]).into_iter().flat_map(|byte| [Raw(vec![byte]), Sleep(1)]);
     check(slow.collect(), &[late]).await;
     check(vec![Query(&["a"]), Raw(vec![0, 9])], &["0s a", late]).await;
     // The timeout restarts for each message.
     let again = vec![Raw(vec![0]), Sleep(4), Raw(vec![1, b'a', 0]), Sleep(4), Raw(vec![1, b'b'])];
-    check(again, &["4s a", "8s b", "18s no query came"]).await;
+    check(again, &["4s a", "8s b", "18s no query arrived"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn idle_connection_is_evicted() {
     let crowd = |first| vec![Query(first), Sleep(1), Evict];
-    check(crowd(&["a"]), &["0s a", "1s another connection needed its place"]).await;
+    check(crowd(&["a"]), &["0s a", "1s evicted for a new connection"]).await;
     let half = vec![Query(&["a"]), Raw(vec![0]), Sleep(1), Evict];
-    check(half, &["0s a", "1s another connection needed its place"]).await;
+    check(half, &["0s a", "1s evicted for a new connection"]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,7 +248,7 @@ async fn in_flight_queries_are_limited() {
     let messages = [framed(b"9").repeat(DNS_TCP_IN_FLIGHT_MAX), framed(b"!")].concat();
     let transcript = run_script(vec![Raw(messages)]).await;
     // The malformed message is only read once an in-flight answer has finished.
-    assert!(transcript.ends_with("9s what came was no query"), "{transcript}");
+    assert!(transcript.ends_with("9s the message was not a query"), "{transcript}");
     assert_eq!(transcript.lines().count(), DNS_TCP_IN_FLIGHT_MAX + 1);
 }
 

@@ -98,7 +98,7 @@ fn large_buffer_is_refused_over_total_limit() {
     assert!(one.try_set_buffered(most));
     assert!(other.try_set_buffered(DNS_TCP_BUFFER_EXEMPT_BYTES));
     assert!(!other.try_set_buffered(DNS_TCP_BUFFER_EXEMPT_BYTES + 1));
-    assert!(!one.try_set_buffered(most), "the other one still holds its own");
+    assert!(!one.try_set_buffered(most), "the other connection's bytes still count");
     drop(other);
     assert!(one.try_set_buffered(most));
     assert!(!one.try_set_buffered(most + 1));

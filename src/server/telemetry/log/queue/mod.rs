@@ -58,11 +58,11 @@ impl<W: Write> LossReportingWriter<W> {
         let missing = dropped.saturating_sub(self.reported);
         if 0 < missing {
             self.reported = dropped;
-            let notice = format!("==> {missing} lines of the log were dropped: nobody read them\n");
+            let notice = format!("==> {missing} log lines were dropped: the output was blocked\n");
             self.writer.write_all(notice.as_bytes())?;
         }
         if let Some((count, error)) = &self.failed {
-            let notice = format!("==> {count} lines of the log could not be written: {error}\n");
+            let notice = format!("==> {count} log lines could not be written: {error}\n");
             self.writer.write_all(notice.as_bytes())?;
             self.failed = None;
         }

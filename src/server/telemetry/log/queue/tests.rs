@@ -35,7 +35,7 @@ fn full_queue_drops_and_counts_without_blocking() {
     let dropped = handle.dropped_counter().dropped_lines();
     assert_eq!(dropped, 90);
     drop(gate_sender);
-    assert_eq!(lines.recv().unwrap(), "==> 90 lines of the log were dropped: nobody read them\n");
+    assert_eq!(lines.recv().unwrap(), "==> 90 log lines were dropped: the output was blocked\n");
     let rest: Vec<String> = (0..10).map(|_| lines.recv().unwrap()).collect();
     assert_eq!(rest, (0..10).map(|number| format!("{number}\n")).collect::<Vec<_>>());
     queue.write_all(b"last\n").unwrap();
@@ -67,5 +67,5 @@ fn write_errors_are_counted_and_logging_continues() {
         queue.write_all(line.as_bytes()).unwrap();
     }
     let actual = [lines.recv().unwrap(), lines.recv().unwrap()];
-    assert_eq!(actual, ["==> 2 lines of the log could not be written: disk full\n", "third\n"]);
+    assert_eq!(actual, ["==> 2 log lines could not be written: disk full\n", "third\n"]);
 }

@@ -98,7 +98,7 @@ fn mismatched_parts_are_rejected() {
         &mut catalog,
         &Command::DropStaged(AbortRestore { restore: "other".to_owned() }),
     );
-    assert!(catalog.staged_restore().is_some(), "another restore's end does not end this one");
+    assert!(catalog.staged_restore().is_some(), "aborting another restore does not abort this one");
     apply_and_audit(&mut catalog, &stage_part("other", 0, first));
     assert_eq!(
         apply_and_audit(&mut catalog, &stage_part("r", 1, last)),

@@ -238,7 +238,7 @@ fn reply_to_result(
         Reply::Rejected(reject) => Err(TxnConflict::Rejected(reject)),
         Reply::CasMismatch => Err(stale()),
         Reply::LockFailed(_) | Reply::Transacted(_) | Reply::Aborted(_) | Reply::Updated(_) => {
-            unreachable!("only locks, transactions and zone updates are answered so: {reply:?}")
+            unreachable!("only locks, transactions and zone updates produce this reply: {reply:?}")
         }
     }
 }

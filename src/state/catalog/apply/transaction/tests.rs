@@ -151,7 +151,7 @@ fn failure_rolls_back_and_all_failures_are_reported() {
                 2 failed to delete service "s9" on node "n1", index is stale
                 3 failed to delete check "c9" on node "n1", index is stale
             13 transact set b 1; newer: 
-                1 a newer server's operation, unknown here
+                1 unknown operation from a newer server
             14 destroy 1: done, wakes
             15 transact acquire l w 2: 
                 0 failed to lock key "l" due to lock delay
@@ -218,7 +218,7 @@ fn transaction_result_size_is_limited() {
     assert_eq!(
         catalog.dry_run_transaction(&operations),
         Err(vec![failure.clone()]),
-        "the rest is not looked for"
+        "the remaining operations are skipped"
     );
     let reply =
         apply(&mut catalog, Revision(9), Now(0), &Command::Transact(Transaction { operations })).0;

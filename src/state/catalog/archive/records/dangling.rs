@@ -22,7 +22,7 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     };
     for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {
         catalog.remove_session(session.id);
-        let reason = "their node or a check of theirs is critical or left out";
+        let reason = "their node or one of their checks is critical or was left out";
         provenance.record_skipped("sessions", reason, Some(format!("`{}`", session.name)));
     }
     let before = catalog.clone();
@@ -52,7 +52,8 @@ pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut Ar
         token.roles.retain(|id| before.acl_role(id).is_some());
         // A global token may refer to an auth method that exists only in the primary datacenter.
         if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
-            let reason = "the method is not in the snapshot; the tokens stay, but cannot log out";
+            let reason =
+                "the method is not in the snapshot; the tokens are kept, but cannot log out";
             provenance.record_skipped("auth methods of tokens", reason, None);
         }
         catalog.put_acl_token(&Arc::new(token));

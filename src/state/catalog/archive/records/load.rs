@@ -70,7 +70,7 @@ pub(in crate::catalog::archive) fn load(
 fn read_value(source: &mut dyn BufRead) -> io::Result<Value> {
     // `rmpv` would decode the reserved byte as nil instead of failing.
     if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
-        return Err(io::Error::other("no value begins with its first byte"));
+        return Err(io::Error::other("invalid first byte"));
     }
     let mut limited = source.take(SNAPSHOT_RECORD_BYTES_MAX);
     rmpv::decode::read_value_with_max_depth(&mut limited, DEPTH_MAX).map_err(|error| match limited
@@ -126,7 +126,7 @@ impl RecordLoader {
         let name: String = name().chars().take(NAME_CHARS_MAX).collect();
         self.provenance.record_skipped(
             label,
-            "lictor cannot hold them",
+            "lictor cannot store them",
             Some(format!("`{name}` ({error})")),
         );
         Ok(())
@@ -170,7 +170,7 @@ impl RecordLoader {
             record_type::BINDING_RULE => {
                 let rule: Arc<BindingRule> = unpack_arc(record)?;
                 if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
-                    return Err("it binds neither a service, nor a node, nor a role".to_owned());
+                    return Err("its bind type is not service, node or role".to_owned());
                 }
                 catalog.put_binding_rule(&rule);
             }

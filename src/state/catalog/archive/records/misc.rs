@@ -114,7 +114,7 @@ impl ConsulCodec for Coordinate {
         let numbers = CoordinateValues {
             vec: field::<Vec<f64>>(value, "Vec")?
                 .try_into()
-                .map_err(|_| "it has other dimensions")?,
+                .map_err(|_| "it has the wrong number of dimensions")?,
             error: field(value, "Error")?,
             adjustment: field(value, "Adjustment")?,
             height: field(value, "Height")?,

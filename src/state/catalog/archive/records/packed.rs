@@ -84,7 +84,8 @@ pub(super) fn is_go_zero(value: &Value) -> bool {
 
 /// Returns `read` if it is `Some`, the default if `value` is nil, and a type error otherwise.
 fn default_if_nil<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
-    read.or_else(|| value.is_nil().then(T::default)).ok_or_else(|| format!("it is no {expected}"))
+    read.or_else(|| value.is_nil().then(T::default))
+        .ok_or_else(|| format!("it is not a {expected}"))
 }
 
 /// Implements [`ConsulCodec`] from a pack expression and an unpack expression for each type.
@@ -131,7 +132,7 @@ packed! {
 /// Returns the bytes of a string value. Consul's MessagePack uses the same type for strings and
 /// binary data.
 fn raw_bytes(value: &Value) -> Result<&[u8], String> {
-    default_if_nil(value, value.as_slice(), "text")
+    default_if_nil(value, value.as_slice(), "string")
 }
 
 fn parse_string<T, E: ToString>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<T, String> {

@@ -54,9 +54,9 @@ fn unknown_records_are_skipped_without_leaking_secrets() {
         &expect![[r#"
         1 keys
         left out records of type 77 (2): this version of lictor does not know the type
-        left out notes of the servers (1): they belong to the old servers
+        left out system metadata entries (1): they belong to the old servers
         left out records of the mesh's CA (1): lictor has no service mesh
-        left out pieces of large writes (1): Consul had not acknowledged these writes"#]],
+        left out chunks of large writes (1): Consul had not acknowledged these writes"#]],
     );
 }
 
@@ -123,11 +123,11 @@ fn dangling_references_are_dropped() {
         1 tokens
         1 nodes
         1 keys
-        left out services (1): lictor cannot hold them: `nameless` (Service: Service: a name must not be empty)
-        left out checks (1): lictor cannot hold them: `c` (its service is left out)
-        left out sessions (1): their node or a check of theirs is critical or left out: `s`
+        left out services (1): lictor cannot store them: `nameless` (Service: Service: a name must not be empty)
+        left out checks (1): lictor cannot store them: `c` (its service is left out)
+        left out sessions (1): their node or one of their checks is critical or was left out: `s`
         left out prepared queries (1): their session is left out
-        left out auth methods of tokens (1): the method is not in the snapshot; the tokens stay, but cannot log out"#]],
+        left out auth methods of tokens (1): the method is not in the snapshot; the tokens are kept, but cannot log out"#]],
     );
 }
 
@@ -147,7 +147,7 @@ fn malformed_records_are_rejected() {
     let summaries =
         tails.map(|tail| load_and_summarize(&[&build_state_file("")[..], &[2], tail].concat()));
     expect![[r#"
-        record 1 cannot be read as MessagePack (no value begins with its first byte); save the snapshot again
+        record 1 cannot be read as MessagePack (invalid first byte); save the snapshot again
         record 1 cannot be read as MessagePack (Expected 3 bytes, read 2 bytes); save the snapshot again
         record 1: it has the type of keys, but no fields; save the snapshot again
         record 1 cannot be read as MessagePack (failed to fill whole buffer); save the snapshot again
