@@ -129,6 +129,6 @@ fn lost_locks_are_logged_with_the_cause() {
         lost a,b Destroyed
         lost c Expired
         lost d CheckFailed("c")
-        lost e NodeGone"#]],
+        lost e NodeDeregistered"#]],
     );
 }
