@@ -1,114 +1,109 @@
 //! lictor: a DNS-first service-discovery server.
 //!
-//! # The map
-//! A query comes down on the left, a write on the right; both meet in the published View.
+//! This is the map of the code. `manual/architecture.md` follows a query, a write and a check
+//! result through it and gives the reasons for the design. `manual/development.md` has the steps
+//! for adding a table, a configuration key, a check type or a route.
+//!
+//! # Reads and writes
 //! ```text
-//!         reads                                                writes
-//!   socket bytes                                        HTTP · JSON/HCL files · CLI
-//!       │ server/dns/{udp,stream}                           │ api/ · intake/ · agent/ · cli/
-//!       ▼                                                   ▼
-//!   dns/question.rs   bytes → Question                  catalog/command.rs   Command
-//!   dns/target        Question → Target                     │ cluster::Propose → raft/node
-//!   dns/resolve       Target × View → Outcome ◄ zone/       ▼
-//!   dns/answer.rs     Outcome → Answer        ◄ forward/  raft/log → raft/machine
-//!   dns/{sheet,fit}.rs  Answer → bytes ≤ budget             │ catalog/apply/*   pure
-//!       │                                                   ▼
-//!       ▼                                               publish/   View (one Arc swap a batch) + wake-ups
-//!   socket bytes  ◄────────── dns/ and api/ read ───────────┘   → blocking queries
+//!         DNS query                                    write
+//!   server/dns/{udp,stream}                    HTTP API, service files, CLI
+//!       │                                          │ api, config, agent, cli
+//!       ▼ dns/responder                            ▼
+//!   question.rs  bytes → Question              state/catalog/command.rs  Command
+//!   target       Question → Target                 │ Proposer → cluster/raft/node
+//!   resolve      look it up in the View            ▼
+//!   answer.rs    rcode and sections            raft/log → raft/state_machine
+//!   message.rs   encode within the size limit      │ state/catalog/apply
+//!       │              ▲                           ▼
+//!       ▼              └────── reads ───────── state/publish  a new View for each batch,
+//!   response                                                  which wakes blocking queries
 //! ```
 //! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only
-//! [`lictor_state::publish::Reader::load`] shows it to others, and only
-//! [`lictor_dns::responder::respond`] makes DNS answers.
+//! [`lictor_state::publish::ViewReader::load`] exposes it to readers, and only
+//! [`lictor_dns::responder::respond`] builds DNS answers.
 //!
-//! A path without `.rs` is a folder, which begins with its `mod.rs`. `cli/manual/development.md`
-//! has the recipes for a new table, configuration key, kind of check and route.
+//! # Where to read
+//! Paths are relative to `src`. For a directory, start at its `mod.rs`.
 //!
-//! | to see how | read |
+//! | topic | code |
 //! |---|---|
-//! | the program starts and stops | `server/start.rs`, `server/running` |
-//! | a DNS question finds instances in the catalog | `dns/responder/resolve` looks the name up, `dns/responder/instances` picks the instances that the answer names, by the rule of `dns/responder/eligibility.rs` |
-//! | a zone is transferred, or changed by an update | `dns/responder/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
-//! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/https.rs` |
-//! | a key is written | `api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
-//! | a blocking query waits for a change | `api/read/blocking.rs`, `state/publish/wait` |
-//! | a health check runs | `agent/schedule`, `agent/probe` |
-//! | the result of a check reaches the catalog | `agent/sync` finds what differs, `agent/sync/task.rs` sends it |
-//! | a write at a follower reaches the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
-//! | a server comes to count as dead | `cluster/gossip/membership/failure.rs` finds it failed, `cluster/leader/reconcile` takes it out of DNS, `cluster/leader/servers` out of Raft; if it led, `cluster/raft/node/failover.rs` begins an election |
-//! | a client agent learns of a service | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
-//! | an agent that was cut off counts as alive again | `cluster/gossip/membership/reconnect.rs` |
-//! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/cluster_switch.rs` moves a client agent |
-//! | servers of two versions stay identical | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
-//! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
-//! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/migration` a running cluster |
-//! | a session expires | `cluster/leader/sessions`, `server/leading.rs` |
+//! | startup and shutdown | `server/start.rs`, `server/running` |
+//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/instances` selects instances by the rule in `dns/responder/eligibility.rs` |
+//! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
+//! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
+//! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
+//! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
+//! | running health checks | `agent/schedule`, `agent/probe` |
+//! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/task.rs` proposes it |
+//! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
+//! | detecting a dead server | `cluster/gossip/membership/failure.rs` marks it failed; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
+//! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
+//! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
+//! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
+//! | clusters with mixed versions | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
+//! | remote execution | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
+//! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` a data dir, and `cli/migration` a running cluster |
+//! | session expiry | `cluster/leader/sessions`, `server/leading.rs` |
 //!
-//! # Floors and rooms
-//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is
-//! `src/dns/responder`. The rooms of the last floor, this crate, are in `src` itself. A floor
-//! imports only from floors before it in this list, which the compiler ensures; `tests/it/tidy.rs`
-//! has the finer rules for rooms.
+//! # Crates and modules
+//! Each crate is a directory of `src`, except this one, whose modules are in `src` itself. A crate
+//! depends only on crates above it in this table. `tests/it/tidy.rs` has the finer rules for
+//! modules.
 //!
-//! | floor | room | what it does |
+//! | crate | module | responsibility |
 //! |---|---|---|
-//! | [base](lictor_base) | `model` | defines the vocabulary: names, numbers, time, limits, nodes, services, checks |
-//! | | `supervise` | catches panics, and restarts the parts of the program that they end |
-//! | | `accept` | takes connections from listeners, and bounds how many each client has |
-//! | | `durable` | replaces small files so that a crash leaves the old one or the new one |
-//! | | `tls` | encrypts connections, and finds out who is at their other end: rustls |
-//! | [state](lictor_state) | `acl` | decides what a token may see and do: `Policy → Authorizer` |
-//! | | `catalog` | holds the replicated state, and changes it: `Command × Catalog → Reply + Changes`, pure |
-//! | | `publish` | shows each new state to readers as an immutable View, and wakes those that wait for a change |
-//! | | `cluster` | is how the rest of the program uses the servers: agreed writes, fresh reads, who leads |
-//! | [names](lictor_dns) | `zone` | reads zone files, and looks names up in them |
-//! | | `dns` | turns a DNS query into its answer, without sockets or a clock |
-//! | | `forward` | asks recursors about names that are not ours |
-//! | [consensus](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |
-//! | | `rpc` | carries calls between agents over the network |
-//! | | `gossip` | knows the agents of the datacenter, and which of them are alive: foca |
-//! | | `raft` | has the servers agree on Commands, and stores them: openraft, fjall |
-//! | | `remote` | lets an agent that is no server use the servers, and hold what it is asked for |
-//! | | `leader` | decides what the leader does by itself: `View × Members × Now → Commands` |
-//! | [intake](lictor_config) | `intake` | reads configuration, service definitions and zone files; errors name file, line and column |
-//! | [control](lictor_control) | `agent` | runs the health checks of this machine, and keeps its services and their checks in the catalog |
-//! | | `login` | finds out who shows a bearer token of another system: JWT, Kubernetes |
-//! | | `api` | answers Consul's HTTP API, and serves the web page |
-//! | lictor | `server` | is the running program: sockets, start and stop, log, metrics |
-//! | | `sim` | runs simulated servers and agents with faults, and checks what their clients saw; only tests have it |
-//! | | `cli` | is the command line: commands, tables, errors with a hint |
+//! | [base](lictor_base) | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
+//! | | `supervise` | catches panics and restarts the task that panicked |
+//! | | `accept` | accepts connections and limits them per client |
+//! | | `durable` | replaces small files atomically |
+//! | | `tls` | certificates and peer verification, with rustls |
+//! | [state](lictor_state) | `acl` | compiles ACL policies into an `Authorizer` |
+//! | | `catalog` | the replicated state, and the pure function that applies a `Command` to it |
+//! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |
+//! | | `cluster` | the traits through which other crates write, read consistently and find the leader |
+//! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |
+//! | | `responder` | turns a DNS query into its response, without sockets or a clock |
+//! | | `forward` | forwards queries for other domains to recursors and caches the answers |
+//! | [cluster](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |
+//! | | `rpc` | RPC between agents |
+//! | | `gossip` | membership and failure detection, with foca |
+//! | | `raft` | replicates and stores commands, with openraft and fjall |
+//! | | `remote` | a client agent's access to the servers, and its catalog cache |
+//! | | `leader` | the leader's periodic duties, as pure functions that return commands |
+//! | [config](lictor_config) | `config` | loads configuration, service definitions and zone files; errors name file, line and column |
+//! | [agent](lictor_agent) | `agent` | runs this node's health checks and syncs its services and checks to the catalog |
+//! | [api](lictor_api) | `api` | Consul's HTTP API, ACL login and the web UI |
+//! | lictor | `server` | the running agent: sockets, startup and shutdown, log, metrics |
+//! | | `sim` | the cluster simulator with fault injection, for tests only |
+//! | | `cli` | the command line |
 //!
-//! A public module `fixture` has what the tests of other floors need. It is built with the program,
-//! so that `cargo test` uses the crates that `cargo run` has built; the linker leaves it out.
+//! Public modules named `fixture` contain helpers for the tests of other crates. They are always
+//! compiled, so that `cargo test` reuses the crates that `cargo run` built; the linker drops them.
 //!
-//! # One word, one thing
-//! Words that a newcomer may take for something else. Each type in this table has a name of its own
-//! within the workspace; `tests/it/tidy.rs` checks it. The other words of a room stand in its
-//! `mod.rs`.
+//! # Glossary
+//! Each type in this table is unique in the workspace, which `tests/it/tidy.rs` checks.
 //!
-//! | word in code | means | not to be confused with |
+//! | type | meaning | not to be confused with |
 //! |---|---|---|
-//! | `Node` | a machine that runs services, as the catalog has it | `Member`: an agent that the gossip sees · `RaftPeer`: a server that votes or replicates the log |
-//! | `Instance` | a service on one node, joined with that node and its checks | `Service`: only what was registered |
-//! | `ServiceDefinition`, `CheckDefinition` | what a file or a call to the agent states | `Service`, `Check`: what the catalog holds |
-//! | `Probe` | how a check finds out: a request, a program, a TTL | `Check`: the result |
-//! | `View` | an immutable, published catalog | `LocalView`: the services and checks of this agent |
-//! | `Excerpt` | what the catalog says of one service or node, for an agent that is no server | `View`: there it is made of all Excerpts that the agent holds |
-//! | `Revision` | the number that Consul calls index (`X-Consul-Index`) | the index of an entry in Raft's log |
-//! | `Replica` | the catalog together with its position in Raft's log | `View`: what readers see of it |
-//! | `Archive` | what a snapshot file holds | `View` · Raft's own snapshots, which never leave the data dir |
-//! | `Question → Target → Outcome → Answer → bytes` | the steps of a DNS query: what was asked, what it means in our name grammar, what the catalog knows, rcode and sections, the message | "request" and "response" are words for HTTP and RPC |
-//! | `Command → Reply` and `Changes` | the steps of a write: what to do, the result for the caller, the topics that wake blocking queries | `Reject`: a Reply that refuses, by a rule |
-//! | `Propose` | the only way to write: has the servers agree on a Command | [`lictor_state::catalog::apply::apply`]: changes the catalog, once they have |
-//! | `Principal` | who asks: a client by its token, or this agent | `Authorizer`: what a principal may do · `Identity`: name, id and address of this machine |
-//! | `Cluster` | the servers, their leader, and how far the log is | `LeaderContact`: when this machine last heard the leader · `ClusterHealth`: which servers work |
-//! | `PreparedQuery` | a stored search for instances of a service, run by its name | `Question`: what a DNS client asks |
-//! | `StaticZone` | the records of a zone, ready for lookups | `DynamicZone`: a zone that takes updates, as the catalog has it · `Domain`: the suffix that the catalog answers for (`consul.`) |
-//! | `Relay` | has a server answer the HTTP requests of an agent that is none | `forward`: DNS queries for recursors |
-//! | `Recursor` | a DNS server that answers for all other names | a server of the cluster |
-//! | `UserEvent` | an event that `consul event` fires for all agents | an event of `tracing`, which is a line of the log |
-//! | `ChangeLog`, `CatalogChangeLogger` | what the program's log says of this agent's definitions, and of the rest of the catalog | `SharedLogState`: Raft's log |
-//! | `RemoteJob` | a program that `exec` has agents run | `Probe`: may run a program too, for a check |
-//! | `Mesh` | what a service states for Consul's service mesh: stored and shown, without effect | |
+//! | `Node` | a machine in the catalog | `Member`: an agent in the gossip pool · `RaftPeer`: a server in the Raft configuration |
+//! | `Instance` | a service joined with its node and its checks | `Service`: the registration alone |
+//! | `ServiceDefinition`, `CheckDefinition` | a definition from a file or the agent API | `Service`, `Check`: the rows in the catalog |
+//! | `Probe` | how a check is run: a request, a script or a TTL | `Check`: its current result |
+//! | `View` | an immutable, published version of the catalog | `LocalView`: this agent's own services and checks |
+//! | `Excerpt` | the catalog's data about one service or node, which a client agent caches | `View`: on a client agent, the union of its excerpts |
+//! | `Revision` | Consul's index (`X-Consul-Index`) | the index of a Raft log entry |
+//! | `Replica` | the catalog with its position in the Raft log | `View`: the part that readers see |
+//! | `Archive` | the content of a snapshot file | Raft's own snapshots, which stay in the data dir |
+//! | `Command` | a replicated write. Applying it returns a `Reply` for the caller, and `Changes` that wake blocking queries | a CLI subcommand |
+//! | `Proposer` | the trait that submits a command to Raft | [`lictor_state::catalog::apply::apply`]: runs once the command is committed |
+//! | `Principal` | the origin of a request: a client's token, or this agent | `Authorizer`: the principal's permissions |
+//! | `ClusterStatus` | the servers, the leader and the log position | `ClusterHealth`: autopilot's report |
+//! | `PreparedQuery` | a stored service query, run by name | `Question`: the question of a DNS query |
+//! | `StaticZone` | a zone's records, indexed for lookup | `DynamicZone`: an updatable zone in the catalog |
+//! | `Relay` | passes a client agent's HTTP requests to a server | `forward`: passes DNS queries to a `Recursor` |
+//! | `UserEvent` | an event fired by `lictor event` | a `tracing` event |
+//! | `RemoteJob` | a program that `lictor exec` runs on agents | `Probe`: may run a script for a check |
 
 pub mod server;
 
