@@ -23,7 +23,7 @@ pub struct CheckStatusChange<'a> {
     previous: Option<HealthStatus>,
     /// The number of changes that the line summarizes and the period they span. `None` for a single
     /// change.
-    with_repeats: Option<(u32, Duration)>,
+    repeats: Option<(u32, Duration)>,
 }
 
 impl<'a> CheckStatusChange<'a> {
@@ -31,7 +31,7 @@ impl<'a> CheckStatusChange<'a> {
         let LocalCheck { definition, status, output, .. } = check;
         let service = definition.service_id.as_ref().map(ServiceId::as_str);
         let (id, status) = (definition.id.as_str(), *status);
-        Self { id, service, node: None, status, output, previous: None, with_repeats: None }
+        Self { id, service, node: None, status, output, previous: None, repeats: None }
     }
 
     /// Creates the log entry for a check on another node.
@@ -40,7 +40,7 @@ impl<'a> CheckStatusChange<'a> {
         let service = check.service.as_ref().map(|service| service.id.as_str());
         let (id, node) = (check.id.as_str(), Some(check.node.as_str()));
         let (status, output) = (check.status, check.output.as_str());
-        Self { id, service, node, status, output, previous: None, with_repeats: None }
+        Self { id, service, node, status, output, previous: None, repeats: None }
     }
 
     /// Sets the previous status, if known.
@@ -51,14 +51,14 @@ impl<'a> CheckStatusChange<'a> {
 
     /// Marks the entry as a summary of `count` changes over the period `span`.
     pub(crate) fn with_repeats(self, count: u32, span: Duration) -> Self {
-        Self { with_repeats: Some((count, span)), ..self }
+        Self { repeats: Some((count, span)), ..self }
     }
 
     pub fn log(&self) {
         let Self { id, service, node, status, .. } = *self;
         let was = self.previous.filter(|previous| *previous != status).map(HealthStatus::as_str);
-        let changes = self.with_repeats.map(|(count, _)| count);
-        let during = self.with_repeats.map(|(_, span)| GoDuration(span).to_string());
+        let changes = self.repeats.map(|(count, _)| count);
+        let during = self.repeats.map(|(_, span)| GoDuration(span).to_string());
         let output =
             Some(output_headline(strip_url(self.output))).filter(|output| !output.is_empty());
         // The `tracing` macros require the level and the message to be compile-time constants.

@@ -55,7 +55,7 @@ pub(crate) struct PersistedState {
     /// Checks registered through the API.
     pub(crate) checks: Vec<CheckDefinition>,
     /// The last state of each check, whether it was defined in a file or through the API.
-    pub(crate) states_file: BTreeMap<CheckId, PersistedCheckState>,
+    pub(crate) check_states: BTreeMap<CheckId, PersistedCheckState>,
 }
 
 /// A check's last result, as stored in `states.json`.
@@ -129,7 +129,7 @@ impl AgentStore {
                 None => {}
             }
         }
-        persisted.states_file = read_versioned(&states_file(&root)).unwrap_or_default();
+        persisted.check_states = read_versioned(&states_file(&root)).unwrap_or_default();
         Ok((store, persisted))
     }
 
@@ -223,7 +223,7 @@ impl AgentStore {
 
     /// Returns the path of `states.json`, or `None` if there is no data directory.
     pub(crate) fn states_path(&self) -> Option<PathBuf> {
-        self.root.as_deref().map(states_file)
+        self.root.as_deref().map(check_states)
     }
 
     /// Returns the path of a definition's file, assigning a new file number if it has none.

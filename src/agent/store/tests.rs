@@ -20,7 +20,7 @@ fn check(dir: &Path, expected: &Expect) {
         persisted.checks.iter().map(|check| format!("check {} {:?}", check.id, check.probe)),
     );
     lines.extend(
-        persisted.states_file.iter().map(|(id, state)| format!("state {id} {}", state.status)),
+        persisted.check_states.iter().map(|(id, state)| format!("state {id} {}", state.status)),
     );
     for subdir in ["agent", "agent/definitions"] {
         let entries = fs::read_dir(dir.join(subdir)).unwrap();

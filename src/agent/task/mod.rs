@@ -125,7 +125,7 @@ impl AgentTask {
         tasks: TaskTracker,
     ) -> Result<Self, AgentError> {
         let (mut store, persisted) = AgentStore::open(options.data_dir.as_deref())?;
-        let states = persisted.states_file.clone();
+        let states = persisted.check_states.clone();
         let view = restore_local_view(files, persisted, &options, &reader.load())?;
         // Delete persisted definitions that could not be restored or that a configuration file now
         // overrides.
@@ -300,7 +300,7 @@ impl AgentTask {
     fn output_bytes_max(&self, definition: &CheckDefinition) -> usize {
         // As in Consul, a check may lower the agent's output limit but not raise it.
         let allowed = self.options.check_output_bytes_max.min(CHECK_OUTPUT_STORED_BYTES_MAX);
-        definition.output_bytes_max.map_or(allowed, |generation| generation.min(allowed))
+        definition.output_bytes_max.map_or(allowed, |bytes| bytes.min(allowed))
     }
 }
 
@@ -320,7 +320,7 @@ fn restore_local_view(
     restore_services(&mut view, persisted.services, options);
     warn_about_orphans(&local::put_file_checks(&mut view, files.checks, options.script_policy)?);
     restore_checks(&mut view, persisted.checks, options);
-    for (id, state) in persisted.states_file {
+    for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
     }
     // Prefer the catalog's status. On a server the catalog is updated before an API call returns,

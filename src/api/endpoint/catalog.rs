@@ -172,11 +172,11 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
 pub(crate) async fn empty_mesh_response(
     api: &Api,
     call: &ApiCall,
-    shape: FilterSchema,
+    schema: FilterSchema,
 ) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let target = service_from_path(call)?;
-    call.parse_filter(shape)?;
+    call.parse_filter(schema)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_index(&target.folded),

@@ -56,8 +56,8 @@ async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     if critical.is_empty() {
         return;
     }
-    let program = &api.services.backend;
-    let ((history, _), now) = (program.history().await, program.now());
+    let backend = &api.services.backend;
+    let ((history, _), now) = (backend.history().await, backend.now());
     let mut counts: HashMap<_, usize> = HashMap::new();
     for entry in
         history.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)

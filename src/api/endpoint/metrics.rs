@@ -22,7 +22,7 @@ pub(crate) fn routes() -> Routes {
 
 async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let program = &api.services.backend;
+    let backend = &api.services.backend;
     if call.params.first("format") == Some("prometheus") {
         if !api.options.prometheus_enabled {
             return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
@@ -30,11 +30,11 @@ async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         let text = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         return Ok((
             [(header::CONTENT_TYPE, text)],
-            to_prometheus(&program.metrics(MetricsWindow::Cumulative)),
+            to_prometheus(&backend.metrics(MetricsWindow::Cumulative)),
         )
             .into_response());
     }
-    json(call.pretty, &MetricsSnapshotJson::new(&program.metrics(MetricsWindow::Interval)))
+    json(call.pretty, &MetricsSnapshotJson::new(&backend.metrics(MetricsWindow::Interval)))
 }
 
 /// The JSON response of `/v1/agent/metrics`.

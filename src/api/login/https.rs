@@ -77,7 +77,7 @@ impl HttpsClient {
             builder.send().await.map_err(|error| unavailable_error(root_cause(&error)))?;
         let status = response.status();
         if !status.is_success() {
-            let reason = format!("it answered {status}");
+            let reason = format!("the server returned {status}");
             return Err(FetchError { reason, is_unavailable: status.is_server_error() });
         }
         let mut body = Vec::new();

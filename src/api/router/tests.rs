@@ -10,14 +10,14 @@ fn check(path: &str, expected: &str) {
     let found = match server.router.match_path(path) {
         Some(RouteMatch::Route(route)) => route.path,
         Some(RouteMatch::MissingSlash) => "lacks its slash",
-        None => "nobody",
+        None => "no route",
     };
     assert_eq!(found, expected, "{path}");
 }
 
 #[tokio::test]
 async fn longest_matching_prefix_wins() {
-    check("/", "nobody");
+    check("/", "no route");
     check("/v1/kv/", "/v1/kv/");
     check("/v1/kv/a//b/", "/v1/kv/");
     check("/v1/agent/service/x", "/v1/agent/service/");
@@ -25,10 +25,10 @@ async fn longest_matching_prefix_wins() {
     check("/v1/agent/service/register/x", "/v1/agent/service/");
     check("/v1/agent/service/deregister", "lacks its slash");
     check("/v1/kv", "lacks its slash");
-    check("/v1/catalog/nodes/", "nobody");
-    check("/v1", "nobody");
-    check("", "nobody");
-    check("*", "nobody");
+    check("/v1/catalog/nodes/", "no route");
+    check("/v1", "no route");
+    check("", "no route");
+    check("*", "no route");
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn describe_losses(
 }
 
 fn format_lost_entry(entry: &LostEntry) -> String {
-    let LostEntry { to_log_position: position, proposed_at: at, description } = entry;
+    let LostEntry { position, proposed_at: at, description } = entry;
     let time = if at.0 == 0 {
         String::new()
     } else {

@@ -127,7 +127,7 @@ impl SourceMap {
         // If decoding fails, the text before the error is kept to compute its line and column.
         let readable = if exceeds_limits { &[] } else { bytes };
         let mut escapes = Vec::new();
-        let (decoded, flaw): (Arc<str>, _) = match text::decode(readable) {
+        let (decoded, decode_error): (Arc<str>, _) = match text::decode(readable) {
             // Some old editors end lines with a bare CR.
             Ok(content) if content.contains('\r') && !content.contains('\n') => {
                 (Arc::from(content.replace('\r', "\n")), None)
@@ -138,7 +138,9 @@ impl SourceMap {
             {
                 (Arc::from(escape_invalid_utf8(readable, &mut escapes)), None)
             }
-            Err(TextDecodeError { before, kind: flaw }) => (Arc::from(before), Some(flaw)),
+            Err(TextDecodeError { before, kind: decode_error }) => {
+                (Arc::from(before), Some(decode_error))
+            }
         };
         // Decoding can enlarge a file: two bytes of UTF-16 may become three bytes of UTF-8.
         self.bytes = self.bytes.saturating_add(bytes.len().max(decoded.len()));
@@ -159,7 +161,7 @@ impl SourceMap {
             let message = format!("more than {ZONE_FILES_MAX} files are included");
             return diagnostic(0, message, "combine them into fewer files");
         }
-        match flaw {
+        match decode_error {
             Some(TextErrorKind::NulByte) => diagnostic(
                 decoded.len(),
                 TextErrorKind::NulByte.to_string(),
@@ -170,7 +172,9 @@ impl SourceMap {
                 TextErrorKind::NotUtf8.to_string(),
                 "save it as UTF-8, or write `\\DDD`",
             ),
-            Some(flaw) => diagnostic(decoded.len(), flaw.to_string(), flaw.hint()),
+            Some(decode_error) => {
+                diagnostic(decoded.len(), decode_error.to_string(), decode_error.hint())
+            }
             None => (text, Ok(decoded)),
         }
     }

@@ -365,8 +365,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
     fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
         // A prepared query sent by another datacenter runs only here. The originating server
         // continues the failover.
-        let is_lent = self.remote_caller().is_some_and(|remote| remote.query.is_some());
-        let context = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
+        let is_remote_query = self.remote_caller().is_some_and(|remote| remote.query.is_some());
+        let context = self.fetcher.datacenters.as_ref().filter(|_| !is_remote_query);
         context
             .map(|context| failover.candidates(&context.remote_datacenters()))
             .unwrap_or_default()

@@ -5,12 +5,12 @@
 //! instead.
 
 use std::convert::Infallible;
-use std::future::{Ready, poll_fn, ready};
+use std::future::{self, Ready, poll_fn};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready as is_ready};
+use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderValue, Request, Response, StatusCode, Version, header};
@@ -125,7 +125,7 @@ impl Service<Request<Incoming>> for ApiService {
         let is_blocking = may_block(&request);
         self.phase.start_request(is_blocking);
         if let Some(rejection) = check_host(&request) {
-            return Either::Left(ready(Ok(start_response(rejection, &self.phase))));
+            return Either::Left(future::ready(Ok(start_response(rejection, &self.phase))));
         }
         self.phase.set_must_complete(true);
         let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
@@ -151,7 +151,7 @@ impl Future for PendingResponse {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut response = is_ready!(self.responding.as_mut().poll(context));
+        let mut response = ready!(self.responding.as_mut().poll(context));
         if self.stop.as_ref().is_some_and(CancellationToken::is_cancelled) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }

@@ -10,7 +10,7 @@ pub(crate) enum Dataset {
     /// One service with three instances.
     Small,
     /// 10,000 services with ten instances each, on 1,000 nodes.
-    DatasetSize,
+    Many,
     /// One service with 1,300 instances, each on its own node.
     Large,
 }
@@ -32,7 +32,7 @@ pub(crate) fn instances(dataset: Dataset) -> Vec<BenchInstance> {
     match dataset {
         Dataset::Small => single_service("web", 3, 0),
         Dataset::Large => single_service("large", LARGE_INSTANCES, 2),
-        Dataset::DatasetSize => {
+        Dataset::Many => {
             let all = 0..MANY_SERVICES.services * usize::from(MANY_SERVICES.instances_each);
             let instance = |number: usize| BenchInstance {
                 node: format!("node-{}", number % MANY_SERVICES.nodes),

@@ -62,7 +62,7 @@ impl Scenario {
     pub(crate) fn dataset(self) -> Dataset {
         match self {
             Self::A3 | Self::Srv3 | Self::Nxdomain | Self::Tcp | Self::Idle => Dataset::Small,
-            Self::A10 | Self::Random | Self::Miss | Self::MissSrv => Dataset::DatasetSize,
+            Self::A10 | Self::Random | Self::Miss | Self::MissSrv => Dataset::Many,
             Self::A1300 | Self::Srv1300 => Dataset::Large,
         }
     }

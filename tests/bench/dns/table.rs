@@ -58,7 +58,7 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
         [] => ServerKind::value_variants().iter().filter(|c| c.is_installed(options)).collect(),
         server_kinds => server_kinds.iter().collect(),
     };
-    let datasets = [Dataset::Small, Dataset::Large, Dataset::DatasetSize];
+    let datasets = [Dataset::Small, Dataset::Large, Dataset::Many];
     let datasets: Vec<_> = datasets
         .into_iter()
         .filter(|dataset| scenarios.iter().any(|scenario| scenario.dataset() == *dataset))

@@ -18,8 +18,8 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
     call.check_datacenter(&api.options)?;
     let period = parse_duration(call.params.non_empty("since").unwrap_or("24h"));
     let period = period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))?;
-    let program = &api.services.backend;
-    let ((history, unreachable), now) = (program.history().await, program.now());
+    let backend = &api.services.backend;
+    let ((history, unreachable), now) = (backend.history().await, backend.now());
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
         // `serfHealth` entries are omitted because they duplicate the member's own status changes.

@@ -65,10 +65,10 @@ pub(crate) fn routes() -> Routes {
 async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = &api.options;
     call.acl.can_read_agent(&options.node).or_deny("agent:read", options.node.as_str())?;
-    let program = &api.services.backend;
+    let backend = &api.services.backend;
     let view = api.services.reader.load_full();
     let no_meta = Meta::new();
-    let members = program.members();
+    let members = backend.members();
     let member = members.iter().find(|member| member.name == options.node);
     let output = AgentSelfJson {
         config: AgentSelfConfigJson {
@@ -79,12 +79,12 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             server: options.is_server,
             version: CONSUL_VERSION,
         },
-        debug_config: program.debug_config(),
+        debug_config: backend.debug_config(),
         coord: options
             .coordinates_enabled
             .then(|| CoordinateJson::new(&local_coordinate(&view, &options.node))),
         member: member.map(MemberJson::new),
-        stats: program.stats(),
+        stats: backend.stats(),
         xds: XdsJson::default(),
         meta: view.node(options.node.folded()).map_or(&no_meta, |entry| &entry.node.meta),
     };
@@ -115,10 +115,10 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         return Err(ApiError::Refused(message.to_owned()));
     }
     let filter = call.parse_filter(FilterSchema::MEMBER)?;
-    let program = &api.services.backend;
+    let backend = &api.services.backend;
     // As in Consul, `wan` only takes effect here if it has a value.
     let is_wan = call.params.non_empty("wan").is_some();
-    let members = if is_wan { program.wan_members() } else { program.members() };
+    let members = if is_wan { backend.wan_members() } else { backend.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
     json_list(&call, &filter.retain_matching(output.map(MemberJson::new))?)
 }
@@ -181,8 +181,8 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let name = call.path_suffix()?;
-    let program = &api.services.backend;
-    let mut members = program.members().into_iter().chain(program.wan_members());
+    let backend = &api.services.backend;
+    let mut members = backend.members().into_iter().chain(backend.wan_members());
     let member = members.find(|member| member.name.as_str() == name);
     match member {
         None => return Err(ApiError::Refused(format!("agent: No node found with name '{name}'"))),

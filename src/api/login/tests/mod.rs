@@ -49,7 +49,7 @@ impl JwtSigner {
 /// Verifies a bearer token and returns the identity as JSON, or the error message.
 async fn login_outcome(verifier: &LoginVerifier, bearer: &str, now: u64) -> String {
     match verifier.verify_token(bearer, Now(now * 1_000)).await {
-        Ok(applicant) => serde_json::to_string(&applicant).unwrap(),
+        Ok(identity) => serde_json::to_string(&identity).unwrap(),
         Err(error) => error.to_string(),
     }
 }

@@ -121,7 +121,7 @@ async fn key_refetch_is_rate_limited() {
     let bad_signature = "error verifying token: failed to verify id token signature";
     let identity = r#"{"value":{},"list":{}}"#;
 
-    let absent = "error checking JWKSURL: it answered 404 Not Found";
+    let absent = "error checking JWKSURL: the server returned 404 Not Found";
     assert_eq!(verifier.check_keys(Now(0)).await.unwrap_err().to_string(), absent);
     let symmetric_key = json!({ "kty": "oct", "k": "c2VjcmV0" });
     idp.set_response("/keys", json!({ "keys": [symmetric_key, old.to_jwk("1")] }));
@@ -149,7 +149,7 @@ async fn key_refetch_is_rate_limited() {
     // The provider is down, so the cached keys stay in use.
     idp.set_response("/keys", Value::Null);
     let later = later + 3_600;
-    let down = "error checking JWKSURL: it answered 500 Internal Server Error";
+    let down = "error checking JWKSURL: the server returned 500 Internal Server Error";
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", later), later).await, identity);
     assert_eq!(login_outcome(&verifier, &sign_with(&old, "1", later), later).await, down);
     let tomorrow = later + 24 * 3_600;
@@ -232,7 +232,7 @@ async fn kubernetes_token_review_identifies_the_account() {
     expect![[r#"
         {"serviceaccount":{"namespace":"prod","name":"web","uid":"u1"}}
         {"serviceaccount":{"namespace":"prod","name":"db","uid":"u1"}}
-        cannot query Kubernetes: it answered 404 Not Found
+        cannot query Kubernetes: the server returned 404 Not Found
         lookup failed: unexpected username format
         lookup failed: unexpected username format
         lookup failed: service account jwt not valid

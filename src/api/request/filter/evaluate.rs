@@ -75,9 +75,9 @@ impl<'c> FilterEvaluator<'c> {
                 FilterPredicate::Matches(regex) => regex.is_match(found),
                 FilterPredicate::EqualsNumber(_)
                 | FilterPredicate::EqualsBool(_)
-                | FilterPredicate::Empty => return schema_mismatch("a text"),
+                | FilterPredicate::Empty => return schema_mismatch("a string"),
             },
-            ([_, ..], _) => return schema_mismatch("a text"),
+            ([_, ..], _) => return schema_mismatch("a string"),
         };
         Ok(self.apply_negation(outcome))
     }
@@ -105,9 +105,9 @@ impl<'c> FilterEvaluator<'c> {
                 FilterPredicate::EqualsString(_)
                 | FilterPredicate::EqualsNumber(_)
                 | FilterPredicate::EqualsBool(_)
-                | FilterPredicate::Matches(_) => schema_mismatch("nothing"),
+                | FilterPredicate::Matches(_) => schema_mismatch("null"),
             },
-            ([], EvaluationGoal::Equals(_)) => schema_mismatch("nothing"),
+            ([], EvaluationGoal::Equals(_)) => schema_mismatch("null"),
         }
     }
 
@@ -264,7 +264,7 @@ macro_rules! numbers {
 }
 
 /// Implements the serializer methods for types that no filterable item contains, as errors.
-macro_rules! strangers {
+macro_rules! unsupported_types {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, SchemaMismatchError> {
             schema_mismatch(stringify!($method))
@@ -288,7 +288,7 @@ impl<'c> Serializer for FilterEvaluator<'c> {
         serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64
     );
 
-    strangers!(
+    unsupported_types!(
         serialize_f32(f32) -> bool,
         serialize_f64(f64) -> bool,
         serialize_bytes(&[u8]) -> bool,

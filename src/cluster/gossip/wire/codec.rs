@@ -20,7 +20,7 @@ pub(in crate::gossip) enum SwimCodecError {
     #[error("the datagram is full")]
     DatagramFull,
     #[error("unknown gossip message type {0}")]
-    MessageParts(u8),
+    UnknownType(u8),
 }
 
 /// The wire format of a [`Header`].
@@ -80,7 +80,7 @@ impl Codec<MemberIdentity> for SwimCodec {
     fn decode_header(&mut self, bytes: impl Buf) -> Result<Header<MemberIdentity>, SwimCodecError> {
         let fields: WireHeader = decode_value(bytes)?;
         let message = message_from_parts(fields.kind, fields.probe, fields.other)
-            .ok_or(SwimCodecError::MessageParts(fields.kind))?;
+            .ok_or(SwimCodecError::UnknownType(fields.kind))?;
         Ok(Header {
             src: fields.source,
             src_incarnation: fields.source_incarnation,

@@ -194,7 +194,7 @@ pub(in crate::raft) fn verify_watermark(
         if is_empty {
             return truncated_error(None, marks.last);
         }
-        let found = meta.node_id.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
+        let found = meta.node_id.map_or_else(|| "(none)".to_owned(), |id| id.to_string());
         return Err(CorruptionError::NodeIdMismatch { found, expected: marks.node_id });
     }
     if meta.purged.map(|id| id.index) < marks.purged.map(|id| id.index) {
@@ -213,7 +213,7 @@ pub(in crate::raft) fn verify_watermark(
     });
     if !is_vote_current {
         let text = |vote: &Option<crate::raft::types::Vote>| {
-            vote.as_ref().map_or_else(|| "nothing".to_owned(), ToString::to_string)
+            vote.as_ref().map_or_else(|| "(none)".to_owned(), ToString::to_string)
         };
         return Err(CorruptionError::LostVote {
             found: text(&meta.vote),
@@ -225,7 +225,7 @@ pub(in crate::raft) fn verify_watermark(
 
 fn format_log_id(id: Option<LogId>) -> String {
     id.map_or_else(
-        || "nothing".to_owned(),
+        || "(none)".to_owned(),
         |id| format!("{} of term {}", id.index, id.leader_id.term),
     )
 }

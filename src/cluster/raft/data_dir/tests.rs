@@ -203,7 +203,7 @@ fn log_behind_watermark_is_rejected() {
         (1, 5),
         (0, 0),
         &expect![
-            "it lost acknowledged data: it ends at entry nothing, but entry 5 of term 1 was durable"
+            "it lost acknowledged data: it ends at entry (none), but entry 5 of term 1 was durable"
         ],
     );
     check_watermark(
@@ -228,6 +228,6 @@ fn vote_older_than_watermark_is_rejected() {
     assert_eq!(result(Some(newer), Some(newer)), Ok(()));
     expect!["it lost acknowledged data: its vote is <T1-N1:->, but <T2-N1:Q> was durable"]
         .assert_eq(&result(Some(newer), Some(older)).unwrap_err());
-    expect!["it lost acknowledged data: its vote is nothing, but <T2-N1:Q> was durable"]
+    expect!["it lost acknowledged data: its vote is (none), but <T2-N1:Q> was durable"]
         .assert_eq(&result(Some(newer), None).unwrap_err());
 }

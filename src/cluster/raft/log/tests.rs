@@ -251,13 +251,13 @@ fn log_is_compacted_only_when_mostly_garbage() {
         backend.write(&CommitGroup { rows, ..CommitGroup::default() }).unwrap();
     }
     // A rewrite replaces the database directory, which changes its inode.
-    let folder = || fs_err::metadata(dir.path().join("raft")).unwrap().ino();
-    let before = folder();
+    let inode = || fs_err::metadata(dir.path().join("raft")).unwrap().ino();
+    let before = inode();
     backend.compact(&health).unwrap();
-    assert_eq!(folder(), before);
+    assert_eq!(inode(), before);
     backend.delete_purged(0..38).unwrap();
     backend.compact(&health).unwrap();
-    assert_ne!(folder(), before);
+    assert_ne!(inode(), before);
     let disk_bytes = bytes_on_disk(&dir.path().join("raft")).unwrap();
     assert!(disk_bytes < 4 * mib as u64, "{disk_bytes} bytes for two entries of a mebibyte");
 }

@@ -152,8 +152,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         // Workaround for openraft#2245: a replication stream from an earlier term can pair its
         // uncommitted entries with the commit index of a later term. The later vote is stored
         // before that index exists, so comparing votes detects a stale stream.
-        let local_id = self.network.log.as_ref().and_then(LogStore::vote);
-        if local_id.is_some_and(|local_id| request.vote.leader_id < local_id.leader_id) {
+        let local_vote = self.network.log.as_ref().and_then(LogStore::vote);
+        if local_vote.is_some_and(|vote| request.vote.leader_id < vote.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
         }
         let message = AppendMessage::from_request(&request);

@@ -257,11 +257,9 @@ impl ClusterBootstrapper {
             };
             let (call, message) = ((RpcMethod::Bootstrap, YIELD_TIMEOUT), BootstrapMessage::Yield);
             let yielded = self.network.call::<_, ()>((other, address), call, message).await;
-            yielded.map_err(|bootstrap_error| {
+            yielded.map_err(|error| {
                 let reason = "has promised to bootstrap a cluster with server";
-                rejection(format!(
-                    "{name} {reason} {other}, which does not yield: {bootstrap_error}"
-                ))
+                rejection(format!("{name} {reason} {other}, which does not yield: {error}"))
             })?;
             let mut phase = lock(&self.state);
             if *phase == (BootstrapPhase::Promised { initiator: other, address }) {

@@ -132,7 +132,7 @@ pub(in crate::raft) fn open_storage(
     if let Some(purged) = purged
         && applied.map(|id| id.index) < Some(purged.index)
     {
-        let applied = applied.map_or_else(|| "nothing".to_owned(), |id| id.index.to_string());
+        let applied = applied.map_or_else(|| "(none)".to_owned(), |id| id.index.to_string());
         let source = Box::new(CorruptionError::MirrorBehindLog { applied, purged: purged.index });
         return Err(RaftNodeError::CorruptMirror { path, source });
     }

@@ -278,7 +278,7 @@ async fn mirror_behind_purged_log_is_rejected() {
     let message = format!("{error}: {}", std::error::Error::source(&error).unwrap());
     assert!(message.contains("/state` is damaged"), "{message}");
     assert!(
-        message.contains("it ends at entry nothing, but the log begins after entry"),
+        message.contains("it ends at entry (none), but the log begins after entry"),
         "{message}"
     );
 }

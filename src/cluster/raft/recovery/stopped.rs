@@ -58,7 +58,7 @@ pub struct LostEntries {
 /// A summary of a lost log entry, for display to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostEntry {
-    pub to_log_position: LogPosition,
+    pub position: LogPosition,
     /// The time at which the command was proposed, or zero for Raft's internal entries.
     pub proposed_at: Now,
     /// A description of the entry that omits stored values.
@@ -200,7 +200,7 @@ impl LostEntry {
             EntryPayload::Membership(servers) => (Now::default(), format!("servers {servers}")),
             EntryPayload::Normal(encoded) => (encoded.timestamp(), encoded.command().describe()),
         };
-        Self { to_log_position: to_log_position(entry.log_id), proposed_at, description }
+        Self { position: to_log_position(entry.log_id), proposed_at, description }
     }
 }
 

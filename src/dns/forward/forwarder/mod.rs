@@ -88,8 +88,7 @@ impl Forwarder {
         in_flight_max: usize,
         seed: u64,
     ) -> Result<Self, ForwardError> {
-        let options =
-            ForwarderOptions { in_flight_max: in_flight_max, ..ForwarderOptions::default() };
+        let options = ForwarderOptions { in_flight_max, ..ForwarderOptions::default() };
         let hosts = hosts::resolve_hosts(&config.recursors, &HostAddresses::new()).await;
         Self::with_options(config, hosts, listeners, seed, (options, MonotonicClock::start()))
     }

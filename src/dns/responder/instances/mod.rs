@@ -366,7 +366,7 @@ impl<'i> GlueBuilder<'i> {
             let records = meta_to_txt(&node.meta).map(|data| (self.ttl, data.into()));
             push_additional_set(&mut self.sets, name, records)
         });
-        Glue { set_index: set, is_for_target: is_for_target }
+        Glue { set_index: set, is_for_target }
     }
 }
 

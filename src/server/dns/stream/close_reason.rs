@@ -16,7 +16,7 @@ pub(super) enum CloseReason {
     /// message.
     Malformed,
     /// Waiting for the client timed out.
-    TimeoutKind(TimeoutKind),
+    Timeout(TimeoutKind),
     /// The connection's slot was given to a new connection.
     Evicted,
     /// The connection buffered many bytes while the total for all connections was over the limit.
@@ -46,7 +46,7 @@ impl CloseReason {
     /// Records the close reason in the metrics and the debug log.
     pub(super) fn report(&self, client: SocketAddr) {
         match self {
-            Self::TimeoutKind(kind) => {
+            Self::Timeout(kind) => {
                 metrics::counter!("lictor.dns.tcp.timeouts", "waited_for" => kind.label())
                     .increment(1);
             }
@@ -70,7 +70,7 @@ impl TimeoutKind {
         limit: Duration,
         future: impl Future<Output = Result<T, CloseReason>>,
     ) -> Result<T, CloseReason> {
-        timeout(limit, future).await.unwrap_or(Err(CloseReason::TimeoutKind(self)))
+        timeout(limit, future).await.unwrap_or(Err(CloseReason::Timeout(self)))
     }
 
     /// Returns the value of the `waited_for` metric label.
@@ -89,12 +89,12 @@ impl Display for CloseReason {
         match self {
             Self::Closed => f.write_str("the client closed it"),
             Self::Malformed => f.write_str("the message was not a query"),
-            Self::TimeoutKind(TimeoutKind::Handshake) => f.write_str("the handshake timed out"),
-            Self::TimeoutKind(TimeoutKind::Idle) => f.write_str("no query arrived"),
-            Self::TimeoutKind(TimeoutKind::PartialMessage) => {
+            Self::Timeout(TimeoutKind::Handshake) => f.write_str("the handshake timed out"),
+            Self::Timeout(TimeoutKind::Idle) => f.write_str("no query arrived"),
+            Self::Timeout(TimeoutKind::PartialMessage) => {
                 f.write_str("timed out waiting for the rest of a message")
             }
-            Self::TimeoutKind(TimeoutKind::Write) => f.write_str("replies were not read"),
+            Self::Timeout(TimeoutKind::Write) => f.write_str("replies were not read"),
             Self::Evicted => f.write_str("evicted for a new connection"),
             Self::Overloaded => f.write_str("the total buffer limit for connections was exceeded"),
             Self::Stopped => f.write_str("the server stops"),

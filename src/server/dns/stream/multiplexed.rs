@@ -58,7 +58,7 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
                     in_flight.push(exchange(stream));
                 }
             },
-            () = sleep(slot.idle_timeout()), if in_flight.is_empty() => return CloseReason::TimeoutKind(TimeoutKind::Idle),
+            () = sleep(slot.idle_timeout()), if in_flight.is_empty() => return CloseReason::Timeout(TimeoutKind::Idle),
         }
     }
 }

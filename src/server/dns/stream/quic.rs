@@ -129,7 +129,7 @@ async fn serve_quic_connection(
         CloseReason::Malformed => DOQ_PROTOCOL_ERROR,
         CloseReason::Overloaded | CloseReason::Evicted => DOQ_EXCESSIVE_LOAD,
         CloseReason::Closed
-        | CloseReason::TimeoutKind(_)
+        | CloseReason::Timeout(_)
         | CloseReason::Stopped
         | CloseReason::Failed(_) => DOQ_NO_ERROR,
     };

@@ -48,9 +48,11 @@ impl RowKeyPart for UpdateReceipt {
 }
 
 /// Returns whether the bytes are in strictly ascending order.
-pub(super) const fn ascend(letters: &[u8]) -> bool {
-    match letters {
-        [first, rest @ ..] => !matches!(rest, [second, ..] if *second <= *first) && ascend(rest),
+pub(super) const fn is_strictly_ascending(prefixes: &[u8]) -> bool {
+    match prefixes {
+        [first, rest @ ..] => {
+            !matches!(rest, [second, ..] if *second <= *first) && is_strictly_ascending(rest)
+        }
         [] => true,
     }
 }

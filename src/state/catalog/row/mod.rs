@@ -77,7 +77,7 @@ macro_rules! tables {
             }
         }
 
-        const _: () = assert!(super::key::ascend(&[$($prefix),+]), "tables must be sorted by prefix");
+        const _: () = assert!(super::key::is_strictly_ascending(&[$($prefix),+]), "tables must be sorted by prefix");
     };
 }
 

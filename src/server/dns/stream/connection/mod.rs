@@ -205,7 +205,7 @@ where
             self.write_queued().await?;
             self.last_activity = Instant::now();
             if deadline < self.last_activity {
-                return Err(CloseReason::TimeoutKind(TimeoutKind::Write));
+                return Err(CloseReason::Timeout(TimeoutKind::Write));
             }
         }
         Ok(())
@@ -248,9 +248,9 @@ where
             }
         };
         match deadline {
-            Some(deadline) => timeout_at(deadline, event)
-                .await
-                .unwrap_or(Err(CloseReason::TimeoutKind(timeout_kind))),
+            Some(deadline) => {
+                timeout_at(deadline, event).await.unwrap_or(Err(CloseReason::Timeout(timeout_kind)))
+            }
             None => event.await,
         }
     }

@@ -192,7 +192,7 @@ async fn idle_timeout_shrinks_under_load() {
     let slots: Vec<_> = (0..3).filter_map(|_| limiter.try_acquire(LOCALHOST)).collect();
     let started = Instant::now();
     let end = serve(server, echo, &slots[0], &CancellationToken::new()).await;
-    assert!(matches!(end, CloseReason::TimeoutKind(TimeoutKind::Idle)), "{end}");
+    assert!(matches!(end, CloseReason::Timeout(TimeoutKind::Idle)), "{end}");
     assert_eq!(started.elapsed().as_secs(), 2);
 }
 
@@ -237,7 +237,7 @@ async fn run_without_reading(bytes: Vec<u8>, buffer_bytes: usize) -> (usize, u64
 async fn client_that_does_not_read_times_out() {
     let (answered, second, end) =
         run_without_reading(framed(&[b'x'; 998]).repeat(10_000), 1_000).await;
-    assert!(matches!(end, CloseReason::TimeoutKind(TimeoutKind::Write)), "{end}");
+    assert!(matches!(end, CloseReason::Timeout(TimeoutKind::Write)), "{end}");
     assert_eq!(second, 10);
     // The reply queue may exceed its limit by one reply, and one more reply fits in the pipe.
     assert!(answered <= DNS_TCP_QUEUED_BYTES_MAX / 1_000 + 2, "{answered}");
