@@ -125,6 +125,7 @@ pub struct InstanceReport {
     /// ID of the check that makes the instance critical, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
+    #[serde(flatten, with = "verdict_fields")]
     pub verdict: InstanceVerdict,
     /// The rule that led to the verdict, with the relevant values.
     pub reason: String,
@@ -166,11 +167,12 @@ pub enum InstanceVerdict {
 }
 
 impl InstanceVerdict {
+    /// Returns the label that `dig -explain` prints. The JSON values are fixed by released clients.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Included => "told",
-            Self::Eligible => "kept",
+            Self::Included => "included",
+            Self::Eligible => "eligible",
             Self::Hidden => "hidden",
             Self::OtherTag => "other_tag",
             Self::OtherMeta => "other_meta",
@@ -179,8 +181,8 @@ impl InstanceVerdict {
             Self::Warning => "warning",
             Self::OtherType => "other_type",
             Self::Duplicate => "duplicate",
-            Self::AliasBesideAddresses => "alias_beside_addresses",
-            Self::Unspellable => "unspellable",
+            Self::AliasBesideAddresses => "cname_conflict",
+            Self::Unspellable => "invalid_address",
             Self::OverLimit => "over_limit",
         }
     }
@@ -233,4 +235,33 @@ pub struct MessageReport {
     pub additionals: usize,
     /// Describes which parts of the answer were omitted from the response, and why.
     pub left_out: Vec<String>,
+}
+
+/// Serializes a verdict as two fields: `verdict`, and the boolean `included` that follows from it.
+mod verdict_fields {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::InstanceVerdict;
+
+    #[derive(Serialize, Deserialize)]
+    struct Fields {
+        verdict: InstanceVerdict,
+        /// Older agents do not send it.
+        #[serde(default)]
+        included: bool,
+    }
+
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    pub(super) fn serialize<S: Serializer>(
+        &verdict: &InstanceVerdict,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        Fields { verdict, included: verdict == InstanceVerdict::Included }.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<InstanceVerdict, D::Error> {
+        Ok(Fields::deserialize(deserializer)?.verdict)
+    }
 }
