@@ -8,6 +8,7 @@ use fs_err as fs;
 use lictor_base::durable;
 use lictor_base::model::principal::TokenSecret;
 use lictor_config::AgentTokens;
+use lictor_state::acl::AgentTokenKind;
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -29,15 +30,7 @@ struct PersistedTokens {
 
 /// Overrides the configured tokens with those in the file.
 pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
-        Err(error) => return warn_unreadable(path, &error),
-    };
-    let persisted: PersistedTokens = match serde_json::from_slice(&text) {
-        Ok(persisted) => persisted,
-        Err(error) => return warn_unreadable(path, &error),
-    };
+    let persisted = read(path);
     for (persisted, token) in [
         (persisted.default, &mut tokens.default),
         (persisted.agent, &mut tokens.agent),
@@ -52,24 +45,63 @@ pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
     }
 }
 
-fn warn_unreadable(path: &Path, error: &dyn std::error::Error) {
-    let path = path.display();
-    tracing::warn!(%path, error = %error, "cannot read the persisted agent tokens");
+/// Persists one token. The others stay as they are in the file, so that a token from the
+/// configuration is never written and can still be changed there.
+pub(super) fn save_token(
+    path: &Path,
+    kind: AgentTokenKind,
+    secret: Option<TokenSecret>,
+) -> io::Result<()> {
+    let mut persisted = read(path);
+    *match kind {
+        AgentTokenKind::Default => &mut persisted.default,
+        AgentTokenKind::Agent => &mut persisted.agent,
+        AgentTokenKind::Recovery => &mut persisted.agent_master,
+        AgentTokenKind::Replication => &mut persisted.replication,
+        AgentTokenKind::Dns => &mut persisted.dns,
+        AgentTokenKind::FileServices => &mut persisted.config_file_service_registration,
+    } = secret;
+    durable::write_atomically(path, &serde_json::to_vec(&persisted)?)
 }
 
-pub(super) fn save_tokens(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
-    let AgentTokens { default, agent, agent_recovery, replication, dns, file_services, .. } =
-        tokens.clone();
-    let persisted = PersistedTokens {
-        default,
-        agent,
-        agent_master: agent_recovery,
-        replication,
-        dns,
-        config_file_service_registration: file_services,
-    };
-    durable::write_atomically(path, &serde_json::to_vec(&persisted)?)
+/// A missing or unreadable file counts as empty.
+fn read(path: &Path) -> PersistedTokens {
+    fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            let path = path.display();
+            tracing::warn!(%path, %error, "cannot read the persisted agent tokens");
+        }
+        PersistedTokens::default()
+    })
 }
 
 /// The same file name that Consul uses.
 pub(super) const FILE_NAME: &str = "acl-tokens.json";
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::principal::Principal;
+
+    use super::*;
+
+    fn secret(text: &str) -> Option<TokenSecret> {
+        match Principal::from_secret(Some(text)) {
+            Principal::Token(secret) => Some(secret),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn configured_token_stays_changeable_after_another_is_persisted() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE_NAME);
+        save_token(&path, AgentTokenKind::Agent, secret("from-api")).unwrap();
+        save_token(&path, AgentTokenKind::Dns, secret("dns")).unwrap();
+        let (default, agent) = (secret("edited"), secret("overridden"));
+        let mut tokens = AgentTokens { default, agent, ..AgentTokens::default() };
+        load_tokens(&path, &mut tokens);
+        let loaded = [&tokens.default, &tokens.agent, &tokens.dns];
+        let loaded = loaded.map(|token| token.as_ref().unwrap().as_str());
+        assert_eq!(loaded, ["edited", "from-api", "dns"]);
+    }
+}

@@ -75,9 +75,9 @@ impl AgentTokenStore {
             AgentTokenKind::Replication => &mut tokens.replication,
             AgentTokenKind::Dns => &mut tokens.dns,
             AgentTokenKind::FileServices => &mut tokens.file_services,
-        } = secret;
+        } = secret.clone();
         if let Some(path) = &self.0.file_path {
-            file::save_tokens(path, &tokens)
+            file::save_token(path, kind, secret)
                 .map_err(|error| format!("cannot persist the token: {error}"))?;
         }
         self.0.current.store(Arc::new(tokens));
