@@ -110,7 +110,7 @@ fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
     ];
     match context.iter().find(|(start, _)| text.starts_with(start)) {
         Some((_, context)) => {
-            format!("invalid character {found:?} {context}").replace("'\"'", "'\"'")
+            format!("invalid character {found:?} {context}")
         }
         None => text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text).to_owned(),
     }

@@ -276,11 +276,11 @@ fn printf(format: &str, items: &[TemplateValue]) -> Result<String, String> {
 
 /// Removes consecutive addresses with the same name or address, depending on `by`.
 fn dedup_addresses(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
-    let is_same = |one: &mut InterfaceAddress, other: &mut InterfaceAddress| match by {
+    let by = by.to_lowercase();
+    let is_same = |one: &mut InterfaceAddress, other: &mut InterfaceAddress| match by.as_str() {
         "name" => one.name == other.name,
         _ => one.net == other.net,
     };
-    let by = by.to_lowercase();
     if by != "name" && by != "address" {
         return Err(format!("`unique {by:?}` is not supported; use \"address\" or \"name\""));
     }
