@@ -27,13 +27,18 @@ use crate::sim::script::SimScript;
 use crate::sim::shrink::shrink;
 use crate::sim::simulation::{RunReport, run};
 
-const HELP: &str = "Runs servers and agents with faults on virtual time, and checks what their clients saw.    \
-     cargo sim                     runs 25 seeds    cargo sim -- --seeds 10000    runs this many \
-     seeds    cargo sim -- --seeds 100..200 runs this range, excluding its end    cargo sim -- \
-     --seed 17        runs one seed, and prints its script    cargo sim -- FILE             runs \
-     a script, and prints what the clients did    cargo sim -- FILE --log       also prints the \
-     logs of servers and agentsAn optimised build is ten times as fast: \
-     CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim -- --seeds 10000";
+const HELP: &str = "\
+Runs servers and agents with faults on virtual time, and checks what their clients saw.
+
+    cargo sim                     runs 25 seeds
+    cargo sim -- --seeds 10000    runs this many seeds
+    cargo sim -- --seeds 100..200 runs this range, excluding its end
+    cargo sim -- --seed 17        runs one seed, and prints its script
+    cargo sim -- FILE             runs a script, and prints what the clients did
+    cargo sim -- FILE --log       also prints the logs of servers and agents
+
+An optimised build is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim -- --seeds 10000
+";
 
 /// Runs the simulator with the given command-line arguments and returns its report.
 ///

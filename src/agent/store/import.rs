@@ -13,7 +13,7 @@ use lictor_base::model::name::CheckId;
 use crate::local::enforce_script_policy;
 use crate::probe::{NetworkProber, ProbeResult, Prober as _};
 use crate::store::{
-    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, check_states,
+    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, states_file,
     definition_file, definitions_dir, disk, encode_versioned,
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};

@@ -223,7 +223,7 @@ impl AgentStore {
 
     /// Returns the path of `states.json`, or `None` if there is no data directory.
     pub(crate) fn states_path(&self) -> Option<PathBuf> {
-        self.root.as_deref().map(check_states)
+        self.root.as_deref().map(states_file)
     }
 
     /// Returns the path of a definition's file, assigning a new file number if it has none.

@@ -314,15 +314,17 @@ fn is_local(server: SocketAddr) -> bool {
 /// Number of consecutive answers without a new address after which all addresses count as seen.
 const REPEAT_ANSWERS_MAX: usize = 500;
 
-const LIBC_REMEDY: &str = "# DNS has the answer, but the C library does not pass it on. The usual causes:# - nscd has \
-     cached an old answer: run `nscd -i hosts`.# - Another source in nsswitch.conf answers first, \
-     or `options rotate` in resolv.conf picks another server.# - The name has only IPv6 addresses \
-     and this machine has none, or the same for IPv4.";
+const LIBC_REMEDY: &str = "\
+# DNS has the answer, but the C library does not pass it on. The usual causes:
+# - nscd has cached an old answer: run `nscd -i hosts`.
+# - Another source in nsswitch.conf answers first, or `options rotate` in resolv.conf picks another server.
+# - The name has only IPv6 addresses and this machine has none, or the same for IPv4.";
 
 const GENERIC_REMEDY: &str = "\
 # Run a resolver on this machine that forwards to the agent, and name it in /etc/resolv.conf.
 # `lictor resolver setup KIND` prints the lines for systemd-resolved, dnsmasq, unbound and bind;
 # `lictor resolver setup resolv.conf` shows how to do without a resolver.";
 
-const REFUSED_REMEDY: &str = "# If the agent has another domain, give it with `-domain`.# Otherwise \
-     `dns_config.allow_clients` or `dns_config.deny_clients` blocks this machine.";
+const REFUSED_REMEDY: &str = "\
+# If the agent has another domain, give it with `-domain`.
+# Otherwise `dns_config.allow_clients` or `dns_config.deny_clients` blocks this machine.";

@@ -101,10 +101,10 @@ impl AnswerContext<'_> {
         let UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: stale } =
             &**upstream;
         let sets =
-            additionals.iter().map(|record| AdditionalSet::from(self.to_resource_record(record)));
+            additionals.iter().map(|record| AdditionalSet::from(self.resource_record(record)));
         Answer {
-            answers: answers.iter().map(|record| self.to_answer_record(record)).collect(),
-            authorities: authorities.iter().map(|record| self.to_answer_record(record)).collect(),
+            answers: answers.iter().map(|record| self.answer_record(record)).collect(),
+            authorities: authorities.iter().map(|record| self.answer_record(record)).collect(),
             additional_sets: sets.collect(),
             additionals: (0..additionals.len()).collect(),
             ede: stale.map(|age| ExtendedErrorKind::stale(age, *rcode)),
@@ -177,11 +177,11 @@ impl AnswerContext<'_> {
         (is_unresolved && self.question.should_follow_cnames()).then(|| target.0.clone())
     }
 
-    fn to_answer_record(&self, record: &Record) -> AnswerRecord {
-        AnswerRecord { record: self.to_resource_record(record), address_glue: None, txt_glue: None }
+    fn answer_record(&self, record: &Record) -> AnswerRecord {
+        AnswerRecord { record: self.resource_record(record), address_glue: None, txt_glue: None }
     }
 
-    fn to_resource_record(&self, record: &Record) -> ResourceRecord {
+    fn resource_record(&self, record: &Record) -> ResourceRecord {
         let (owner, ttl) = (self.owner_name(&record.name), Ttl(record.ttl));
         ResourceRecord { owner, ttl, data: record.data.clone().into() }
     }

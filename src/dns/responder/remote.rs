@@ -156,7 +156,7 @@ pub(super) fn resolve_in_datacenter<'k>(
     if !is_datacenter_reachable(datacenter, fallback, context) {
         return LookupOutcome::NxDomain(NxDomainReason::InvalidName(fallback));
     }
-    let upstream_query = client.to_upstream_query(question);
+    let upstream_query = client.upstream_query(question);
     match context.upstream.server_result(&upstream_query) {
         Some(result) => LookupOutcome::FromServer(result),
         None => {
@@ -170,7 +170,7 @@ pub(super) fn query_server<'k>(
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let upstream_query = client.to_upstream_query(question);
+    let upstream_query = client.upstream_query(question);
     match context.upstream.server_result(&upstream_query) {
         Some(result) => LookupOutcome::FromServer(result),
         None => LookupOutcome::Pending(PendingLookup::Server(upstream_query)),

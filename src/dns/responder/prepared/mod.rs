@@ -88,7 +88,7 @@ fn resolve_failover<'k>(
     if datacenters.is_empty() {
         return None;
     }
-    let upstream_query = client.to_upstream_query(question);
+    let upstream_query = client.upstream_query(question);
     Some(match context.upstream.server_result(&upstream_query) {
         Some(result) => LookupOutcome::FromServer(result),
         None => LookupOutcome::Pending(PendingLookup::Failover(

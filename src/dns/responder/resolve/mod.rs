@@ -88,7 +88,7 @@ impl DnsClient {
         }
     }
 
-    pub(super) fn to_upstream_query(&self, question: &QuestionSection<'_>) -> UpstreamQuery {
+    pub(super) fn upstream_query(&self, question: &QuestionSection<'_>) -> UpstreamQuery {
         UpstreamQuery {
             name: question.name.to_name(),
             qtype: question.qtype,
@@ -311,7 +311,7 @@ pub(super) fn resolve_via_recursors<'k>(
     if !client.recursion_desired {
         return LookupOutcome::Refused(ExtendedErrorKind::RecursionNotDesired);
     }
-    let upstream_query = client.to_upstream_query(question);
+    let upstream_query = client.upstream_query(question);
     match context.upstream.recursor_result(&upstream_query) {
         Some(result) => LookupOutcome::FromRecursor(result),
         None => LookupOutcome::Pending(PendingLookup::Recursor(upstream_query)),
