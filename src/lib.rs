@@ -58,6 +58,7 @@
 //! | | `accept` | accepts connections and limits them per client |
 //! | | `durable` | replaces small files atomically |
 //! | | `tls` | certificates and peer verification, with rustls |
+//! | | `fixture` | selects the short or the long variant of a test |
 //! | [state](lictor_state) | `acl` | compiles ACL policies into an `Authorizer` |
 //! | | `catalog` | the replicated state, and the pure function that applies a `Command` to it |
 //! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |

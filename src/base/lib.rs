@@ -12,3 +12,5 @@ pub mod accept;
 pub mod durable;
 
 pub mod tls;
+
+pub mod fixture;

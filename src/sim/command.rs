@@ -9,6 +9,7 @@ use std::thread::{available_parallelism, scope};
 use std::time::Duration;
 
 use fs_err as fs;
+use lictor_base::fixture::scaled;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::catch_panic;
@@ -46,7 +47,7 @@ An optimised build is ten times as fast: CARGO_PROFILE_DEV_OPT_LEVEL=2 cargo sim
 /// Returns a description of the failure and how to reproduce it.
 pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
     match arguments {
-        [] => run_seeds(0..DEFAULT_SEED_COUNT),
+        [] => run_seeds(0..scaled(SHORT_SEED_COUNT, DEFAULT_SEED_COUNT)),
         ["--seeds", seeds] => {
             let (first, end) = seeds.split_once("..").unwrap_or(("0", seeds));
             run_seeds(parse_number(first)?..parse_number(end)?)
@@ -207,5 +208,8 @@ fn describe_failure(script: &SimScript, report: &RunReport) -> String {
 /// Number of runs between progress lines.
 const PROGRESS_EVERY: u64 = 250;
 
-/// Number of seeds in a normal test run, which takes about 15 s on two CPUs.
+/// Number of seeds in plain `cargo test`.
+const SHORT_SEED_COUNT: u64 = 4;
+
+/// Number of seeds in `cargo sim` and in the long variant of the test.
 const DEFAULT_SEED_COUNT: u64 = 25;

@@ -46,6 +46,8 @@ struct SimServersState {
     /// Whether servers purge applied Raft log entries early, so that lagging servers receive
     /// snapshots.
     purges_logs_early: bool,
+    /// Overrides the default of the `bootstrap_wait` setting.
+    bootstrap_wait: Option<Duration>,
     /// The dynamic zones and TSIG keys of all servers and client agents.
     primary: PrimaryConfig,
     started: BTreeMap<u8, StartedServer>,
@@ -102,6 +104,7 @@ impl SimServers {
             bootstrap_expect,
             replacements: None,
             purges_logs_early: false,
+            bootstrap_wait: None,
             primary: PrimaryConfig::default(),
             started: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -127,6 +130,11 @@ impl SimServers {
     pub(super) fn configure_replacements(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
+    }
+
+    /// Sets `bootstrap_wait` for servers started from now on. `None` selects the default.
+    pub(super) fn set_bootstrap_wait(&self, wait: Option<Duration>) {
+        lock(&self.state).bootstrap_wait = wait;
     }
 
     /// Sets the dynamic zones and TSIG keys for servers and client agents started from now on.
@@ -347,6 +355,9 @@ impl SimServersState {
         (config.server, config.dns_primary) = (true, self.primary.clone());
         config.data_dir = Some(self.dir.path().join(disk.to_string()));
         config.join.retry_join = self.seeds();
+        if let Some(wait) = self.bootstrap_wait {
+            config.settings.bootstrap_wait = wait;
+        }
         if self.bootstrap_expect == 0 {
             config.ports.serf_lan = None;
         } else if number <= self.bootstrap_expect {

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use fs_err as fs;
+use lictor_base::fixture::scaled;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -238,11 +239,12 @@ fn ten_thousand_acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let agent = TestAgent::server(dir.path()).start();
     let address = agent.http;
+    let writes_per_writer = scaled(300, 1_250);
     thread::scope(|scope| {
         for writer in 0..8 {
             scope.spawn(move || {
                 let mut connection = HttpConnection::open(address).unwrap();
-                for n in 0..1_250 {
+                for n in 0..writes_per_writer {
                     let path = format!("/v1/kv/w{writer}/{n:04}");
                     let response = connection.exchange("PUT", &path, "x").unwrap();
                     assert_eq!((response.status, &*response.body), (200, &b"true"[..]));
@@ -257,7 +259,7 @@ fn ten_thousand_acknowledged_writes_survive_a_kill() {
     for writer in 0..8 {
         let keys = agent.http_ok("GET", &format!("/v1/kv/w{writer}/?keys"), "");
         let keys: Vec<String> = serde_json::from_str(&keys).unwrap();
-        assert_eq!(keys.len(), 1_250, "writer {writer}; the restart took {elapsed:?}");
+        assert_eq!(keys.len(), writes_per_writer, "writer {writer}; the restart took {elapsed:?}");
     }
 }
 

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
+use lictor_base::fixture::scaled;
 
 #[path = "../fuzz/targets/mod.rs"]
 mod targets;
@@ -92,7 +93,7 @@ fn replay_corpus(name: &str, target: fn(&[u8])) {
         let bytes = fs::read(path).unwrap();
         let result = std::panic::catch_unwind(|| target(&bytes));
         assert!(result.is_ok(), "the target fails on {}", path.display());
-        for _ in 0..MUTATIONS_PER_TARGET / paths.len() {
+        for _ in 0..scaled(300, MUTATIONS_PER_TARGET) / paths.len() {
             let copy = mutate(bytes.clone(), &mut rng);
             let result = std::panic::catch_unwind(|| target(&copy));
             let escaped = copy.escape_ascii();
@@ -128,6 +129,7 @@ fn sorted_entries(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
+/// The number of mutated inputs in the long variant.
 const MUTATIONS_PER_TARGET: usize = 2_000;
 
 /// The maximum number of inputs in one target's corpus.

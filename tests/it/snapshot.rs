@@ -7,6 +7,7 @@ use std::thread;
 use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lictor_base::fixture::scaled;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -55,7 +56,8 @@ fn watch_indexes(agent: &TestAgent) -> BTreeMap<&'static str, u64> {
 
 fn put_keys(agent: &TestAgent, value: &str) {
     let mut connection = HttpConnection::open(agent.http).unwrap();
-    for number in 0..1_000 {
+    // Both variants write `k0007` and keys with the prefixes `k00` and `k09`.
+    for number in (0..1_000).step_by(scaled(7, 1)) {
         let path = format!("/v1/kv/k{number:04}");
         let response = connection.exchange("PUT", &path, &format!("{value}{number}")).unwrap();
         assert_eq!(response.status, 200);
@@ -173,10 +175,10 @@ fn snapshot_restores_on_another_server() {
 }
 
 /// Stores incompressible values, so that a restore consists of many chunks.
-fn put_large_values(agent: &TestAgent, name: &str, seed: u64) {
+fn put_large_values(agent: &TestAgent, name: &str, seed: u64, value_bytes: usize) {
     let mut rng = fastrand::Rng::with_seed(seed);
     for number in 0..12 {
-        let value: Vec<u8> = std::iter::repeat_with(|| rng.u8(..)).take(500_000).collect();
+        let value: Vec<u8> = std::iter::repeat_with(|| rng.u8(..)).take(value_bytes).collect();
         let (status, _) = agent.http("PUT", &format!("/v1/kv/{name}/{number}"), &value);
         assert_eq!(status, 200);
     }
@@ -194,14 +196,16 @@ fn kill_during_restore_leaves_old_or_new_state() {
         names.sort();
         names
     };
+    // The short variant still fills three chunks of `RESTORE_CHUNK_BYTES`.
+    let value_bytes = scaled(100_000, 500_000);
     let agent = TestAgent::server(dir.path()).start();
-    put_large_values(&agent, "saved", 1);
+    put_large_values(&agent, "saved", 1, value_bytes);
     let snapshot = save_snapshot(&agent);
     agent.http_ok("DELETE", "/v1/kv/?recurse", "");
-    put_large_values(&agent, "current", 2);
+    put_large_values(&agent, "current", 2, value_bytes);
     drop(agent);
     let mut reported = 0;
-    for reads in [0, 20, 60, 120, 200, 400] {
+    for reads in scaled(vec![0, 20, 80], vec![0, 20, 60, 120, 200, 400]) {
         let agent = TestAgent::server(dir.path()).start();
         let address = agent.http;
         let snapshot = snapshot.clone();
@@ -234,7 +238,7 @@ fn kill_during_restore_leaves_old_or_new_state() {
         assert!(reported <= index, "the index went from {reported} back to {index}");
         if is_new {
             agent.http_ok("DELETE", "/v1/kv/?recurse", "");
-            put_large_values(&agent, "current", 2);
+            put_large_values(&agent, "current", 2, value_bytes);
         }
         // Leftovers of an interrupted restore must not prevent the next one.
         drop(agent);
@@ -275,9 +279,9 @@ fn rejected_restore_changes_nothing() {
 #[test]
 fn stalled_snapshot_downloads_block_nothing() {
     let agent = TestAgent::dev().start();
-    put_large_values(&agent, "a", 1);
+    put_large_values(&agent, "a", 1, 500_000);
     let mut idle: Vec<HttpConnection> = Vec::new();
-    for _ in 0..8 {
+    for _ in 0..scaled(3, 8) {
         let mut connection = HttpConnection::open(agent.http).unwrap();
         connection.send("GET", "/v1/snapshot", "").unwrap();
         idle.push(connection);

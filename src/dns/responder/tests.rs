@@ -3,6 +3,7 @@ use std::net::Ipv4Addr;
 use std::sync::LazyLock;
 
 use expect_test::{Expect, expect};
+use lictor_base::fixture::scaled;
 use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
@@ -316,7 +317,8 @@ fn mangled_packets_are_answered_or_ignored() {
     let mut rng = fastrand::Rng::with_seed(20_260);
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let mut replies = 0;
-    for round in 0..20_000 {
+    let rounds = scaled(4_000, 20_000);
+    for round in 0..rounds {
         let mut packet = rng.choice(&seeds).unwrap().clone();
         mangle(&mut packet, &mut rng);
         let transport = if rng.bool() { DnsTransport::Udp } else { DnsTransport::Tcp };
@@ -341,7 +343,7 @@ fn mangled_packets_are_answered_or_ignored() {
         mangle(&mut mangled, &mut rng);
         assert!(text::format_message(&mangled).ends_with('\n'));
     }
-    assert!(10_000 < replies, "{replies} of the packets were queries");
+    assert!(rounds / 2 < replies, "{replies} of the packets were queries");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::Reply;
 use lictor_state::catalog::fixture::kv_set;
@@ -385,7 +386,7 @@ async fn removing_the_leader_elects_a_new_one() {
 
 #[tokio::test(start_paused = true)]
 async fn membership_change_completes_after_leader_crash() {
-    for delay_us in (0..6_000).step_by(500) {
+    for delay_us in (0..6_000).step_by(scaled(1_000, 500)) {
         let servers = SimServers::start_cluster(3).await;
         let leader = servers.wait_for_leader().await;
         servers.start(4).await;

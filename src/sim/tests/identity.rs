@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::cluster::Proposer as _;
@@ -121,10 +122,12 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
 #[tokio::test(start_paused = true)]
 async fn empty_servers_bootstrap_after_the_documented_wait() {
     let (servers, agents) = start_cluster().await;
+    // The long variant waits for the default of 15 minutes.
+    servers.set_bootstrap_wait(scaled(Some(Duration::from_secs(30)), None));
     start_replacement_servers(&servers, &agents).await;
-    sleep(Duration::from_secs(14 * 60)).await;
+    sleep(Duration::from_secs(scaled(25, 14 * 60))).await;
     assert!(!has_cluster(&servers));
-    sleep(Duration::from_secs(70)).await;
+    sleep(Duration::from_secs(scaled(15, 70))).await;
     await_binding(&servers, &agents).await;
 }
 

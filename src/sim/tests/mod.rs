@@ -20,6 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use fs_err as fs;
+use lictor_base::fixture::scaled;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
@@ -92,7 +93,7 @@ fn script_round_trips_through_text() {
 
 #[test]
 fn same_script_produces_the_same_history() {
-    for seed in 0..3 {
+    for seed in 0..scaled(1, 3) {
         let script = generate_script(seed);
         let history = || run_catching_panics(&script).format_history();
         assert_eq!(history(), history());

@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::Proposer as _;
 use tokio::time::Instant;
 
 use crate::sim::SimServers;
 
-/// Writes through all servers for a minute, asserting that no write fails and the term does not
+/// Writes through all servers for a while, asserting that no write fails and the term does not
 /// change.
 async fn assert_steady_writes(servers: &SimServers) {
     let term = servers.node(1).cluster_status().term;
-    let started = Instant::now();
+    let end = Instant::now() + Duration::from_secs(scaled(20, 60));
     let mut numbers = (1..=3).cycle();
-    while let Some(number) = numbers.next().filter(|_| started.elapsed() < Duration::from_secs(60))
-    {
+    while let Some(number) = numbers.next().filter(|_| Instant::now() < end) {
         servers.set_key(number, &format!("k{number}")).await.unwrap();
     }
     assert_eq!(servers.node(1).cluster_status().term, term);
@@ -51,7 +51,8 @@ async fn rising_latency_causes_at_most_one_election() {
     assert_steady_writes(&servers).await;
     // Once the latency is low again, a failed leader must be replaced as quickly as before.
     servers.net.set_delay_max(Duration::ZERO);
-    wait_for_timing_to_adapt().await;
+    // The servers switch to a faster timing after `SPEED_UP_DELAY`, which is 30 s.
+    tokio::time::sleep(Duration::from_secs(scaled(45, 90))).await;
     let leader = servers.wait_for_leader().await;
     let killed = Instant::now();
     servers.kill(leader);
@@ -67,7 +68,7 @@ async fn slow_disks_cause_no_election() {
     for number in 1..=3 {
         servers.disk(number).unwrap().set_sync_latency(Duration::from_millis(500));
     }
-    for number in 0..200 {
+    for number in 0..scaled(60, 200) {
         let _ = servers.set_key(number % 3 + 1, "warm").await;
     }
     assert_steady_writes(&servers).await;

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_dns::responder::query::EdnsOptions;
 use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::{Value, json};
@@ -233,7 +234,7 @@ fn mutated_datagrams_do_not_affect_valid_queries() {
     socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     let good = node_query();
     let mut answer = [0; 4_096];
-    for _ in 0..DATAGRAMS / DATAGRAMS_IN_FLIGHT {
+    for _ in 0..scaled(10_000, DATAGRAMS) / DATAGRAMS_IN_FLIGHT {
         // Send batches small enough for the socket buffers, so that no datagram is dropped.
         for _ in 0..DATAGRAMS_IN_FLIGHT {
             socket.send(&mutated_query(&seeds, &mut rng)).unwrap();
@@ -276,7 +277,7 @@ fn mutated_streams_do_not_affect_valid_queries() {
     }
 }
 
-/// The total number of mutated UDP queries.
+/// The total number of mutated UDP queries in the long variant.
 const DATAGRAMS: usize = 100_000;
 
 /// The number of mutated UDP queries sent before each valid one.

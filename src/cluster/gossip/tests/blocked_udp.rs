@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{
     GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
@@ -93,7 +94,9 @@ fn expect_within(
 #[test]
 fn udp_block_is_reported_and_fails_no_member() {
     for block in BLOCKS {
-        for (seed, count) in [(0, 2), (1, 3), (2, 6), (3, 6), (4, 12)] {
+        for (seed, count) in
+            scaled(vec![(0, 2), (2, 6)], vec![(0, 2), (1, 3), (2, 6), (3, 6), (4, 12)])
+        {
             let case = format!("{block:?}, {count} agents, seed {seed}");
             let mut network = blocked_pool(seed, count, block);
             network.run_for(Duration::from_secs(20));
@@ -135,14 +138,15 @@ fn loss_latency_and_failures_are_not_reported_as_block() {
         |it: &GossipNetwork| it.agents.iter().any(|it| !it.udp_blocked.is_empty());
     for condition in [ProcessState::Running, ProcessState::Stopped, ProcessState::Killed] {
         network.agents[1].state = condition;
-        assert_eq!(network.run_until(Duration::from_secs(100), is_any_reported), None);
+        let time = Duration::from_secs(scaled(25, 100));
+        assert_eq!(network.run_until(time, is_any_reported), None);
     }
 }
 
 #[test]
 fn pool_forms_while_udp_is_blocked() {
     for block in BLOCKS {
-        for seed in 0..5 {
+        for seed in 0..scaled(1, 5) {
             let mut network = GossipNetwork::new(seed, 8);
             block.apply(&mut network);
             (1..8).for_each(|agent| network.join(agent, 0));
@@ -161,7 +165,7 @@ fn pool_forms_while_udp_is_blocked() {
 #[test]
 fn joins_tags_events_and_leaves_propagate() {
     for block in BLOCKS {
-        for (seed, count) in [(0, 3), (1, 6), (2, 30)] {
+        for (seed, count) in scaled(vec![(0, 3), (1, 6)], vec![(0, 3), (1, 6), (2, 30)]) {
             let case = |description: &str| format!("{description}: {block:?}, {count} agents");
             let mut network = blocked_pool(seed, count, block);
             let newcomer = network.add_agent("newcomer", count);
@@ -210,7 +214,7 @@ fn leave_propagates_before_block_is_detected() {
 #[test]
 fn dead_member_is_detected_and_can_rejoin() {
     for condition in [ProcessState::Killed, ProcessState::PoweredOff, ProcessState::Stopped] {
-        for (seed, block) in (0..12).zip(BLOCKS.into_iter().cycle()) {
+        for (seed, block) in (0..scaled(6, 12)).zip(BLOCKS.into_iter().cycle()) {
             let case = format!("{condition:?}, {block:?}, seed {seed}");
             let mut network = blocked_pool(seed, 5, block);
             network.agents[1].state = condition;
@@ -261,7 +265,7 @@ fn no_member_fails_in_a_pool_with_one_legacy_agent() {
             let mut network = converged_pool(seed, 6);
             network.agents[legacy].is_legacy = true;
             block.apply(&mut network);
-            network.run_for(Duration::from_secs(60));
+            network.run_for(Duration::from_secs(scaled(30, 60)));
             assert_eq!(observed_failures(&network), [], "{block:?}, agent {legacy} is legacy");
             assert!(is_block_reported(&network), "{block:?}, agent {legacy} is legacy");
         }

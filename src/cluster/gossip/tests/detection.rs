@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
 use lictor_base::model::member::MemberStatus;
 
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
@@ -84,7 +85,7 @@ fn latency_of_600_ms_fails_no_member() {
         let mut network = converged_pool(1, 5);
         network.loss_percent = loss_percent;
         (3..5).for_each(|agent| network.agents[agent].position_ms = 300 * (agent as u64 - 2));
-        network.run_for(Duration::from_secs(120));
+        network.run_for(Duration::from_secs(scaled(30, 120)));
         assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss");
     }
 }
@@ -94,7 +95,7 @@ fn packet_loss_fails_no_member() {
     for (count, loss_percent, secs) in [(5, 1, 300), (5, 3, 300), (5, 5, 300), (20, 5, 60)] {
         let mut network = converged_pool(1, count);
         network.loss_percent = loss_percent;
-        network.run_for(Duration::from_secs(secs));
+        network.run_for(Duration::from_secs(scaled(secs / 3, secs)));
         assert_eq!(observed_failures(&network), [], "{loss_percent} % packet loss, {count} agents");
     }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lictor_base::fixture::scaled;
+
 use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 use crate::gossip::wire::{MemberFilter, MemberRecord};
 
@@ -52,7 +54,7 @@ fn time_to_propagate(
 
 #[test]
 fn change_reaches_300_agents_within_three_seconds() {
-    let count = 300;
+    let count = scaled(100, 300);
     let mut network = large_pool(count);
     let rate = |network: &GossipNetwork, before: usize, secs: usize| {
         (network.sent_bytes - before) / count / secs
@@ -94,7 +96,7 @@ fn synced_agents_skip_full_state_exchange() {
 
 #[test]
 fn hundred_agents_join_concurrently() {
-    let count = 100;
+    let count = scaled(40, 100);
     let mut network = GossipNetwork::large(1, count);
     (1..count).for_each(|agent| network.join(agent, 0));
     let mut secs = 0;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use foca::{Codec as _, Header, Message};
+use lictor_base::fixture::scaled;
 use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{EVENT_BROADCASTS_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::name::Datacenter;
@@ -30,7 +31,7 @@ fn received_ids(network: &GossipNetwork, agent: usize) -> Vec<u128> {
 
 #[test]
 fn event_reaches_each_member_once() {
-    for seed in 0..10 {
+    for seed in 0..scaled(3, 10) {
         let mut network = converged_pool(seed, 10);
         network.loss_percent = 10;
         for id in 0..10_u8 {

@@ -2,6 +2,7 @@
 //! lagging server.
 
 use fastrand::Rng;
+use lictor_base::fixture::scaled;
 use lictor_base::model::name::ServiceName;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::fixture::random_command;
@@ -28,7 +29,7 @@ fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey)
 #[test]
 fn excerpts_converge_to_server_catalog() {
     let keys = [service_key("web"), service_key("db"), node_key("n1"), node_key("n2")];
-    for seed in 0..200 {
+    for seed in 0..scaled(30, 200) {
         let mut rng = Rng::with_seed(seed);
         let (mut leader, mut follower) = (Catalog::default(), Catalog::default());
         let mut excerpts = ExcerptStore::default();

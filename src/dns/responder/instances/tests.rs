@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use lictor_base::fixture::scaled;
 use lictor_base::model::address::Address;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
@@ -73,10 +74,11 @@ fn large_service_is_resampled_every_second() {
         assert!(all.len() < sampled + 100, "{qtype}: {sampled}, then {}", all.len());
         all.extend(query_at(2_000));
         assert!(sampled + 500 < all.len(), "{qtype}: {sampled}, then {}", all.len());
-        for now in 3..60 {
+        for now in 3..scaled(8, 60) {
             all.extend(query_at(now * 1_000));
         }
-        assert_eq!(all.len(), 5_000, "{qtype}");
+        // Seven samples of at least 1,000 records cover about 4,000 instances or more.
+        assert!((scaled(3_500, 5_000)..=5_000).contains(&all.len()), "{qtype}: {}", all.len());
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests the cost of lookups in large zones by counting hash probes instead of measuring time.
 
+use lictor_base::fixture::scaled;
+
 use super::{parse_zone, query_zone};
 use crate::zone::tree::probes;
 
@@ -26,7 +28,7 @@ fn lookup_cost_is_independent_of_zone_size() {
             (answer, probes::take())
         })
     };
-    let (few, many) = (costs(10), costs(1_000_000));
+    let (few, many) = (costs(10), costs(scaled(20_000, 1_000_000)));
     assert_eq!(few, many);
     // Each label visited costs one probe, and a missing label costs one more for the wildcard.
     assert_eq!(few.map(|(_, probes)| probes), [1, 1, 2, 3, 3, 2]);

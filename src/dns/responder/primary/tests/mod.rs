@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{DNSClass, Record, RecordType};
+use lictor_base::fixture::scaled;
 use lictor_base::model::number::Revision;
 use lictor_base::model::primary_config::{
     TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
@@ -171,7 +172,7 @@ fn tampered_message_never_yields_a_different_update() {
 #[test]
 fn served_zone_matches_catalog_after_any_signed_update() {
     let mut primary = TestPrimary::new();
-    for bytes in corrupted_copies(UPDATE, 1..=u8::MAX) {
+    for bytes in corrupted_copies(UPDATE, (1..=u8::MAX).step_by(scaled(7, 1))) {
         primary.handle_message(&primary.sign(bytes));
     }
     let stored = primary.catalog.dynamic_zone("z.").unwrap().names.iter();
@@ -185,6 +186,6 @@ fn served_zone_matches_catalog_after_any_signed_update() {
         })
         .collect();
     served.sort();
-    assert!(500 < stored.len());
+    assert!(scaled(30, 500) < stored.len());
     assert_eq!(served, stored);
 }
