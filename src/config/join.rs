@@ -232,7 +232,7 @@ fn read_seeds(
             match SeedAddress::parse(word) {
                 Ok(seed) => seeds.push(seed),
                 Err(reason) if is_lenient => {
-                    diagnostics.warn(&item.location, format!("`{key}`: {reason}"))
+                    diagnostics.warn(&item.location, format!("`{key}`: {reason}"));
                 }
                 Err(reason) => {
                     diagnostics

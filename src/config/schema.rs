@@ -175,6 +175,7 @@ impl SchemaValidator {
         match (value_type, &value.kind) {
             (SchemaType::Any, _)
             | (SchemaType::Bool, ValueKind::Bool(_))
+            | (SchemaType::Number, ValueKind::Number(_))
             | (SchemaType::Text, ValueKind::Text(_)) => Some(value),
             // Null only gets here inside lists and maps, where Go decodes it as the zero value.
             (SchemaType::Text, ValueKind::Null) => {
@@ -192,7 +193,6 @@ impl SchemaValidator {
                     None => self.report_wrong_type(value, "a whole number", "int"),
                 }
             }
-            (SchemaType::Number, ValueKind::Number(_)) => Some(value),
             (SchemaType::Duration, ValueKind::Text(text)) => {
                 self.validate_duration(text.clone(), &value.location)
             }

@@ -208,7 +208,7 @@ impl<'a> TlsLayers<'a> {
                     }
                 }
                 None => {
-                    self.report_once(diagnostics, key, &format!("`{name}` is not a cipher suite"))
+                    self.report_once(diagnostics, key, &format!("`{name}` is not a cipher suite"));
                 }
             }
         }

@@ -19,7 +19,7 @@ pub(crate) fn read_watches(
 ) -> Vec<WatchDefinition> {
     let read = |object: &ConfigValue| {
         let warn = |text: &String| {
-            diagnostics.warn(&object.location, format!("this watch is ignored: {text}"))
+            diagnostics.warn(&object.location, format!("this watch is ignored: {text}"));
         };
         parse_watch(object).inspect_err(warn).ok()
     };

@@ -70,7 +70,7 @@ fn read_ui_keys(
     match configured(path).map(|text| text.trim_matches('/')) {
         None => {}
         Some(text) if text.split('/').all(is_valid_path_segment) => {
-            ui.content_path = format!("/{text}/")
+            ui.content_path = format!("/{text}/");
         }
         Some(_) => {
             let rule = "may contain only letters, digits, `-` and `_` between slashes, and no segment like `v1`";

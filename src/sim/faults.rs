@@ -114,7 +114,7 @@ impl Simulation {
                 });
             }
             NodeAction::DropOutbound | NodeAction::DropInbound => {
-                self.cut_one_way(node_action, self.agents.ip(number))
+                self.cut_one_way(node_action, self.agents.ip(number));
             }
             NodeAction::BlockUdp => self.servers.net.block_udp(self.agents.ip(number)),
             // The script parser rejects all other actions for client agents.

@@ -123,15 +123,15 @@ type FaultGenerator = fn(&mut ScriptBuilder);
 const WEIGHTED_FAULTS: &[(u32, FaultGenerator)] = &[
     (10, |builder| builder.add_server_action(NodeAction::Kill)),
     (10, |builder| {
-        builder.add_step(ScriptAction::NodeAction(NodeAction::Start, vec![NodeSelector::All]))
+        builder.add_step(ScriptAction::NodeAction(NodeAction::Start, vec![NodeSelector::All]));
     }),
     (6, ScriptBuilder::restart_server),
     (3, |builder| {
-        builder.add_step(ScriptAction::NodeAction(NodeAction::Kill, vec![NodeSelector::All]))
+        builder.add_step(ScriptAction::NodeAction(NodeAction::Kill, vec![NodeSelector::All]));
     }),
     (4, |builder| builder.add_server_action(NodeAction::Move)),
     (2, |builder| {
-        builder.add_step(ScriptAction::NodeAction(NodeAction::Move, vec![NodeSelector::All]))
+        builder.add_step(ScriptAction::NodeAction(NodeAction::Move, vec![NodeSelector::All]));
     }),
     (8, ScriptBuilder::isolate_server),
     (6, ScriptBuilder::partition_in_two),

@@ -114,7 +114,7 @@ impl SimServers {
             rng,
         };
         (1..=bootstrap_expect).for_each(|number| {
-            net.set_hostname(server_node_name(number).to_string(), state.ip(number))
+            net.set_hostname(server_node_name(number).to_string(), state.ip(number));
         });
         Self { net, start_time: Instant::now(), state: Arc::new(Mutex::new(state)) }
     }

@@ -149,7 +149,7 @@ impl CertificateCase {
             CertificateKind::SelfSignedLeaf => {}
             // The common name must not satisfy `verify_server_hostname`.
             CertificateKind::Issued => {
-                params.distinguished_name.push(DnType::CommonName, SERVER_NAME)
+                params.distinguished_name.push(DnType::CommonName, SERVER_NAME);
             }
             CertificateKind::SelfSignedCa
             | CertificateKind::Expired

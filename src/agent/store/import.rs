@@ -13,8 +13,8 @@ use lictor_base::model::name::CheckId;
 use crate::local::enforce_script_policy;
 use crate::probe::{NetworkProber, ProbeResult, Prober as _};
 use crate::store::{
-    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, states_file,
-    definition_file, definitions_dir, disk, encode_versioned,
+    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, definition_file,
+    definitions_dir, disk, encode_versioned, states_file,
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
 

@@ -199,7 +199,7 @@ pub(crate) async fn ensure_freshness(
         ReadConsistency::Stale => {}
         ReadConsistency::Lease if proposer.leader_contact().has_lease => {}
         ReadConsistency::Lease | ReadConsistency::Linearizable => {
-            proposer.read_barrier(consistency).await?
+            proposer.read_barrier(consistency).await?;
         }
     }
     Ok((consistency, None))

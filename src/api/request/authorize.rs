@@ -277,7 +277,7 @@ pub(crate) fn authorize_check_registration(
 ) -> Result<(), ApiError> {
     match checked_service_name(local, definition) {
         Some(service) => {
-            acl.can_write_service(service).or_deny("service:write", service.as_str())?
+            acl.can_write_service(service).or_deny("service:write", service.as_str())?;
         }
         None => acl.can_write_node(node).or_deny("node:write", node.as_str())?,
     }

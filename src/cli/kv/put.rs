@@ -88,10 +88,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             request = request.with_param("cas", Some(index));
         }
         WriteCondition::Acquire => {
-            request = request.with_param("acquire", Some(flags.session.clone()))
+            request = request.with_param("acquire", Some(flags.session.clone()));
         }
         WriteCondition::Release => {
-            request = request.with_param("release", Some(flags.session.clone()))
+            request = request.with_param("release", Some(flags.session.clone()));
         }
         WriteCondition::Unconditional => {}
     }

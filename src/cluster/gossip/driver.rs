@@ -269,7 +269,7 @@ impl PoolDriver {
                     }
                 }
                 GossipAction::LogConflict(conflict) => {
-                    self.log.log_conflict(&conflict, self.clock.now())
+                    self.log.log_conflict(&conflict, self.clock.now());
                 }
                 GossipAction::SaveMembers(members) => {
                     if let Some(file) = &mut self.file {
@@ -342,7 +342,7 @@ impl PoolDriver {
                 let _ = reply.send(self.handle_frame(frame, source));
             }
             PoolRequest::LogRejected { source, reason } => {
-                self.log.log_rejected(source, &reason, now)
+                self.log.log_rejected(source, &reason, now);
             }
             // Handled in `run`.
             PoolRequest::Leave(_) => {}

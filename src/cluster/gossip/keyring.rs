@@ -101,7 +101,7 @@ impl Keyring {
         let mut refusal = None;
         match operation {
             KeyringOperation::Install(key) if position(key).is_none() => {
-                keys.extend(KeyringEntry::new(key))
+                keys.extend(KeyringEntry::new(key));
             }
             KeyringOperation::List | KeyringOperation::Install(_) => {}
             KeyringOperation::Use(key) => match position(key) {

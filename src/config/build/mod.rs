@@ -109,7 +109,7 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
     match meta::parse(read::get_string_map(root, "node_meta")) {
         Ok(meta) => config.node_meta = meta,
         Err(error) => {
-            report_at_key(diagnostics, root, "node_meta", &format!("node_meta invalid: {error}"))
+            report_at_key(diagnostics, root, "node_meta", &format!("node_meta invalid: {error}"));
         }
     }
 }
@@ -122,7 +122,7 @@ fn read_datacenter(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &m
     match Datacenter::new(&folded) {
         Ok(datacenter) if folded.bytes().all(is_plain) => config.datacenter = datacenter,
         _ if folded.is_empty() => {
-            report_at_key(diagnostics, root, "datacenter", "datacenter cannot be empty")
+            report_at_key(diagnostics, root, "datacenter", "datacenter cannot be empty");
         }
         _ => {
             let text = format!("datacenter cannot be {folded:?}. Please use only [a-z0-9-_]");

@@ -168,10 +168,10 @@ impl FlagSelector {
                 "forwardable" => flags.wants_forwardable = true,
                 "global unicast" => flags.address_predicates.push(is_global_unicast),
                 "interface-local multicast" => {
-                    flags.address_predicates.push(|ip| has_multicast_scope(ip, 1))
+                    flags.address_predicates.push(|ip| has_multicast_scope(ip, 1));
                 }
                 "link-local multicast" => {
-                    flags.address_predicates.push(|ip| has_multicast_scope(ip, 2))
+                    flags.address_predicates.push(|ip| has_multicast_scope(ip, 2));
                 }
                 "link-local unicast" => flags.address_predicates.push(is_link_local),
                 "unspecified" => flags.address_predicates.push(|ip| ip.is_unspecified()),

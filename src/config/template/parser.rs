@@ -153,7 +153,7 @@ impl TemplateParser {
         while let Some(token) = tokens.pop_front() {
             match token {
                 TemplateToken::Punct('|') => {
-                    commands.push(validate_command(std::mem::take(&mut command))?)
+                    commands.push(validate_command(std::mem::take(&mut command))?);
                 }
                 TemplateToken::Punct(')') => {
                     tokens.push_front(token);

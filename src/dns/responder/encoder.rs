@@ -106,10 +106,10 @@ impl<'a> RecordEncoder<'a> {
     ) -> Result<Option<usize>, ProtoError> {
         match data {
             RecordData::Address(IpAddr::V4(ip)) => {
-                self.write_address(RecordType::A, ttl, &ip.octets())
+                self.write_address(RecordType::A, ttl, &ip.octets());
             }
             RecordData::Address(IpAddr::V6(ip)) => {
-                self.write_address(RecordType::AAAA, ttl, &ip.octets())
+                self.write_address(RecordType::AAAA, ttl, &ip.octets());
             }
             RecordData::Srv { weight, port, target } => {
                 return self.write_length_prefixed(RecordType::SRV, ttl, |encoder| {

@@ -207,7 +207,7 @@ fn put_field(
             );
         }
         RdataField::Algorithm => {
-            put_u8_or_mnemonic(tokens.require("an algorithm")?, "algorithm", ALGORITHMS, wire)?
+            put_u8_or_mnemonic(tokens.require("an algorithm")?, "algorithm", ALGORITHMS, wire)?;
         }
         RdataField::CertType => {
             let token = tokens.require("a certificate type")?;
@@ -227,7 +227,7 @@ fn put_field(
         }
         RdataField::CaaTag => put_caa_tag(tokens.require("a tag")?, wire)?,
         RdataField::Text => {
-            wire.extend(token::parse_string(tokens.require("a string")?, usize::from(u16::MAX))?)
+            wire.extend(token::parse_string(tokens.require("a string")?, usize::from(u16::MAX))?);
         }
         RdataField::Hex => {
             tokens
@@ -248,7 +248,7 @@ fn put_field(
         RdataField::NxtBitmap => rare_fields::put_nxt_bitmap(tokens, wire)?,
         RdataField::Type => dnssec_fields::put_type(tokens.require("a type")?, wire)?,
         RdataField::Timestamp => {
-            dnssec_fields::put_timestamp(tokens.require("a timestamp")?, wire)?
+            dnssec_fields::put_timestamp(tokens.require("a timestamp")?, wire)?;
         }
         RdataField::Salt => dnssec_fields::put_salt(tokens.require("a salt")?, wire)?,
         RdataField::Hash => dnssec_fields::put_hash(tokens.require("a hash")?, wire)?,

@@ -191,7 +191,7 @@ impl BootstrapCoordinator {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
                         Ok(()) => tracing::debug!("requested a cluster bootstrap"),
                         Err(error) => {
-                            tracing::info!(reason = %error, "cannot bootstrap a cluster yet")
+                            tracing::info!(reason = %error, "cannot bootstrap a cluster yet");
                         }
                     }
                 }

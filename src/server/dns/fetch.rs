@@ -305,12 +305,12 @@ impl FetchResults {
         for outcome in results {
             match outcome {
                 FetchOutcome::FromRecursor(upstream_query, result) => {
-                    self.from_recursors.push((upstream_query, result))
+                    self.from_recursors.push((upstream_query, result));
                 }
                 FetchOutcome::Cached => {}
                 FetchOutcome::Missing(key, reason) => self.missing.push((key, reason)),
                 FetchOutcome::FromServer(upstream_query, result) => {
-                    self.from_servers.push((upstream_query, result))
+                    self.from_servers.push((upstream_query, result));
                 }
             }
         }

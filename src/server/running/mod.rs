@@ -148,7 +148,7 @@ impl RunningAgent {
                 }
                 // The HTTP client may have disconnected.
                 MainLoopEvent::Outline(source, reply) => {
-                    drop(reply.send(self.outline(source).await))
+                    drop(reply.send(self.outline(source).await));
                 }
                 MainLoopEvent::Reload(reply) => {
                     notify::send_reloading();

@@ -58,7 +58,7 @@ impl StatsdSink {
                 (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
             match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
                 (false, Err(error)) => {
-                    tracing::warn!(address, %error, "failed to send metrics to statsd")
+                    tracing::warn!(address, %error, "failed to send metrics to statsd");
                 }
                 (true, Ok(())) => tracing::info!(address, "sending metrics to statsd has resumed"),
                 (false, Ok(())) | (true, Err(_)) => {}

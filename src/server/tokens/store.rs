@@ -68,14 +68,15 @@ impl AgentTokenStore {
         secret: Option<TokenSecret>,
     ) -> Result<(), String> {
         let mut tokens = AgentTokens::clone(&self.load());
-        *match kind {
+        let slot = match kind {
             AgentTokenKind::Default => &mut tokens.default,
             AgentTokenKind::Agent => &mut tokens.agent,
             AgentTokenKind::Recovery => &mut tokens.agent_recovery,
             AgentTokenKind::Replication => &mut tokens.replication,
             AgentTokenKind::Dns => &mut tokens.dns,
             AgentTokenKind::FileServices => &mut tokens.file_services,
-        } = secret.clone();
+        };
+        slot.clone_from(&secret);
         if let Some(path) = &self.0.file_path {
             file::save_token(path, kind, secret)
                 .map_err(|error| format!("cannot persist the token: {error}"))?;

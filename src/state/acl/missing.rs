@@ -131,11 +131,11 @@ mod tests {
     #[test]
     fn many_names_collapse_to_prefix_and_rules_are_limited() {
         let found = missing_rules_after(|acl| {
-            assert!((0..3_000).all(|number| acl.can_read_key(format!("app/{number}"))))
+            assert!((0..3_000).all(|number| acl.can_read_key(format!("app/{number}"))));
         });
         assert_eq!(found[MISSING_NAMES_MAX..], [r#"2900 key_prefix "app/" { policy = "read" }"#]);
         let found = missing_rules_after(|acl| {
-            assert!((0..3_000).all(|number| acl.can_read_key(format!("{number}/a"))))
+            assert!((0..3_000).all(|number| acl.can_read_key(format!("{number}/a"))));
         });
         assert_eq!(found.len(), MISSING_RULES_MAX);
     }

@@ -99,7 +99,7 @@ impl RemoteKeyCache {
                 let fetch = async move {
                     let fetched = source.fetch(now).await.map(Arc::new);
                     fetched.inspect_err(|error| {
-                        tracing::warn!("cannot fetch keys for logins: {error}")
+                        tracing::warn!("cannot fetch keys for logins: {error}");
                     })
                 };
                 let fetch = fetch.boxed().shared();

@@ -381,7 +381,7 @@ impl GossipNetwork {
                 membership.finish_exchange(&purpose, outcome, now);
             }
             NetworkEvent::ExchangeFailed { purpose, outcome, .. } => {
-                membership.finish_exchange(&purpose, outcome, now)
+                membership.finish_exchange(&purpose, outcome, now);
             }
         }
         self.execute_actions(agent);
@@ -392,7 +392,7 @@ impl GossipNetwork {
             match action {
                 GossipAction::Send { to, datagram } => self.send_datagram(agent, to, datagram),
                 GossipAction::SendOverTcp { to, datagram } => {
-                    self.send_over_tcp(agent, to, datagram)
+                    self.send_over_tcp(agent, to, datagram);
                 }
                 GossipAction::UdpBlocked(members) => self.agents[agent].udp_blocked = members,
                 GossipAction::Exchange { to, filter, mut records, purpose } => {

@@ -46,7 +46,7 @@ pub fn reap_orphaned_nodes(
         match restore_grace_deadline(&view.tables(), entry).filter(|until| now < *until) {
             Some(until) => mark_awaiting_agent(entry, until, &mut commands),
             None if POOL_CONVERGED_AFTER <= time_in_pool => {
-                commands.push(deregister_node(&entry.node.name))
+                commands.push(deregister_node(&entry.node.name));
             }
             None => {}
         }

@@ -120,7 +120,7 @@ impl RaftNode {
             }
             // `supervise_consensus` sees that openraft has stopped, and restarts it from disk.
             Err(error) => {
-                tracing::error!(fault = %error, "cannot restart Raft with the new timing")
+                tracing::error!(fault = %error, "cannot restart Raft with the new timing");
             }
         }
     }

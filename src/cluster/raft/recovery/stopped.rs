@@ -149,7 +149,7 @@ impl StoppedServer {
             common.max(self.first_index()).max(self.end_index().saturating_sub(LISTED_ENTRIES_MAX));
         let mut last = Vec::new();
         self.read_entries(first_listed..self.end_index(), |entry| {
-            last.push(LostEntry::new(&entry))
+            last.push(LostEntry::new(&entry));
         })?;
         Ok(LostEntries { count: self.end_index() - common, last })
     }

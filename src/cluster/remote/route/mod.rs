@@ -99,7 +99,7 @@ impl ServerRoute {
             Ok(_) | Err(RpcError::Refused(_)) => self.mark_reachable(server),
             // The connection stayed up until the timeout, so the server is slow but reachable.
             Err(RpcError::Unanswered { .. }) if timeout <= started.elapsed() => {
-                self.mark_reachable(server)
+                self.mark_reachable(server);
             }
             Err(RpcError::Unsent { .. }) if started.elapsed() < CONNECT_TIMEOUT => {
                 self.mark_lost(server, ConnectionFailure::Refused);

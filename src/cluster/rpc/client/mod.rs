@@ -193,10 +193,10 @@ fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionEr
     match frame {
         RpcFrame::Answer { id, body } => queue.complete_call(id, Ok(body)),
         RpcFrame::Refusal { id, reason } => {
-            queue.complete_call(id, Err(RpcError::Refused(to_string(reason))))
+            queue.complete_call(id, Err(RpcError::Refused(to_string(reason))));
         }
         RpcFrame::Failure { id, reason } => {
-            queue.complete_call(id, Err(queue.unanswered_error(to_string(reason))))
+            queue.complete_call(id, Err(queue.unanswered_error(to_string(reason))));
         }
         RpcFrame::Alive => {}
         RpcFrame::Call { .. } | RpcFrame::Cancel { .. } => {

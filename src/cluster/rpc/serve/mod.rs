@@ -179,7 +179,7 @@ impl RpcListenerContext {
         let opening = timeout(RPC_HANDSHAKE_TIMEOUT, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => {
-                self.serve_connection(stream, &restriction, peer).await
+                self.serve_connection(stream, &restriction, peer).await;
             }
             Some(Ok(Err(error))) if tls::is_tls_error(&error) => {
                 self.log_refusal(peer, &HandshakeError::Refused(format!("TLS: {error}")));

@@ -125,7 +125,7 @@ impl RecursorSelector {
     /// Records that a recursor did not answer a probe.
     pub(in crate::forward) fn record_missed_probe(&mut self, address: SocketAddr) {
         self.update_recursor(address, |recursor| {
-            recursor.answers_probes = recursor.answers_probes.map(|_| false)
+            recursor.answers_probes = recursor.answers_probes.map(|_| false);
         });
     }
 

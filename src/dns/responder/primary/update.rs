@@ -202,10 +202,10 @@ fn parse_prerequisites(
     for UpdateRecord { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
             (CLASS_ANY, 0, true) => {
-                all.push((name, UpdatePrerequisite::Present(type_unless_any(kind))))
+                all.push((name, UpdatePrerequisite::Present(type_unless_any(kind))));
             }
             (CLASS_NONE, 0, true) => {
-                all.push((name, UpdatePrerequisite::Absent(type_unless_any(kind))))
+                all.push((name, UpdatePrerequisite::Absent(type_unless_any(kind))));
             }
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {

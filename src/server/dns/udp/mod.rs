@@ -53,7 +53,7 @@ impl UdpSockets {
             threads.push(thread.spawn(move || {
                 // Restart after a panic, because the kernel keeps routing clients to this socket.
                 while supervisor.should_restart_after_blocking(|| {
-                    serve(&socket, &responder, &deferred, &is_stopping)
+                    serve(&socket, &responder, &deferred, &is_stopping);
                 }) {}
             })?);
         }
@@ -123,7 +123,7 @@ fn serve(
                     QueryDisposition::ForPrimary => {
                         match responder.start_primary_request(&incoming) {
                             Some(replies) => {
-                                deferred.spawn_reply(&datagram, async { replies.await.next() })
+                                deferred.spawn_reply(&datagram, async { replies.await.next() });
                             }
                             None => metrics.record_ignored(),
                         }

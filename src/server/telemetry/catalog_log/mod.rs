@@ -133,7 +133,7 @@ fn log_change(change: &CatalogChange<'_>) {
             tracing::info!(node = name, %address, by, "Registered node");
         }
         CatalogChange::NodeRemoved(node) => {
-            tracing::info!(node = node.as_str(), by, "Deregistered node")
+            tracing::info!(node = node.as_str(), by, "Deregistered node");
         }
         CatalogChange::ServiceAdded(node, service) => {
             let (id, name) = (service.id.as_str(), service.name.as_str());

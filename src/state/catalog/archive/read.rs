@@ -119,10 +119,10 @@ fn read_files<R: Read>(
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         match name.as_str() {
             META_FILE if content.meta.is_none() => {
-                content.meta = Some(read_text_file(&mut entry, META_FILE)?)
+                content.meta = Some(read_text_file(&mut entry, META_FILE)?);
             }
             SUMS_FILE if content.sums.is_none() => {
-                content.sums = Some(read_text_file(&mut entry, SUMS_FILE)?)
+                content.sums = Some(read_text_file(&mut entry, SUMS_FILE)?);
             }
             STATE_FILE if content.state.is_none() => {
                 if SNAPSHOT_STATE_BYTES_MAX < entry.size() {

@@ -150,7 +150,7 @@ impl InterpolatedString {
             match segment {
                 InterpolationSegment::Literal(text) => out.push_str(text),
                 InterpolationSegment::Interpolated(expression) => {
-                    out.push_str(&expression.evaluate(scope)?.into_string())
+                    out.push_str(&expression.evaluate(scope)?.into_string());
                 }
             }
             if QUERY_TEXT_BYTES_MAX < out.len() {
