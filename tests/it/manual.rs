@@ -84,10 +84,7 @@ fn relative_links_resolve() {
 fn help_uses_pager_on_a_terminal() {
     let documented =
         help_on_terminal(r#"while IFS= read -r line; do printf '@ %s\n' "$line"; done"#, "xterm");
-    assert!(
-        documented.starts_with("@ Which agent a command asks, and as whom\r\n@ ====="),
-        "{documented}"
-    );
+    assert!(documented.starts_with("@ Connection options\r\n@ ====="), "{documented}");
     let plain = documented.replace("@ ", "");
     for (pager, terminal) in [("", "xterm"), ("cat", "xterm"), ("false", "dumb")] {
         assert_eq!(help_on_terminal(pager, terminal), plain, "{pager} {terminal}");
