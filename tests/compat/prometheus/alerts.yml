@@ -17,38 +17,38 @@ tests:
         alertname: LictorAgentSilent
         exp_alerts:
           - exp_labels: { job: lictor, instance: n1 }
-            exp_annotations: { summary: n1 does not answer }
+            exp_annotations: { summary: n1 is not responding }
       - eval_time: 20m
         alertname: LictorUnhealthy
         exp_alerts:
           - exp_annotations:
-              summary: "no leader, or a server that is not healthy: lictor operator autopilot state"
+              summary: "no leader, or an unhealthy server: lictor operator autopilot state"
       - eval_time: 20m
         alertname: LictorNoSpareServer
         exp_alerts:
           - exp_annotations:
-              summary: the loss of one more server ends writes; a cluster of one or two servers has none to spare
+              summary: one more server failure stops writes (always true with one or two servers)
       - eval_time: 20m
         alertname: LictorElections
         exp_alerts:
           - exp_annotations:
-              summary: "servers lose their leader again and again: look at network, disks and processors"
+              summary: "frequent leader elections: check network, disks and CPU"
       - eval_time: 20m
         alertname: LictorOldAnswers
         exp_alerts:
           - exp_labels: { instance: n2 }
             exp_annotations:
-              summary: "n2 answers DNS from an old catalog: it does not reach the leader"
+              summary: "n2 serves stale DNS: it cannot reach the leader"
       - eval_time: 20m
         alertname: LictorCertificateEnds
         exp_alerts:
           - exp_labels: { instance: n2 }
-            exp_annotations: { summary: a certificate of n2 ends within 30 days }
+            exp_annotations: { summary: a certificate of n2 expires within 30 days }
       - eval_time: 20m
         alertname: LictorFilesRunOut
         exp_alerts:
           - exp_labels: { job: lictor, instance: n2 }
-            exp_annotations: { summary: "n2 may open few more connections: raise LimitNOFILE" }
+            exp_annotations: { summary: "n2 is low on file descriptors: raise LimitNOFILE" }
   - interval: 1m
     input_series:
       - { series: 'up{job="lictor", instance="n1"}', values: "1x20" }
