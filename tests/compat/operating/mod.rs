@@ -2,6 +2,7 @@
 //! cluster.
 
 use crate::cluster::run_python;
+use crate::program::require_program;
 
 fn run_python_tests(name: &str) {
     run_python("tests/compat/operating", &["-m", "unittest", name]);
@@ -20,4 +21,12 @@ fn agents_report_history_and_missing_acl_rules() {
 #[test]
 fn watches_syslog_statsd_and_bundles_survive_failures() {
     run_python_tests("test_outlets");
+}
+
+#[test]
+fn tutorial_and_guides_print_documented_output() {
+    for (program, package) in [("curl", "curl"), ("dig", "bind9-dnsutils"), ("jq", "jq")] {
+        require_program(program, package);
+    }
+    run_python_tests("test_tutorial");
 }
