@@ -1,4 +1,5 @@
-# The same in HCL: blocks of one key add up.
+# The same kind of definition as web.json, in HCL. Repeated `services` blocks accumulate.
+# These instances do not exist, so TTL checks with a preset status simulate their health.
 services {
   id      = "db-1"
   name    = "db"
@@ -6,7 +7,7 @@ services {
   address = "10.0.0.21"
   port    = 5432
   meta { engine = "postgresql" }
-  check { name = "db-1 says that it is alive" ttl = "24h" status = "passing" }
+  check { name = "Simulated heartbeat of db-1" ttl = "24h" status = "passing" }
 }
 
 services {
@@ -15,5 +16,5 @@ services {
   tags    = ["replica"]
   address = "db-2.example.com" // a host name is answered with a CNAME
   port    = 5432
-  check { name = "db-2 says that it is alive" ttl = "24h" status = "passing" }
+  check { name = "Simulated heartbeat of db-2" ttl = "24h" status = "passing" }
 }
