@@ -18,8 +18,8 @@ from machines import ACL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, Site, address,
 TAB, ENTER, CONTROL = "\ue004", "\ue007", "\ue009"
 FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-proxy-server",
          "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
-PAGES = {"overview": "Servers", "services": "v2", "services/web": "DNS tells", "nodes": "127.", "nodes/m1": "web-3",
-         "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "may fail", "dig?name=web.service.consul": "NOERROR",
+PAGES = {"overview": "Servers", "services": "v2", "services/web": "are in DNS", "nodes": "127.", "nodes/m1": "web-3",
+         "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "failure tolerance", "dig?name=web.service.consul": "NOERROR",
          "acls/tokens": "Access", "settings": "Login"}
 
 # The title and every node of the document, one a line. Left out: which outputs are open, which the reader decides, and

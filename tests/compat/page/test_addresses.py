@@ -11,7 +11,7 @@ from browser import ENTER, LICTOR, MASTER, ROOT, PageTest, address, until
 OLD = {
     "needs attention": ["", "dc1", "..", "../ui"],
     "1 of 2 services": ["dc1/services?filter=web&status=critical"],
-    "DNS tells": ["dc1/services/web" + end for end in ["", "/instances", "/tags", "/topology", "/intentions", "/routing"]],
+    "are in DNS": ["dc1/services/web" + end for end in ["", "/instances", "/tags", "/topology", "/intentions", "/routing"]],
     "3 instances\n\nweb-1": ["dc1/services/web/instances/m1/web-1" + end for end in ["", "/health-checks"]],
     "Serf Health": ["dc1/nodes/m1" + end for end in ["", "/health-checks", "/service-instances", "/metadata", "/lock-sessions"]],
     "Delete folder": ["dc1/kv/a/", "dc1/kv/a", "#/dc1/kv/a/"],
@@ -21,7 +21,7 @@ OLD = {
     "key_prefix": ["dc1/acls/policies/00000000-0000-0000-0000-000000000001"],
     "You are logged in": ["setting", "settings"],
     "Last contact": ["dc1/overview/server-status"],
-    "no service mesh": ["dc1/intentions", "dc1/peers", "dc1/routing-config/web"],
+    "Service mesh is not supported": ["dc1/intentions", "dc1/peers", "dc1/routing-config/web"],
 }
 
 PROXY = """global
@@ -53,7 +53,7 @@ class Addresses(PageTest):
     def test_consuls_addresses_open_what_they_name(self):
         agent = self.example(f'acl {{ enabled = true tokens {{ master = "{MASTER}" }} }}')
         self.open("settings", "not logged in")
-        self.browser.type("Secret of a token", MASTER + ENTER)
+        self.browser.type("Token secret", MASTER + ENTER)
         self.browser.sees("You are logged in")
         self.open("dc1/acls/roles/" + agent.put("acl/role", {"Name": "night-shift"})["ID"], "night-shift")
         for text, paths in OLD.items():
@@ -76,7 +76,7 @@ class Addresses(PageTest):
         until(lambda: listens(address(9), 8080), "the proxy")
         self.base = f"http://{address(9)}:8080/tools/consul/ui/"
         self.open("..", "needs attention")
-        self.open("lost/services", "a proxy answers in its place")
+        self.open("lost/services", "a proxy responded instead")
         self.use_all_pages()
 
     def test_pages_work_at_the_content_path_with_the_operators_rules(self):
@@ -89,7 +89,7 @@ class Addresses(PageTest):
     def test_document_needs_no_server_and_only_current_files_are_cached(self):
         own = 'http_config { response_headers { Referrer-Policy = "no-referrer" } }'
         agent = self.agent(LICTOR, 1, 'ui = true ui_content_path = "/v1/"', own).start()
-        until(lambda: "==> ready" in agent.log() and "the web page stays at /ui/" in agent.log(), "the agent")
+        until(lambda: "==> ready" in agent.log() and "the web UI stays at /ui/" in agent.log(), "the agent")
         document = get(agent, "/ui/dc1/kv/a%2Fb/edit", Authorization="Bearer wrong")
         self.assertIn('<base href="./../../../">', document.text)
         self.assertEqual([document.getheader(name) for name in ["Cache-Control", "Referrer-Policy"]], ["no-cache", "no-referrer"])

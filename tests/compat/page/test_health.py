@@ -23,24 +23,24 @@ class Health(PageTest):
         agent = self.example('ui_config { dashboard_url_templates { service = "https://g.example/{{Service.Name}}/{{ Service.Meta.zone }}" } }')
         agent.put("agent/check/fail/web-3-alive?note=connection+refused")
         agent.put("agent/check/warn/web-2-alive?note=slow")
-        self.open("dc1/services/web", "DNS tells 2 of 3 instances.")
-        self.assertRegex(self.browser.text(), r"web-3 critical\s+DNS\s+not told: .*web-3-alive is critical since \d.*min\)")
+        self.open("dc1/services/web", "2 of 3 instances are in DNS.")
+        self.assertRegex(self.browser.text(), r"web-3 critical\s+DNS\s+excluded: .*web-3-alive is critical since \d.*min\)")
         self.assertEqual(agent.dig("web.service.consul"), ["10.0.0.11", "10.0.0.12"])
         self.assertEqual(self.browser.run("arguments[0].href", self.browser.element("Dashboard")), "https://g.example/web/a")
         if os.environ.get("UPDATE_EXPECT"):
             self.browser.screen(900, 650)
             Path(ROOT, "src/manual/page.png").write_bytes(base64.b64decode(self.browser.send("/screenshot", "GET")))
         agent.put("agent/service/register", {"Name": "api.v1"})
-        self.open("dc1/services/api.v1", "DNS tells no instance", "service v1, tag api")
+        self.open("dc1/services/api.v1", "No instances are in DNS", "service v1, tag api")
 
     def test_client_agent_explains_its_own_dns(self):
         self.example()
         client = self.agent(LICTOR, 2, f'ui = true retry_join = ["{address(1)}"] dns_config {{ only_passing = true }}').start().ready()
         self.base = f"http://{client.http}/ui/"
-        self.open("dc1/services/web", "DNS tells 1 of 3 instances.", "only_passing")
+        self.open("dc1/services/web", "1 of 3 instances is in DNS.", "only_passing")
         self.assertEqual(client.dig("web.service.consul"), ["10.0.0.11"])
         self.open("dc1/dig", "Watch")
-        self.browser.click("Watch for questions that find nothing")
+        self.browser.click("Watch for queries with no results")
         self.browser.sees("The last 50")
         client.dig("wbe.service.consul")
         self.browser.sees("wbe.service.consul. A", "NXDOMAIN")
@@ -49,11 +49,11 @@ class Health(PageTest):
         agent = self.example()
         for number in (1, 2, 3):
             agent.put(f"agent/check/pass/web-{number}-alive?note=fine-{number}")
-        self.open("", "All is well")
+        self.open("", "Everything is healthy")
         agent.put("agent/check/fail/web-2-alive?note=gone")
         self.browser.sees("(1) Overview", "1 service needs attention, since", "web-2 on m1: gone", "2 of 3 passing")
-        self.open("dc1/services/web", "DNS tells 2")
-        self.browser.click("passing web-3 says that it is alive")
+        self.open("dc1/services/web", "2 of 3 instances are in DNS")
+        self.browser.click("passing Simulated heartbeat of web-3")
         self.browser.run("getSelection().selectAllChildren(document.activeElement.nextElementSibling)")
         for change, seen in [("fail/web-3-alive?note=fine-3", "(2) web"), ("pass/web-3-alive?note=fine-3", "(1) web")]:
             agent.put("agent/check/" + change)
@@ -66,7 +66,7 @@ class Health(PageTest):
         settings = SERVER.format(3), f'ui = true retry_join = ["{address(1)}"]'
         first, *others = [self.agent(LICTOR, number, *settings).start() for number in (1, 2, 3)]
         self.fill(first.ready())
-        self.open("dc1/cluster", "3 of 3 healthy, 1 may fail")
+        self.open("dc1/cluster", "3 of 3 healthy, failure tolerance 1")
         for server in others:
             server.kill()
         self.browser.sees("No leader since")
@@ -74,7 +74,7 @@ class Health(PageTest):
         print(f"without a leader, the slowest page opens in {slowest:.0f} ms")
         self.open("", "The cluster has no leader")
         first.kill()
-        self.browser.sees("The agent does not answer", "What you see is from", "web-3")
+        self.browser.sees("The agent is not responding", "The data shown is from", "web-3")
         for server in [first, *others]:
             server.start()
         self.browser.sees("3 of 3 healthy", "1 service needs attention")
@@ -92,7 +92,7 @@ class Health(PageTest):
                 self.browser.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
                 self.assertGreaterEqual(self.browser.run(CONTRAST), 4.5, (path, scheme))
         self.open("", "attention")
-        for stop, seen in [("web", "DNS tells"), ("passing web-1 says that it is alive", "its-output")]:
+        for stop, seen in [("web", "are in DNS"), ("passing Simulated heartbeat of web-1", "its-output")]:
             until(lambda: self.browser.press(TAB) or self.browser.run("document.activeElement.textContent") == stop, stop)
             self.assertNotIn(seen, self.browser.text())
             self.browser.press(ENTER)

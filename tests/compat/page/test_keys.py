@@ -33,15 +33,15 @@ class Keys(PageTest):
         for key in ["test", "test/a", "test/b/c", "test/b/d", "test2/a"]:
             agent.put("kv/" + key, b"\xff")
         self.open("dc1/kv/test/", "2 entries")
-        for choice in ["Keep", "Yes, delete"]:
+        for choice in ["Cancel", "Yes, delete"]:
             self.browser.click("Delete folder")
-            self.browser.sees("Delete test/ with its 3 keys?")
+            self.browser.sees("Delete test/ and its 3 keys?")
             self.browser.click(choice)
         self.browser.sees("test2/")
         self.assertNotIn("Delete", self.browser.text())
         self.assertEqual(agent.get("kv/?keys"), ["a/b", "test", "test2/a"])
         self.browser.click("test")
-        self.browser.sees("no UTF-8", "Save to a file")
+        self.browser.sees("not valid UTF-8", "Download")
         self.assertNotIn("Edit", self.browser.text())
 
     def test_key_of_any_name_is_created_found_and_deleted(self):
@@ -73,13 +73,13 @@ class Keys(PageTest):
 
     def test_login_and_logout_count_for_all_tabs(self):
         self.example(ACL)
-        self.open("", "Log in to see how things are", "operator:read", "the default decides")
-        self.open("dc1/services", "Without a token, some of this may be hidden. Log in")
+        self.open("", "Log in to see the cluster status", "operator:read", "the default policy applies")
+        self.open("dc1/services", "Without a token, some results may be hidden. Log in")
         self.open("settings", "not logged in")
-        self.browser.type("Secret of a token", "wrong" + ENTER)
+        self.browser.type("Token secret", "wrong" + ENTER)
         self.browser.sees("not accepted")
         self.open("settings", "not logged in")
-        self.browser.type("Secret of a token", f" {MASTER} {ENTER}")
+        self.browser.type("Token secret", f" {MASTER} {ENTER}")
         self.browser.sees("You are logged in", "global-management")
         self.assertNotIn(MASTER, self.browser.text() + self.browser.run("JSON.stringify([localStorage, document.cookie, location])"))
         [first] = self.browser.tabs()

@@ -42,7 +42,7 @@ HEALTH = {
     "overview": [
         ("PUT", REGISTER, external("x2", "zoo", "critical"), "2 services need attention"),
         ("PUT", "agent/check/pass/web-2-alive", None, "1 service needs attention"),
-        ("PUT", "catalog/deregister", {"Node": "x2"}, "All is well"),
+        ("PUT", "catalog/deregister", {"Node": "x2"}, "Everything is healthy"),
     ],
 }
 KEYS = {
@@ -50,8 +50,8 @@ KEYS = {
     "kv/?filter=a/": [("PUT", "kv/a/c", "", "a/c")],
     "kv/a/b/edit": [
         ("PUT", "kv/a/b?flags=7", "another value", "13 bytes"),
-        ("PUT", "kv/a/b", b"\xff", "no UTF-8"),
-        ("DELETE", "kv/a/b", None, "no such key"),
+        ("PUT", "kv/a/b", b"\xff", "not valid UTF-8"),
+        ("DELETE", "kv/a/b", None, "key does not exist"),
     ],
 }
 ACCESS = {
@@ -127,7 +127,7 @@ class Live(PageTest):
         agent = self.example(ACL)
         own = agent.put("acl/token", {"Description": "first", "Policies": [{"Name": "global-management"}]})
         self.open("settings", "not logged in")
-        self.browser.type("Secret of a token", own["SecretID"] + ENTER)
+        self.browser.type("Token secret", own["SecretID"] + ENTER)
         self.browser.sees("You are logged in")
         ids = {kind: agent.put("acl/" + kind, {"Name": "z"})["ID"] for kind in ["policy", "role"]}
         token = agent.put("acl/token", {"Description": "first"})
@@ -146,7 +146,7 @@ class Live(PageTest):
         """This table starts empty after a load, so it is compared with the queries instead."""
         agent = self.example()
         self.open("dc1/dig", "Watch")
-        self.browser.click("Watch for questions that find nothing")
+        self.browser.click("Watch for queries with no results")
         self.browser.sees("The last 50")
         for name in ["one", "two"]:
             agent.dig(f"{name}.service.consul")
@@ -156,7 +156,7 @@ class Live(PageTest):
 
     def test_any_tree_rendered_over_another_equals_its_first_rendering(self):
         self.example()
-        self.open("settings", "Access control is off")
+        self.open("settings", "ACLs are disabled")
         rng = random.Random(1)
         originals = [random_trees(rng, 3) for _ in range(300)]
         steps = [step for it in originals for step in (it, with_new_handlers(it), rng.sample(it, len(it)))]

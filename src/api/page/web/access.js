@@ -24,7 +24,7 @@ export function access(kinds, id) {
     command(`acl ${kind} read`, `-id=${id}`);
     const view = main.appendChild(h('div', {}));
     return watch(`acl/${kind}/${encode(id)}`, {}, item =>
-      show(view, item ? details(item) : p(`There is no such ${kind}.`)),
+      show(view, item ? details(item) : p(`This ${kind} does not exist.`)),
     );
   }
   command(`acl ${kind} list`);
@@ -53,8 +53,8 @@ export function settings() {
   const field = h('input', {
     type: 'password',
     required: true,
-    placeholder: 'Secret of a token',
-    'aria-label': 'Secret of a token',
+    placeholder: 'Token secret',
+    'aria-label': 'Token secret',
   });
   const message = h('div', {});
   const logIn = async () => {
@@ -67,7 +67,7 @@ export function settings() {
   };
   main.append(
     form(logIn, field, h('button', {}, 'Log in'), token() && button('Log out', () => setToken('')), message),
-    h('p', { class: 'quiet' }, 'The token counts for all tabs of this page, until you close the last.'),
+    h('p', { class: 'quiet' }, 'The login applies to all tabs of this web UI until you close the last one.'),
   );
   watch('status/leader', {}, async () => {
     const { value, why } = token() ? await tryToAsk('acl/token/self') : {};
@@ -76,7 +76,7 @@ export function settings() {
 }
 
 function sayOff() {
-  main.append(p('Access control is off: no token is needed.'));
+  main.append(p('ACLs are disabled, so no token is required.'));
   watch('status/leader', {}, () => {});
 }
 
@@ -94,12 +94,12 @@ function details(item) {
       ).join(', '),
       Services: item.ServiceIdentities?.map(identity => identity.ServiceName).join(', '),
       Nodes: item.NodeIdentities?.map(identity => identity.NodeName).join(', '),
-      Datacenters: item.Local ? 'this one only' : item.Datacenters?.join(', '),
+      Datacenters: item.Local ? 'local only' : item.Datacenters?.join(', '),
       Created: time(item.CreateTime),
       Expires: item.AccessorID && (time(item.ExpirationTime) ?? 'never'),
     }),
     item.Rules && h('pre', {}, item.Rules),
-    item.SecretID && h('details', {}, h('summary', {}, 'Show the secret'), h('pre', {}, item.SecretID)),
+    item.SecretID && h('details', {}, h('summary', {}, 'Show secret'), h('pre', {}, item.SecretID)),
   ];
 }
 

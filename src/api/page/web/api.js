@@ -66,7 +66,7 @@ export async function watch(path, params, render) {
     } catch (fault) {
       index = null;
       if (!hidden.signal.aborted)
-        notice('fault', [await describe(fault), answered && [' What you see is from ', time(answered), '.']]);
+        notice('fault', [await describe(fault), answered && [' The data shown is from ', time(answered), '.']]);
     }
     await pause(index ? 1000 : 2000);
     while (document.hidden) {
@@ -81,24 +81,24 @@ async function judge(headers) {
   const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;
   notice(
     'filtered',
-    isFiltered && [token() ? 'Your token hides some of this. ' : 'Without a token, some of this may be hidden. ', login()],
+    isFiltered && [token() ? 'Some results are hidden by ACLs. ' : 'Without a token, some results may be hidden. ', login()],
   );
   // Not every endpoint tells of the leader. This one does, for any token and with an empty list.
   if (!headers.has('X-Consul-KnownLeader')) ({ headers } = await send('health/node/-'));
-  if (!headers.has('X-Consul-KnownLeader')) throw new Error('a proxy answers in its place');
+  if (!headers.has('X-Consul-KnownLeader')) throw new Error('a proxy responded instead');
   const hasLeader = headers.get('X-Consul-KnownLeader') !== 'false';
   const silence = Number(headers.get('X-Consul-LastContact'));
   const since = silence > 0 && silence < Date.now() && [' since ', time(Date.now() - silence)];
   notice(
     'leader',
-    !hasLeader && [h('b', {}, 'No leader', since, '.'), ' Nothing can be written, and health is shown as it was then.'],
+    !hasLeader && [h('b', {}, 'No leader', since, '.'), ' Writes fail, and the health shown may be out of date.'],
   );
   return { isFiltered, hasLeader };
 }
 
 /** Why a request failed; for a missing permission, also which rule decided. */
 export async function describe(fault) {
-  if (!(fault instanceof Refusal)) return `The agent does not answer (${fault.message}).`;
+  if (!(fault instanceof Refusal)) return `The agent is not responding (${fault.message}).`;
   const [, resource, access, segment = ''] = fault.message.match(/lacks permission '(\w+):(\w+)'(?: on "(.*)")?/) ?? [];
   const rule = resource && (await ask('acl/explain', { resource, access, segment }).catch(() => null));
   return [

@@ -32,7 +32,7 @@ export function cluster() {
 
 export function tolerance({ Servers, FailureTolerance }) {
   const servers = Object.values(Servers);
-  return `${servers.filter(server => server.Healthy).length} of ${servers.length} healthy, ${FailureTolerance || 'none'} may fail`;
+  return `${servers.filter(server => server.Healthy).length} of ${servers.length} healthy, failure tolerance ${FailureTolerance || 0}`;
 }
 
 function health({ Healthy, DiskFull, SerfStatus }) {

@@ -32,7 +32,7 @@ export function dig() {
         { name: 'type', 'aria-label': 'Type' },
         types.map(word => h('option', { selected: word === type }, word)),
       ),
-      h('button', {}, 'Ask'),
+      h('button', {}, 'Query'),
     ),
     result,
   );
@@ -43,7 +43,7 @@ export function dig() {
   watch('status/leader', {}, () => {});
 }
 
-export const verdict = report => (report.verdict === 'told' ? badge('told') : badge('critical', 'not told'));
+export const verdict = report => (report.verdict === 'told' ? badge('told', 'in DNS') : badge('critical', 'excluded'));
 
 function explanation({ question, names, asks, answer, message }) {
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));
@@ -51,12 +51,12 @@ function explanation({ question, names, asks, answer, message }) {
     Instance: row => [row.service_id, ' on ', link('nodes', row.node)],
     Address: row => hostAndPort(row.address, row.port),
     DNS: verdict,
-    Rule: row => [row.verdict !== 'told' && `${row.verdict}: `, prose(row.reason)],
+    Reason: row => [row.verdict !== 'told' && `${VERDICT_LABELS[row.verdict] ?? row.verdict}: `, prose(row.reason)],
   };
   return [
     answer
       ? [h('h2', {}, answer.rcode), answer.errors.map(error => p(error.text)), records(answer.answers)]
-      : p(`The recursors would be asked for ${asks.join(', ')}.`),
+      : p(`The agent would query its recursors for ${asks.join(', ')}.`),
     h('h2', {}, 'Question'),
     p(`${question.name} ${question.type} over ${question.transport.toUpperCase()} from ${question.client}`),
     names.map(({ name, meaning, outcome, instances }) => [
@@ -68,7 +68,7 @@ function explanation({ question, names, asks, answer, message }) {
       h('h2', {}, 'Message'),
       facts({
         Size: `${message.bytes} of ${message.bytes_max} bytes${message.is_truncated ? ', truncated' : ''}`,
-        'Left out': message.left_out.join('; '),
+        Omitted: message.left_out.join('; '),
         Cache: prose(answer.cache),
       }),
       records([...answer.authorities, ...answer.additionals]),
@@ -78,7 +78,7 @@ function explanation({ question, names, asks, answer, message }) {
 
 function offerMisses(parent) {
   const rows = h('div', {});
-  const start = button('Watch for questions that find nothing', async () => {
+  const start = button('Watch for queries with no results', async () => {
     // An agent lets few read its log at a time.
     const hidden = new AbortController();
     document.addEventListener('visibilitychange', () => hidden.abort(), { once: true });
@@ -93,13 +93,13 @@ function offerMisses(parent) {
 
 async function followMisses(parent, signal) {
   const columns = {
-    Question: miss =>
+    Query: miss =>
       h(
         'a',
         { href: `${href('dig')}?name=${encode(miss.name)}&type=${encode(miss.type)}` },
         `${miss.name} ${miss.type}`,
       ),
-    Answer: miss => miss.rcode,
+    Status: miss => miss.rcode,
     Reason: miss => miss.reason,
     Client: miss => miss.client,
   };
@@ -108,7 +108,7 @@ async function followMisses(parent, signal) {
   let misses = [],
     unfinished = '';
   for (;;) {
-    show(parent, p(`The last ${MISSES} questions to this agent that find nothing:`), table(columns, misses));
+    show(parent, p(`The last ${MISSES} queries to this agent with no results:`), table(columns, misses));
     const { value, done } = await reader.read();
     if (done) return;
     const lines = (unfinished + value).split('\n');
@@ -121,3 +121,4 @@ async function followMisses(parent, signal) {
 }
 
 const MISSES = 50;
+const VERDICT_LABELS = { kept: 'eligible', unspellable: 'invalid_address', alias_beside_addresses: 'cname_conflict' };

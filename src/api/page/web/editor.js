@@ -18,7 +18,7 @@ export function textOf(entry) {
 
 export function preview(entry) {
   const text = textOf(entry);
-  return text === null ? p('The value is no UTF-8 text.') : h('pre', {}, text);
+  return text === null ? p('The value is not valid UTF-8.') : h('pre', {}, text);
 }
 
 /** A form that replaces `entry`, which is null for a new key. It calls `done(isSaved)` at its end. */
@@ -30,7 +30,7 @@ export function editor(keyOf, entry, done) {
   const message = h(
     'div',
     {},
-    otherEnd && p('The lines of this value end in different ways. Saving ends all like the first.'),
+    otherEnd && p('This value has mixed line endings. Saving converts all of them to match the first.'),
   );
   const warn = (words, more) => show(message, h('p', { role: 'alert' }, words), more);
   const untouched = field.value;
@@ -47,10 +47,10 @@ export function editor(keyOf, entry, done) {
     entry = (await ask(path))?.[0];
     if (entry)
       warn(
-        'Nothing was saved: somebody was faster, and wrote the text below. Save again to replace it.',
+        'Nothing was saved: another client wrote the value below. Save again to overwrite it.',
         preview(entry),
       );
-    else warn('Nothing was saved: somebody deleted this key. Save again to create it.');
+    else warn('Nothing was saved: another client deleted this key. Save again to create it.');
   }
 
   const submit = () => save().catch(async fault => warn(await describe(fault)));

@@ -36,7 +36,7 @@ function folder(path) {
   keyCommand('kv get', ['-keys'], path);
   const allBelow = async () => (await ask(apiPath(path), { keys: '' })) ?? [];
   const remove = async () => {
-    const question = `Delete ${path} with its ${count((await allBelow()).length, 'key')}?`;
+    const question = `Delete ${path} and its ${count((await allBelow()).length, 'key')}?`;
     await deleteIfSure(question, path, { recurse: '' });
   };
   main.append(
@@ -90,7 +90,7 @@ function key(path) {
   const download = () =>
     h('a', { href: URL.createObjectURL(new Blob([bytesOf(entry)], BINARY)), download: path.split('/').at(-1) }).click();
   const remove = () => deleteIfSure(`Delete the key ${path}?`, path, { cas: entry.ModifyIndex }).catch(complain);
-  const [editButton, ...others] = [button('Edit', edit), button('Save to a file', download), button('Delete', remove)];
+  const [editButton, ...others] = [button('Edit', edit), button('Download', download), button('Delete', remove)];
   const [content, controls] = [h('div', {}), h('div', { class: 'controls', hidden: true }, editButton, others)];
   view.append(content, controls);
   main.append(heading(path), view);
@@ -98,7 +98,7 @@ function key(path) {
     entry = found?.[0];
     controls.hidden = !entry;
     editButton.hidden = textOf(entry) === null;
-    if (!entry) return show(content, p('There is no such key.'));
+    if (!entry) return show(content, p('This key does not exist.'));
     const lock = entry.Session && (await holder(entry.Session));
     show(
       content,
@@ -117,7 +117,7 @@ async function deleteIfSure(question, path, params) {
   const choices = h(
     'form',
     { method: 'dialog' },
-    h('button', {}, 'Keep'),
+    h('button', {}, 'Cancel'),
     h('button', { value: 'yes', class: 'critical' }, 'Yes, delete'),
   );
   const dialog = main.appendChild(h('dialog', {}, p(question), choices));
@@ -126,7 +126,7 @@ async function deleteIfSure(question, path, params) {
   dialog.remove();
   if (!dialog.returnValue) return;
   if (await ask(apiPath(path), params, { method: 'DELETE' })) location.assign(keyHref(folderOf(path)));
-  else notice('action', 'Somebody changed this key meanwhile. Nothing was deleted.');
+  else notice('action', 'Nothing was deleted: another client changed this key.');
 }
 
 const BINARY = { type: 'application/octet-stream' };

@@ -57,7 +57,7 @@ export function list({ nouns, wordsOf, stateOf, draw, select = items => items })
         { class: 'quiet' },
         found.length < items.length && `${found.length} of `,
         count(items.length, ...nouns),
-        isFiltered && ' that you may see',
+        isFiltered && ' visible to you',
       ),
       found.length > 0 && draw(found.slice(0, limit)),
       found.length > limit && p(button(`Show ${(found.length - limit).toLocaleString('en')} more`, more)),

@@ -34,9 +34,9 @@ function open() {
     case 'intentions':
     case 'peers':
     case 'routing-config':
-      return main.append(h('h1', {}, 'There is no service mesh here'));
+      return main.append(h('h1', {}, 'Service mesh is not supported'));
     default:
-      return main.append(h('h1', {}, 'There is no such page'));
+      return main.append(h('h1', {}, 'Page not found'));
   }
 }
 

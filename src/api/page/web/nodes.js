@@ -50,7 +50,7 @@ export function node(name) {
     const byService = Map.groupBy(found?.Checks ?? [], check => check.ServiceID);
     const own = byService.get('') ?? [];
     if (found) show(summary, facts({ Address: found.Address, ID: found.ID }, found.Meta), checkList(own));
-    else show(summary, p('There is no such node, or you may not see it.'));
+    else show(summary, p('This node does not exist, or ACLs hide it.'));
     const rows = found?.Services.map(service => {
       const checks = byService.get(service.ID) ?? [];
       return { ...service, Address: service.Address || found.Address, checks, state: worstOf([...own, ...checks]) };

@@ -21,7 +21,7 @@ export function overview() {
   watch('internal/ui/overview', {}, async (found, trust) => {
     // Not awaited: the history comes from all servers, and some of them may be unreachable.
     if (!isAbroad) loadingHistory ??= loadHistory();
-    if (!found) return show(view, p('The servers run an older version, which has no overview.'));
+    if (!found) return show(view, p('The servers run an older version that does not support the overview.'));
     const self = isAbroad ? {} : tryToAsk('agent/self');
     const { value: cluster, why } = await tryToAsk('operator/autopilot/state');
     const warnings = (await self).value?.DebugConfig.Warnings ?? [];
@@ -31,14 +31,14 @@ export function overview() {
       view,
       h('h1', {}, sentence(found, trust, cluster)),
       failing > 0 && table(COLUMNS, found.Urgent, row => (row.Service ? `service ${row.Service}` : `node ${row.Node}`)),
-      failing > found.Urgent.length && p(`These are the ${found.Urgent.length} most urgent of ${failing}.`),
+      failing > found.Urgent.length && p(`Showing the ${found.Urgent.length} most urgent of ${failing}.`),
       h('h2', {}, 'Cluster'),
       facts({
         Services: passing(found.Services),
         Instances: passing(found.Instances),
         Nodes: passing(found.Nodes),
         Leader: cluster && (cluster.Servers[cluster.Leader]?.Name ?? 'none'),
-        Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Not known. ', why],
+        Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Unknown. ', why],
         Warnings: warnings.map(warning => h('div', {}, prose(warning))),
       }),
     );
@@ -62,13 +62,13 @@ function sentence({ Services, Nodes, LastFailure }, { hasLeader, isFiltered }, c
     const end =
       Services.Failing + Nodes.Failing === 1
         ? [' needs attention', ', since ']
-        : [' need attention', ', the last since '];
+        : [' need attention', ', the latest since '];
     return [failing.map(part => count(...part)).join(' and '), end[0], LastFailure && [end[1], time(LastFailure)]];
   }
   if (Object.values(cluster?.Servers ?? {}).some(server => !server.Healthy || server.DiskFull))
     return 'The servers need attention';
-  if (isFiltered) return Nodes.Total > 0 ? 'All that you may see is well' : 'Log in to see how things are';
-  return badge('passing', cluster ? 'All is well' : 'Services and nodes are well');
+  if (isFiltered) return Nodes.Total > 0 ? 'Everything visible to you is healthy' : 'Log in to see the cluster status';
+  return badge('passing', cluster ? 'Everything is healthy' : 'Services and nodes are healthy');
 }
 
 const passing = ({ Total, Failing }) => Total > 0 && `${Total - Failing} of ${Total} passing`;

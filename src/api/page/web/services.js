@@ -56,7 +56,7 @@ export function service(name, tab, node, id) {
     title(name, instances.filter(({ Checks }) => worstOf(Checks) !== 'passing').length);
     show(
       summary,
-      p(why ?? `DNS tells ${told} of ${count(instances.length, 'instance')}.`),
+      p(why ?? `${told} of ${count(instances.length, 'instance')} ${told === 1 ? 'is' : 'are'} in DNS.`),
       p(h('a', { href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, dnsName), dashboard(name, instances)),
     );
     await fill(instances, trust);
@@ -68,10 +68,10 @@ async function addVerdicts(instances, name) {
   const { value, why } = await tryToAsk('dns/explain', { name, type: 'SRV', transport: 'tcp' });
   const reports = new Map(value?.names[0]?.instances.map(report => [keyOf(report.node, report.service_id), report]));
   for (const instance of instances) instance.dns = reports.get(keyOf(instance.Node.Node, instance.Service.ID));
-  if (why) return ['What DNS tells is not known. ', why];
+  if (why) return ['The DNS status is unknown. ', why];
   // A name with a dot in it stands for a tag of another service.
   if (!instances.some(({ dns }) => dns))
-    return ['DNS tells no instance. ', value.names.map(it => prose(`The name means ${it.meaning}: ${it.outcome}.`))];
+    return ['No instances are in DNS. ', value.names.map(it => prose(`Looked up as ${it.meaning}: ${it.outcome}.`))];
 }
 
 const keyOf = (node, id) => JSON.stringify([node, id]);
