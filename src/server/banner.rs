@@ -60,7 +60,7 @@ pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], ui: &U
         format_key_values("dns", dns)
     ));
     if let Some(origin) = http.iter().find_map(|it| browser_origin(it)).filter(|_| ui.is_enabled) {
-        print_flushed(&format!("==> web page: {origin}{}\n", ui.content_path));
+        print_flushed(&format!("==> web UI: {origin}{}\n", ui.content_path));
     }
     notify::send_ready();
 }

@@ -24,7 +24,14 @@ pub(super) fn run(
     if let [topic] = flags.words.as_slice()
         && let Some(page) = manual::find_page(topic)
     {
-        return manual::show_page(page, output);
+        // `kv` is both a command and a page.
+        let usage = tree.find_subcommand(topic).map(|command| {
+            format!(
+                "\n## The command `lictor {topic}`\n\n```text\n{}\n```",
+                render(command).trim_end()
+            )
+        });
+        return manual::show_page(&format!("{page}{}", usage.unwrap_or_default()), output);
     }
     output.print_text(render(resolve_command(tree, &flags.words)?).trim_end())
 }

@@ -12,42 +12,43 @@ mod layout;
 
 mod pager;
 
-/// All pages by topic, with getting-started pages before reference pages. A page's first line is
-/// its title.
-const PAGES: &[(&str, &str)] = &[
-    ("configuration", include_str!("../../manual/configuration.md")),
-    ("commands", include_str!("../../manual/commands.md")),
-    ("connection", include_str!("../../manual/connection.md")),
-    ("page", include_str!("../../manual/page.md")),
-    ("checks", include_str!("../../manual/checks.md")),
-    ("watches", include_str!("../../manual/watches.md")),
-    ("dns-names", include_str!("../../manual/dns-names.md")),
-    ("resolvers", include_str!("../../manual/resolvers.md")),
-    ("encrypted-dns", include_str!("../../manual/encrypted-dns.md")),
-    ("zones", include_str!("../../manual/zones.md")),
-    ("http-api", include_str!("../../manual/http-api.md")),
-    ("clients", include_str!("../../manual/clients.md")),
-    ("log", include_str!("../../manual/log.md")),
-    ("operations", include_str!("../../manual/operations.md")),
-    ("deploys", include_str!("../../manual/deploys.md")),
-    ("monitoring", include_str!("../../manual/monitoring.md")),
-    ("clusters", include_str!("../../manual/clusters.md")),
-    ("security", include_str!("../../manual/security.md")),
-    ("systemd", include_str!("../../manual/systemd.md")),
-    ("limits", include_str!("../../manual/limits.md")),
-    ("moving", include_str!("../../manual/moving.md")),
-    ("differences", include_str!("../../manual/differences.md")),
-    ("benchmarks", include_str!("../../manual/benchmarks.md")),
-    ("development", include_str!("../../manual/development.md")),
+/// Lists page names, each with the text of its file in `src/manual`.
+macro_rules! pages {
+    ($($name:literal)+) => { &[$(($name, include_str!(concat!("../../manual/", $name, ".md")))),+] };
+}
+
+/// A page's name and its Markdown text, whose first line is its title.
+type Page = (&'static str, &'static str);
+
+/// The pages by group, in reading order.
+const GROUPS: &[(&str, &[Page])] = &[
+    ("Start", pages!["tutorial" "concepts"]),
+    (
+        "Guides",
+        pages!["checks" "resolvers" "kv" "queries" "watches" "deploys" "zones" "encrypted-dns" "page" "moving"],
+    ),
+    (
+        "Operations",
+        pages!["clusters" "operations" "security" "monitoring" "log" "systemd" "troubleshooting"],
+    ),
+    (
+        "Reference",
+        pages!["configuration" "commands" "connection" "dns-names" "http-api" "limits" "differences" "clients"],
+    ),
+    ("Internals", pages!["architecture" "development" "benchmarks"]),
 ];
 
+fn all_pages() -> impl Iterator<Item = Page> {
+    GROUPS.iter().flat_map(|(_, pages)| pages.iter().copied())
+}
+
 pub(super) fn topics<'a>() -> impl Iterator<Item = &'a str> {
-    PAGES.iter().map(|(topic, _)| *topic)
+    all_pages().map(|(topic, _)| topic)
 }
 
 /// Returns the Markdown source of a page.
 pub(super) fn find_page(topic: &str) -> Option<&'static str> {
-    PAGES.iter().find(|(name, _)| *name == topic).map(|(_, page)| *page)
+    all_pages().find(|(name, _)| *name == topic).map(|(_, page)| page)
 }
 
 pub(super) fn show_page(page: &str, output: &mut Output) -> Result<(), CliError> {
@@ -69,11 +70,21 @@ pub(super) fn page_title(topic: &str) -> String {
 /// Lists every page with its title, for the top-level help.
 pub(super) fn table_of_contents() -> String {
     let width = topics().map(str::len).max().unwrap_or_default();
-    let lines = topics().map(|topic| format!("  {topic:width$}  {}", page_title(topic)));
-    format!(
-        "Pages of the manual, with `lictor help PAGE`:\n{}",
-        lines.collect::<Vec<_>>().join("\n")
-    )
+    let groups = GROUPS.iter().map(|(group, pages)| {
+        let lines = pages.iter().map(|(topic, _)| {
+            format!(
+                "
+    {topic:width$}  {}",
+                page_title(topic)
+            )
+        });
+        format!(
+            "
+  {group}{}",
+            lines.collect::<String>()
+        )
+    });
+    format!("Manual pages, shown by `lictor help PAGE`:{}", groups.collect::<String>())
 }
 
 #[cfg(test)]

@@ -81,7 +81,7 @@ settings! {
         "skip_leave_on_interrupt": Bool, "`true` on servers", Reload;
         /// do not publish this agent's network coordinates
         "disable_coordinates": Bool, "`false`", Restart => disable_coordinates: bool, "DisableCoordinates";
-        /// `false` allows [remote execution](commands.md#run-programs-on-many-nodes) on this node
+        /// `false` allows [remote execution](commands.md#remote-execution) on this node
         "disable_remote_exec": Bool, "`true`", Restart => disable_remote_exec: bool, "DisableRemoteExec";
         /// return the `wan` addresses of nodes and services in other datacenters
         "translate_wan_addrs": Bool, "`false`", Restart => translate_wan_addrs: bool, "TranslateWANAddrs";

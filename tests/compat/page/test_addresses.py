@@ -82,7 +82,7 @@ class Addresses(PageTest):
     def test_pages_work_at_the_content_path_with_the_operators_rules(self):
         agent = self.example('ui_config { content_path = "consul/ui" } http_config { block_endpoints = ["/v1/snapshot"] }')
         self.base = f"http://{agent.http}/consul/ui/"
-        until(lambda: f"==> web page: {self.base}\n" in agent.log(), "the link")
+        until(lambda: f"==> web UI: {self.base}\n" in agent.log(), "the link")
         self.use_all_pages()
         self.assertEqual([get(agent, path).status for path in ["/", "/ui/", "/consul/v1/snapshot"]], [200, 404, 403])
 

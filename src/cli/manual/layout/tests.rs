@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 
 use crate::cli::manual::layout::render_markdown;
-use crate::cli::manual::{PAGES, topics};
+use crate::cli::manual::{all_pages, topics};
 
 fn check(page: &str, expected: &Expect) {
     expected.assert_eq(&render_markdown(page, 60));
@@ -64,7 +64,7 @@ fn brackets_outside_links_are_preserved() {
 #[test]
 fn every_page_fits_terminal_width() {
     assert!(2 < topics().count());
-    for (topic, page) in PAGES {
+    for (topic, page) in all_pages() {
         let mut is_code = false;
         let code = page.lines().filter(|line| {
             let is_fence = line.starts_with("```");

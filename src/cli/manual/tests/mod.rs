@@ -5,14 +5,27 @@ use std::path::Path;
 
 use crate::cli::client::CONNECTION_HEADING;
 use crate::cli::command_tree;
-use crate::cli::manual::{PAGES, find_page, topics};
+use crate::cli::manual::{GROUPS, all_pages, find_page, topics};
 
 mod limits;
 
 #[test]
 fn every_page_is_listed_linked_and_well_formed() {
-    let errors = lint_pages(&page_file_names(), PAGES, &read_repo_file("README.md"));
+    let pages: Vec<_> = all_pages().collect();
+    let errors = lint_pages(&page_file_names(), &pages, &read_repo_file("README.md"));
     assert!(errors.is_empty(), "\n{}\n", errors.join("\n"));
+}
+
+#[test]
+fn readme_lists_the_pages_by_group() {
+    let readme = read_repo_file("README.md");
+    for (group, pages) in GROUPS {
+        let row = readme.lines().find(|line| line.starts_with(&format!("| {group} |")));
+        let row = row.unwrap_or_else(|| panic!("README.md has no row for {group}"));
+        for (topic, _) in *pages {
+            assert!(row.contains(&format!("](src/manual/{topic}.md)")), "{group}: {topic}");
+        }
+    }
 }
 
 #[test]
@@ -25,9 +38,8 @@ fn lint_reports_unlisted_and_malformed_pages() {
         [
             "manual/b.md: the first line is not a `# ` title",
             "manual/b.md:2: 121 characters, 120 at most",
-            "manual/kv.md: `kv` is a command too",
             "manual/kv.md: neither the README nor another page links to it",
-            "manual/c.md: it is not in PAGES",
+            "manual/c.md: it is not in GROUPS",
             "manual/kv.md: there is no such file",
         ]
     );
@@ -57,7 +69,6 @@ fn connection_page_lists_every_flag() {
 /// Returns the problems found in `pages`, given the names of the page files on disk and the
 /// README's text.
 fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec<String> {
-    let tree = command_tree();
     let mut errors = Vec::new();
     for (topic, page) in pages {
         if !page.starts_with("# ") {
@@ -73,9 +84,6 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
                 ));
             }
         }
-        if tree.find_subcommand(topic).is_some() {
-            errors.push(format!("manual/{topic}.md: `{topic}` is a command too"));
-        }
         let mut others = pages.iter().filter(|(other, _)| other != topic);
         let is_linked = readme.contains(&format!("](src/manual/{topic}.md"))
             || others.any(|(_, page)| page.contains(&format!("]({topic}.md")));
@@ -87,7 +95,7 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
     }
     let listed: BTreeSet<String> = pages.iter().map(|(topic, _)| (*topic).to_owned()).collect();
     errors.extend(
-        files.difference(&listed).map(|name| format!("manual/{name}.md: it is not in PAGES")),
+        files.difference(&listed).map(|name| format!("manual/{name}.md: it is not in GROUPS")),
     );
     errors.extend(
         listed.difference(files).map(|name| format!("manual/{name}.md: there is no such file")),
