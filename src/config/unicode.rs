@@ -65,7 +65,7 @@ fn replace_lone_surrogates(text: &str) -> String {
     repaired
 }
 
-/// Parses a leading `\uXXXX` escape if it encodes a UTF-16 surrogate (RFC 8259 §7).
+/// Parses a leading `\u` escape if it encodes a UTF-16 surrogate (RFC 8259 §7).
 fn parse_surrogate_escape(text: &str) -> Option<u16> {
     let digits = text.strip_prefix("\\u")?.get(..4)?;
     let unit = u16::from_str_radix(digits, 16).ok()?;

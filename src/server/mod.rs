@@ -155,7 +155,7 @@ pub enum ServerError {
     Config(#[from] ConfigLoadError),
     /// The data directory of the Consul agent cannot be read.
     #[error(
-        "cannot take over from `import_dir`: {0}. Set it to the Consul agent's data directory and \
+        "cannot import from `import_dir`: {0}. Set it to the Consul agent's data directory and \
          make that readable by this user, or omit the setting on a new machine"
     )]
     Takeover(String),

@@ -32,7 +32,7 @@ fn import_dir_is_imported_once_skipping_corrupt_files() {
     unpack_consul_data_dir(dir.path());
     fs::write(dir.path().join("consul/services/cut"), r#"{"Service":{"ID"#).unwrap();
     let agent = importing_server(dir.path()).start();
-    agent.wait_for_line("services/cut` is not taken over");
+    agent.wait_for_line("services/cut` was not imported");
     let checks = get_json(&agent, "/v1/agent/checks");
     assert_eq!(checks["service:web1:1"]["Output"], "fine");
     assert_eq!(checks["_service_maintenance:db"]["Notes"], "disk");
@@ -50,7 +50,7 @@ fn import_dir_is_imported_once_skipping_corrupt_files() {
 #[test]
 fn invalid_import_dir_blocks_start_until_fixed() {
     let dir = tempfile::tempdir().unwrap();
-    for cause in ["No such file or directory", "no Consul agent has kept anything"] {
+    for cause in ["No such file or directory", "no Consul agent data found"] {
         let (_, output) = importing_server(dir.path()).expect_start_failure();
         assert!(output.contains("import_dir") && output.contains(cause), "{output}");
         fs::create_dir_all(dir.path().join("consul")).unwrap();

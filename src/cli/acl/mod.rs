@@ -366,7 +366,7 @@ const UUID_CHARS: usize = 36;
 
 /// Instructions that `lictor acl bootstrap -explain` prints.
 const NEXT_STEPS: &str = "
-Save the SecretID: it cannot be shown again without it. Then
+Save the SecretID: only this token can read it again. Then run:
 
   export CONSUL_HTTP_TOKEN=<SecretID>
   lictor acl policy create -name dns -rules 'service_prefix \"\" { policy = \"read\" } node_prefix \"\" { policy = \"read\" }'

@@ -37,7 +37,7 @@ fn changed_zone_file_changes_output() {
     fs::write(&file, text.replace("192.0.2.1", "192.0.2.300")).unwrap();
     assert_eq!(
         load_and_render(&file),
-        (false, "x.zone:3:7: `192.0.2.300` is no IPv4 address\n".to_owned())
+        (false, "x.zone:3:7: `192.0.2.300` is not a valid IPv4 address\n".to_owned())
     );
 }
 

@@ -64,35 +64,35 @@ fn zone_files_load_independently() {
     check(
         dir.path(),
         &expect![[r#"
-        b.test.zone: b.test., 3 names
-        c.zone: other.test., 5 names
-        e.test.zone: e.test., 5 names
-        warning: e.test.zone:7:1: MX points to the CNAME `one.e.test.`
-          hint: use the canonical name
-        refused a.test.zone
-        refused d.zone
-        refused f.test.zone
-        refused gone.zone
-        refused huge.zone
-        refused not a..name.zone
-        refused pipe.zone
-        a.test.zone:6:5: `192.0.2.300` is no IPv4 address
-        d.zone: the zone `B.Test.` is also in b.test.zone
-          hint: keep one of the files
-        f.test.zone:6:10: `parts/none.inc` cannot be included: no such file or directory
-        gone.zone: no such file or directory
-        huge.zone: larger than 256 MiB
-          hint: split it into several files
-        not a..name.zone:2:1: `@` is relative, and there is no origin
-          hint: end it with a dot, or write `$ORIGIN` before it
-        not a..name.zone:3:1: `@` is relative, and there is no origin
-          hint: end it with a dot, or write `$ORIGIN` before it
-        not a..name.zone:4:1: `a` is relative, and there is no origin
-          hint: end it with a dot, or write `$ORIGIN` before it
-        not a..name.zone:5:1: step 1: `h1` is relative, and there is no origin
-          hint: end it with a dot, or write `$ORIGIN` before it
-        pipe.zone: not a regular file
-    "#]],
+            b.test.zone: b.test., 3 names
+            c.zone: other.test., 5 names
+            e.test.zone: e.test., 5 names
+            warning: e.test.zone:7:1: MX points to the CNAME `one.e.test.`
+              hint: use the canonical name
+            refused a.test.zone
+            refused d.zone
+            refused f.test.zone
+            refused gone.zone
+            refused huge.zone
+            refused not a..name.zone
+            refused pipe.zone
+            a.test.zone:6:5: `192.0.2.300` is not a valid IPv4 address
+            d.zone: the zone `B.Test.` is also in b.test.zone
+              hint: keep one of the files
+            f.test.zone:6:10: `parts/none.inc` cannot be included: no such file or directory
+            gone.zone: no such file or directory
+            huge.zone: larger than 256 MiB
+              hint: split it into several files
+            not a..name.zone:2:1: `@` is relative, and there is no origin
+              hint: end it with a dot, or write `$ORIGIN` before it
+            not a..name.zone:3:1: `@` is relative, and there is no origin
+              hint: end it with a dot, or write `$ORIGIN` before it
+            not a..name.zone:4:1: `a` is relative, and there is no origin
+              hint: end it with a dot, or write `$ORIGIN` before it
+            not a..name.zone:5:1: step 1: `h1` is relative, and there is no origin
+              hint: end it with a dot, or write `$ORIGIN` before it
+            pipe.zone: not a regular file
+        "#]],
     );
 }
 

@@ -234,7 +234,7 @@ fn malformed_files_fail_with_their_line() {
     check("recursor a.test A\n  a.test. 1 IN A 192.0.2.1", "2: unknown section `a.test.`");
     check(
         "recursor a.test A\n  answer a.test. 1 IN A x",
-        "2: invalid record `a.test. 1 IN A x`: record:3:16: `x` is no IPv4 address",
+        "2: invalid record `a.test. 1 IN A x`: record:3:16: `x` is not a valid IPv4 address",
     );
     check("node n1 192.0.2.1\n  x", "2: only the records of a zone or recursor may be indented");
 }

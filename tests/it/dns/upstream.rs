@@ -50,8 +50,8 @@ fn broken_zone_file_keeps_last_good_version() {
     write_zone(dir.path(), "www A 192.0.2.2\nnew A 192.0.2.999\n");
     agent.signal(Signal::SIGHUP);
     let line = agent.wait_for_line("192.0.2.999");
-    assert!(line.contains("example.test.zone:6:7: `192.0.2.999` is no IPv4 address"), "{line}");
-    agent.wait_for_line("example.test.zone is not taken");
+    assert!(line.contains("example.test.zone:6:7: `192.0.2.999` is not a valid IPv4 address"), "{line}");
+    agent.wait_for_line("example.test.zone was rejected");
     assert!(dig(&agent, "www.example.test").contains("192.0.2.1"));
     write_zone(dir.path(), "www A 192.0.2.3\n");
     agent.signal(Signal::SIGHUP);
@@ -135,12 +135,12 @@ fn stale_answer_is_served_when_upstream_is_down() {
     // RFC 8767 §5: if the record has expired and the upstream is down, it is served stale with a
     // TTL of 30 seconds.
     runtime.block_on(server.shutdown_gracefully()).unwrap();
-    wait_for_answer(&agent, "www.example.org", "\nede 3 Stale Answer: this was true ");
+    wait_for_answer(&agent, "www.example.org", "\nede 3 Stale Answer: current as of ");
     assert!(
         dig(&agent, "www.example.org").contains("\nanswer www.example.org. 30 IN A 192.0.2.7\n")
     );
     // RFC 8914 §4.20: a stale NXDOMAIN has its own extended error code.
-    wait_for_answer(&agent, "nobody.example.org", "\nede 19 Stale NXDOMAIN Answer: this was true ");
+    wait_for_answer(&agent, "nobody.example.org", "\nede 19 Stale NXDOMAIN Answer: current as of ");
 }
 
 #[test]

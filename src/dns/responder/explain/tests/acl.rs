@@ -123,15 +123,15 @@ fn names_hidden_by_acl_return_nxdomain() {
         &all,
         &all,
         &expect![[r#"
-        web.service.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        db.service.consul A: NOERROR 10.0.9.9 n3=told
-        nope.service.consul A: NXDOMAIN [0 no such service]
-        n1.node.consul A: NOERROR 10.0.0.1
-        nope.node.consul A: NXDOMAIN [0 no such node]
-        1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
-        9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
-        0a000001.addr.consul A: NOERROR 10.0.0.1
-    "#]],
+            web.service.consul A: NOERROR 10.0.0.1 n1=included n2=critical
+            db.service.consul A: NOERROR 10.0.9.9 n3=included
+            nope.service.consul A: NXDOMAIN [0 no such service]
+            n1.node.consul A: NOERROR 10.0.0.1
+            nope.node.consul A: NXDOMAIN [0 no such node]
+            1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
+            9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
+            0a000001.addr.consul A: NOERROR 10.0.0.1
+        "#]],
     );
     let rules = RuleSet::new(DefaultPolicy::Deny)
         .with_prefix_rule(NamedResource::Service, "", AccessLevel::Read)
@@ -141,15 +141,15 @@ fn names_hidden_by_acl_return_nxdomain() {
         &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
-        web.service.consul A: NXDOMAIN [0 0 of 1 instances passing] n1=hidden n2=critical
-        db.service.consul A: NOERROR 10.0.9.9 n3=told
-        nope.service.consul A: NXDOMAIN [0 no such service]
-        n1.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
-        nope.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
-        1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
-        9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
-        0a000001.addr.consul A: NOERROR 10.0.0.1
-    "#]],
+            web.service.consul A: NXDOMAIN [0 0 of 1 instances passing] n1=hidden n2=critical
+            db.service.consul A: NOERROR 10.0.9.9 n3=included
+            nope.service.consul A: NXDOMAIN [0 no such service]
+            n1.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+            nope.node.consul A: NXDOMAIN [17 the agent's token may not read this name]
+            1.0.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
+            9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
+            0a000001.addr.consul A: NOERROR 10.0.0.1
+        "#]],
     );
     let rules = RuleSet::new(DefaultPolicy::Deny)
         .with_exact_rule(NamedResource::Service, "web", AccessLevel::Read)
@@ -158,15 +158,15 @@ fn names_hidden_by_acl_return_nxdomain() {
         &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
-        web.service.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        db.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n3=hidden
-        nope.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
-        n1.node.consul A: NOERROR 10.0.0.1
-        nope.node.consul A: NXDOMAIN [0 no such node]
-        1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
-        9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
-        0a000001.addr.consul A: NOERROR 10.0.0.1
-    "#]],
+            web.service.consul A: NOERROR 10.0.0.1 n1=included n2=critical
+            db.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n3=hidden
+            nope.service.consul A: NXDOMAIN [17 the agent's token may not read this name]
+            n1.node.consul A: NOERROR 10.0.0.1
+            nope.node.consul A: NXDOMAIN [0 no such node]
+            1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
+            9.9.0.10.in-addr.arpa PTR: NXDOMAIN [0 no node or service uses this address]
+            0a000001.addr.consul A: NOERROR 10.0.0.1
+        "#]],
     );
     fixture.check(&Authorizer::deny_all(), &all, &expect![[r#"
         web.service.consul A: NXDOMAIN [17 the agent's token may not read this name] n1=hidden n2=hidden
@@ -183,15 +183,15 @@ fn names_hidden_by_acl_return_nxdomain() {
         &all,
         &all,
         &expect![[r#"
-        web.service.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        db.service.consul A: NOERROR 10.0.9.9 n3=told
-        nope.service.consul A: NXDOMAIN [0 no such service]
-        n1.node.consul A: NOERROR 10.0.0.1
-        nope.node.consul A: NXDOMAIN [0 no such node]
-        1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
-        9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
-        0a000001.addr.consul A: NOERROR 10.0.0.1
-    "#]],
+            web.service.consul A: NOERROR 10.0.0.1 n1=included n2=critical
+            db.service.consul A: NOERROR 10.0.9.9 n3=included
+            nope.service.consul A: NXDOMAIN [0 no such service]
+            n1.node.consul A: NOERROR 10.0.0.1
+            nope.node.consul A: NXDOMAIN [0 no such node]
+            1.0.0.10.in-addr.arpa PTR: NOERROR n1.node.dc1.consul.
+            9.9.0.10.in-addr.arpa PTR: NOERROR db.service.dc1.consul.
+            0a000001.addr.consul A: NOERROR 10.0.0.1
+        "#]],
     );
 }
 
@@ -280,8 +280,8 @@ fn prepared_query_uses_its_own_token() {
             .concat()
     };
     expect![[r#"
-        plain.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
-        own.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
+        plain.query.consul A: NOERROR 10.0.0.1 n1=included n2=critical
+        own.query.consul A: NOERROR 10.0.0.1 n1=included n2=critical
         lost.query.consul A: SERVFAIL [0 the token of the prepared query was rejected]
         none.query.consul A: NXDOMAIN [0 no such service]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]
@@ -289,7 +289,7 @@ fn prepared_query_uses_its_own_token() {
     .assert_eq(&explain_all(&Authorizer::allow_all()));
     expect![[r#"
         plain.query.consul A: NXDOMAIN [17 the agent's token may not read this name] n1=hidden n2=hidden
-        own.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
+        own.query.consul A: NOERROR 10.0.0.1 n1=included n2=critical
         lost.query.consul A: SERVFAIL [0 the token of the prepared query was rejected]
         none.query.consul A: NXDOMAIN [17 the agent's token may not read this name]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]

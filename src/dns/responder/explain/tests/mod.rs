@@ -173,15 +173,15 @@ fn restored_node_is_reported_as_awaiting_agent() {
             ..ExplainCase::default()
         },
         &expect![[r#"
-        question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, in the domain consul.
-        outcome   1 of 1 instance eligible; revision 1
-                  told  n1  web  192.0.2.1:80  its check passes; its node was restored from a snapshot, and its agent has until 1970-01-01T01:00:00Z to join
-        answer    NOERROR, authoritative
-                  web.service.consul. 0 IN A 192.0.2.1
-                  cached while service `web` stays at revision 1
-        message   63 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
+            question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, in the domain consul.
+            outcome   1 of 1 instance eligible; revision 1
+                      included  n1  web  192.0.2.1:80  its check passes; its node was restored from a snapshot, and its agent has until 1970-01-01T01:00:00Z to join
+            answer    NOERROR, authoritative
+                      web.service.consul. 0 IN A 192.0.2.1
+                      cached while service `web` stays at revision 1
+            message   63 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
 }
 
@@ -199,19 +199,19 @@ fn each_instance_reports_the_deciding_rule() {
     check(
         ExplainCase::default(),
         &expect![[r#"
-        question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, in the domain consul.
-        outcome   3 of 4 instances eligible, 1 critical; revision 4
-                  critical   n1  web    192.0.2.1:80  node check `node-check` is critical
-                  told       n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
-                  told       n3  web    192.0.2.3:80  its check passes
-                  duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
-        answer    NOERROR, authoritative, shuffled for each message
-                  web.service.consul. 0 IN A 192.0.2.2
-                  web.service.consul. 0 IN A 192.0.2.3
-                  cached while service `web` stays at revision 4
-        message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
+            question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, in the domain consul.
+            outcome   3 of 4 instances eligible, 1 critical; revision 4
+                      critical   n1  web    192.0.2.1:80  node check `node-check` is critical
+                      included   n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
+                      included   n3  web    192.0.2.3:80  its check passes
+                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
+            answer    NOERROR, authoritative, shuffled for each message
+                      web.service.consul. 0 IN A 192.0.2.2
+                      web.service.consul. 0 IN A 192.0.2.3
+                      cached while service `web` stays at revision 4
+            message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
     );
 }
 
@@ -220,21 +220,21 @@ fn srv_answer_lists_additional_records() {
     check(
         ExplainCase { question: "v2.web.service.consul SRV", ..ExplainCase::default() },
         &expect![[r#"
-        question  v2.web.service.consul. IN SRV, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, tag `v2`, in the domain consul.
-        outcome   2 of 4 instances eligible, 2 with another tag; revision 4
-                  other_tag  n1  web    192.0.2.1:80  its tags are v1
-                  told       n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
-                  told       n3  web    192.0.2.3:80  its check passes
-                  other_tag  n3  web-b  192.0.2.3:80  it has no tags
-        answer    NOERROR, authoritative, shuffled for each message
-                  v2.web.service.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
-                  v2.web.service.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
-                  additional n2.node.dc1.consul. 0 IN A 192.0.2.2
-                  additional n3.node.dc1.consul. 0 IN A 192.0.2.3
-                  cached while service `web` stays at revision 4
-        message   158 bytes of 1232 at most; records: 2 answer, 0 authority, 2 additional"#]],
+            question  v2.web.service.consul. IN SRV, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, tag `v2`, in the domain consul.
+            outcome   2 of 4 instances eligible, 2 with another tag; revision 4
+                      other_tag  n1  web    192.0.2.1:80  its tags are v1
+                      included   n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
+                      included   n3  web    192.0.2.3:80  its check passes
+                      other_tag  n3  web-b  192.0.2.3:80  it has no tags
+            answer    NOERROR, authoritative, shuffled for each message
+                      v2.web.service.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
+                      v2.web.service.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
+                      additional n2.node.dc1.consul. 0 IN A 192.0.2.2
+                      additional n3.node.dc1.consul. 0 IN A 192.0.2.3
+                      cached while service `web` stays at revision 4
+            message   158 bytes of 1232 at most; records: 2 answer, 0 authority, 2 additional"#]],
     );
 }
 
@@ -303,17 +303,17 @@ fn address_family_mismatch_is_explained() {
     check(
         ExplainCase { lines, question: "web.service.consul AAAA", ..ExplainCase::default() },
         &expect![[r#"
-        question  web.service.consul. IN AAAA, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, in the domain consul.
-        outcome   3 of 3 instances eligible; revision 3
-                  other_type              n1  web  192.0.2.1:80       its address 192.0.2.1 does not match the query type AAAA
-                  told                    n2  web  [2001:db8::2]:80   it has no checks
-                  alias_beside_addresses  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses
-        answer    NOERROR, authoritative
-                  web.service.consul. 0 IN AAAA 2001:db8::2
-                  cached while service `web` stays at revision 3
-        message   75 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
+            question  web.service.consul. IN AAAA, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, in the domain consul.
+            outcome   3 of 3 instances eligible; revision 3
+                      other_type      n1  web  192.0.2.1:80       its address 192.0.2.1 does not match the query type AAAA
+                      included        n2  web  [2001:db8::2]:80   it has no checks
+                      cname_conflict  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses
+            answer    NOERROR, authoritative
+                      web.service.consul. 0 IN AAAA 2001:db8::2
+                      cached while service `web` stays at revision 3
+            message   75 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
 }
 
@@ -329,10 +329,10 @@ fn instances_over_the_limit_are_reported() {
                       no edns
             target    service `web`, in the domain consul.
             outcome   5 of 5 instances eligible; revision 5
-                      told        n1  web  192.0.2.1:80  it has no checks
+                      included    n1  web  192.0.2.1:80  it has no checks
                       over_limit  n2  web  192.0.2.2:80  `udp_answer_limit` is 3; records are selected for each message
-                      told        n3  web  192.0.2.3:80  it has no checks
-                      told        n4  web  192.0.2.4:80  it has no checks
+                      included    n3  web  192.0.2.3:80  it has no checks
+                      included    n4  web  192.0.2.4:80  it has no checks
                       over_limit  n5  web  192.0.2.5:80  `udp_answer_limit` is 3; records are selected for each message
             answer    NOERROR, authoritative, shuffled for each message
                       web.service.consul. 0 IN A 192.0.2.1
@@ -348,24 +348,24 @@ fn instances_over_the_limit_are_reported() {
     check(
         ExplainCase { lines: &lines, configure, ..ExplainCase::default() },
         &expect![[r#"
-        question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, in the domain consul.
-        outcome   5 of 5 instances eligible; revision 5
-                  told        n1  web  192.0.2.1:80  it has no checks
-                  over_limit  n2  web  192.0.2.2:80  `a_record_limit` is 2; records are selected for each message
-                  over_limit  n3  web  192.0.2.3:80  `a_record_limit` is 2; records are selected for each message
-                  told        n4  web  192.0.2.4:80  it has no checks
-                  over_limit  n5  web  192.0.2.5:80  `a_record_limit` is 2; records are selected for each message
-        answer    NOERROR, authoritative, shuffled for each message, at most 2 sent
-                  web.service.consul. 0 IN A 192.0.2.1
-                  web.service.consul. 0 IN A 192.0.2.2
-                  web.service.consul. 0 IN A 192.0.2.3
-                  web.service.consul. 0 IN A 192.0.2.4
-                  web.service.consul. 0 IN A 192.0.2.5
-                  cached while service `web` stays at revision 5
-        message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional
-                  left out: 3 of 5 answers: `a_record_limit` is 2"#]],
+            question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, in the domain consul.
+            outcome   5 of 5 instances eligible; revision 5
+                      included    n1  web  192.0.2.1:80  it has no checks
+                      over_limit  n2  web  192.0.2.2:80  `a_record_limit` is 2; records are selected for each message
+                      over_limit  n3  web  192.0.2.3:80  `a_record_limit` is 2; records are selected for each message
+                      included    n4  web  192.0.2.4:80  it has no checks
+                      over_limit  n5  web  192.0.2.5:80  `a_record_limit` is 2; records are selected for each message
+            answer    NOERROR, authoritative, shuffled for each message, at most 2 sent
+                      web.service.consul. 0 IN A 192.0.2.1
+                      web.service.consul. 0 IN A 192.0.2.2
+                      web.service.consul. 0 IN A 192.0.2.3
+                      web.service.consul. 0 IN A 192.0.2.4
+                      web.service.consul. 0 IN A 192.0.2.5
+                      cached while service `web` stays at revision 5
+            message   79 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional
+                      left out: 3 of 5 answers: `a_record_limit` is 2"#]],
     );
 }
 
@@ -375,19 +375,19 @@ fn cname_is_followed_within_the_domain() {
     check(
         ExplainCase { lines, ..ExplainCase::default() },
         &expect![[r#"
-        question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
-                  edns udp 1232
-        target    service `web`, in the domain consul.
-        outcome   1 of 1 instance eligible; revision 1
-                  told  n1  web  n2.node.consul:80  it has no checks
-        cname     n2.node.consul.
-        target    node `n2`, in the domain consul.
-        outcome   node `n2` at 192.0.2.2; revision 2
-        answer    NOERROR, authoritative
-                  web.service.consul. 0 IN CNAME n2.node.consul.
-                  n2.node.consul. 0 IN A 192.0.2.2
-                  not cached: rebuilt for each query
-        message   85 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
+            question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
+                      edns udp 1232
+            target    service `web`, in the domain consul.
+            outcome   1 of 1 instance eligible; revision 1
+                      included  n1  web  n2.node.consul:80  it has no checks
+            cname     n2.node.consul.
+            target    node `n2`, in the domain consul.
+            outcome   node `n2` at 192.0.2.2; revision 2
+            answer    NOERROR, authoritative
+                      web.service.consul. 0 IN CNAME n2.node.consul.
+                      n2.node.consul. 0 IN A 192.0.2.2
+                      not cached: rebuilt for each query
+            message   85 bytes of 1232 at most; records: 2 answer, 0 authority, 0 additional"#]],
     );
 }
 

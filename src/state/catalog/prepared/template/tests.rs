@@ -167,7 +167,7 @@ fn every_service_field_is_rendered() {
     expect![[r#"
         ServiceQuery {
             service: "db",
-            failover: Failover {
+            failover: QueryFailover {
                 nearest_n: 0,
                 datacenters: [
                     "master",
