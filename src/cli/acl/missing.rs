@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     if missing.truncated {
         output.print_diagnostic(
-            "note: the list is full: grant these rules, and restart the agents for the rest",
+            "note: the list is full: grant these rules, then restart the agents to record more",
         );
     }
     if !missing.unanswered.is_empty() {

@@ -23,7 +23,8 @@ impl AgentClient {
         let permissions =
             ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
         let body = json!(permissions).to_string().into_bytes();
-        let request = ApiRequest::put("Error checking rights", "/v1/internal/acl/authorize", body);
+        let request =
+            ApiRequest::put("Error checking permissions", "/v1/internal/acl/authorize", body);
         // The request fails if ACLs are disabled.
         let decisions: Result<Vec<Value>, _> =
             self.fetch_json(&ApiRequest { method: Method::POST, ..request });

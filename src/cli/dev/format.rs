@@ -92,7 +92,7 @@ pub(super) fn describe_no_leader(report: &[ServerReport]) -> String {
     if needed <= running {
         return "there is no leader".to_owned();
     }
-    format!("there is no leader: {running} of {all} servers run, and {needed} are needed")
+    format!("there is no leader: {running} of {all} servers are running, but {needed} are needed")
 }
 
 /// Builds the error for an agent that exited during startup, with the last lines of its log.

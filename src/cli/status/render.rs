@@ -61,7 +61,7 @@ pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bo
 /// Renders the summary at the top of the report: the leader, notices and counts.
 fn render_summary(report: &StatusReport) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
-        ("", _) => "none: nothing can be written, and answers may be old".to_owned(),
+        ("", _) => "none: writes fail, and answers may be stale".to_owned(),
         (address, "") => address.to_owned(),
         (address, node) => format!("{node} at {address}"),
     };
@@ -132,7 +132,7 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
         Some(check) if !check.service_id.is_empty() => {
             format!("{id} on {node} {status}: {}", check.summary())
         }
-        _ => format!("{id} on {node} {status}, as its node is"),
+        _ => format!("{id} on {node} {status}, because of its node"),
     }
 }
 

@@ -41,7 +41,7 @@ fn failures_are_listed_first_with_reasons() {
 
         Service  Passing  Reason
         web      1 of 3   web-1 on n1 critical: HTTP GET http://10.0.0.1:8080/: 500 Int…
-                          web-2 on n2 critical, as its node is
+                          web-2 on n2 critical, because of its node
         db       0 of 1   db on n1 maintenance: new disk
         api      2 of 2"#]],
     );
@@ -65,7 +65,7 @@ fn missing_leader_is_reported() {
     let data =
         StatusData { leader: String::new(), servers: vec![], nodes: vec![], notices: vec![] };
     expect![[r#"
-        Leader     none: nothing can be written, and answers may be old
+        Leader     none: writes fail, and answers may be stale
         Nodes      0
         Services   0
         Instances  0"#]]

@@ -70,7 +70,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
     let is_understood = matches!(verdict, ReplyVerdict::Answer(_, CaseEcho::Exact));
     if lock(&upstreams.selector).record_probe_response(recursor, is_understood) {
         upstreams.cache.record_recovery(shared.clock.now());
-        tracing::info!(%recursor, "the recursor answers again");
+        tracing::info!(%recursor, "the recursor is responding again");
     }
     if lock(&upstreams.selector).set_path(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");

@@ -221,7 +221,7 @@ impl ClusterService {
         spawn_acl_replication(config, catalog, &stop, &mut tasks);
         if let Some(error) = &sockets.wan_error {
             let reason = error.source().map(ToString::to_string);
-            tracing::warn!(reason, "{error}: this server cannot be joined to them");
+            tracing::warn!(reason, "{error}: this server cannot join other datacenters");
         }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {

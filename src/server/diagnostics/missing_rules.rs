@@ -25,7 +25,7 @@ impl ClusterDiagnostics {
                 let before =
                     seen.insert((accessor.clone(), rule.subject.clone()), (rule.access, *count));
                 if before.is_none_or(|(access, _)| access != rule.access) {
-                    tracing::warn!(%accessor, %rule, "A token lacks a rule, and `deny` would refuse it");
+                    tracing::warn!(%accessor, %rule, "A token lacks a rule that it would need under `deny`");
                 }
                 *count -= before.map_or(0, |(_, count)| count);
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);

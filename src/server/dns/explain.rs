@@ -46,7 +46,7 @@ impl DnsResponder {
         let context = self.query_context(&snapshot, &upstream);
         let explained =
             responder::explain::explain(&context, &incoming, &mut self.new_worker().rng, viewer);
-        explained.map(Some).ok_or_else(|| "such a query is not answered".to_owned())
+        explained.map(Some).ok_or_else(|| "the agent does not answer this kind of query".to_owned())
     }
 }
 

@@ -160,7 +160,7 @@ impl DnsResponder {
                 Ok(()) => schedule.confirm(zone, secondary, serial),
                 Err(error) => self.primary.warn_rate_limited(
                     secondary.ip(),
-                    "A secondary does not take NOTIFY",
+                    "A secondary did not acknowledge NOTIFY",
                     &format!("`{zone}`: {error}"),
                 ),
             }

@@ -23,7 +23,7 @@ pub struct NullTransport;
 
 impl RpcTransport for NullTransport {
     fn call(&self, to: SocketAddr, _call: RpcCall) -> RpcFuture<'_> {
-        let reason = "this agent has no connection to others".to_owned();
+        let reason = "this agent is not connected to other agents".to_owned();
         Box::pin(std::future::ready(Err(RpcError::Unsent { to, reason })))
     }
 }

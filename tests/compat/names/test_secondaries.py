@@ -109,7 +109,7 @@ class Secondaries(Place):
         server = with_own_service(self.with_files(PRIMARY + "dns_config { a_record_limit = 1 }"))
         register(server, "a", "192.0.2.1")
         register(server, "b", "192.0.2.2", "warning")
-        until(lambda: "does not take NOTIFY" in server.log(), "the first round")
+        until(lambda: "did not acknowledge NOTIFY" in server.log(), "the first round")
         first = serial("consul")
         server.put("kv/a", "b")
         register(server, "a", "192.0.2.1")
@@ -135,7 +135,7 @@ class Secondaries(Place):
         server = self.server(LICTOR, 1, PRIMARY, machines.ACL)
         with self.assertRaisesRegex(Exception, "SERVFAIL"):
             transfer("consul", KEY)
-        until(lambda: "sees no node" in server.log(), "the cause")
+        until(lambda: "cannot read any node" in server.log(), "the cause")
         server.run("acl", "set-agent-token", "dns", machines.MASTER)
         register(server, "a" * 60, "192.0.2.1")
         for first in range(1, 1_000, 100):
@@ -143,7 +143,7 @@ class Secondaries(Place):
             server.put("txn", [{"Service": {"Verb": "set", "Node": "a" * 60, "Service": it}} for it in services])
         self.programs = self.start_secondaries(server)[:1]
         until(lambda: short(SECONDARIES[0], "web.service.consul") == ["192.0.2.1"], "BIND")
-        until(lambda: "only a part of the instances of `web`" in server.log(), "the warning")
+        until(lambda: "only some instances of `web`" in server.log(), "the warning")
         signed = self.sh(server, manual("zones", "AXFR -y").replace("consul AXFR", "web.service.consul SRV +tcp"))
         self.assertRegex(signed, r"ANSWER: 6\d\d,(?s:.*)TSIG.* NOERROR")
 

@@ -62,7 +62,7 @@ class Updates(Place):
         ]:
             self.assertEqual(send(update(zone, key, *steps), over=dns.query.tcp), code, steps[:2])
             self.assertEqual(serial(ZONE), before, steps[:2])
-        for cause in ["CNAME cannot stand beside", "`other.test.` is no zone", "`consul.` takes no updates",
+        for cause in ["CNAME cannot coexist with", "`other.test.` is not a zone", "`consul.` does not accept updates",
                       "needs a key", "may not change TXT of `www.acme.test.`"]:
             until(lambda: cause in server.log(), cause)
         sound = [("SSHFP", "1 2 " + "ab" * 32), ("CAA", '0 issue "a-b"'), ("MX", "1 a"), ("HTTPS", "1 . alpn=h2")]

@@ -82,7 +82,7 @@ class Outlets(Place):
         self.assertIn(f"<29>consul[{server.process.pid}]: ", syslog())
         self.assertIn("consul.autopilot.healthy:1|g|#env:prod\n", dog())
         self.assertRegex(plain(), r"consul.raft.apply:\d+\|c\n")
-        self.assertEqual(server.log().count("syslog takes no lines"), 1)
+        self.assertEqual(server.log().count("failed to write to syslog"), 1)
 
     def test_a_bundle_has_no_secret(self):
         key = base64.b64encode(os.urandom(32)).decode()

@@ -74,7 +74,7 @@ class Recall(Place):
         needed = ['service "db" { policy = "read" }', 'node "m4"', 'key "app/m2" { policy = "write" }', "app/m3"]
         until(lambda: all(rule in agents[0].run("acl", "missing") for rule in needed), "the report")
         print(client.run("acl", "missing"))
-        self.assertIn("`deny` would refuse it", client.log())
+        self.assertIn("would need under `deny`", client.log())
         self.assertIn(b"lictor_acl_missing_rules", client.ask("GET", "agent/metrics?format=prometheus")[1])
         self.sh(client, manual("security", "anonymous.hcl"))
         self.assertEqual(client.run("acl", "missing").splitlines()[1:],

@@ -85,7 +85,7 @@ fn global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
     view.acl_tokens().iter().any(|token| view.is_restored_global_token(token)).then(|| {
-        format!("Left out: global tokens other than `initial_management`, as soon as {primary} is reachable: it owns them\n")
+        format!("Left out: global tokens other than `initial_management`. They belong to {primary}, and are deleted here once it is reachable\n")
     })
 }
 

@@ -28,7 +28,7 @@ pub(super) fn validate_consul_restore(
         )
     } else if let Some(written) = find_data_at_risk(view, catalog) {
         format!(
-            "this cluster is in use: {written} was written here, and would be lost. Keep it with `lictor snapshot save`"
+            "this cluster is in use: {written} was written here, and would be lost. Back it up with `lictor snapshot save`"
         )
     } else {
         return Ok(());

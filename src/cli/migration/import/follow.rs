@@ -190,7 +190,7 @@ impl<'a> CatalogCopier<'a> {
         }
         if source.0.is_empty() {
             return Err(CliError::Message(
-                "the old cluster lists no node, not even its servers".to_owned(),
+                "the old cluster lists no nodes, not even its servers".to_owned(),
             ));
         }
         Ok((source, index))

@@ -47,7 +47,7 @@ pub(super) fn parse(
         let found = known.iter().find(|server| server.has_id(&id));
         let Some(KnownServer { id: number, node, .. }) = found else {
             return Err(format!(
-                "names the server `{id}`, but this one knows only {}",
+                "names the server `{id}`, but this server only knows {}",
                 format_servers(known)
             ));
         };

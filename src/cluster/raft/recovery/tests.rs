@@ -66,7 +66,10 @@ fn peers_file_accepts_uuid_raft_id_or_address() {
         ("[]", "does not name this server, whose id is 1"),
         (r#"[{"id": "1"}]"#, "is not of the form"),
         (r#"["10.0.0.2:8300"]"#, "does not name this server, whose id is 1"),
-        (r#"["10.0.0.7:8300"]"#, "names the server `10.0.0.7:8300`, but this one knows only `5b4a"),
+        (
+            r#"["10.0.0.7:8300"]"#,
+            "names the server `10.0.0.7:8300`, but this server only knows `5b4a",
+        ),
         (r#"[{"id": "", "address": "10.0.0.1:8300"}]"#, "names the server ``, but"),
         (r#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "names the server `1` twice"),
         (

@@ -114,7 +114,7 @@ fn check_client(
     if context.config.access.allows(incoming.source.ip()) {
         return Ok(());
     }
-    let cause = "`allow_clients` or `deny_clients` keeps this client out";
+    let cause = "`allow_clients` or `deny_clients` blocks this client";
     Err(PrimaryError::new(ResponseCode::Refused, cause))
 }
 

@@ -50,7 +50,7 @@ impl<'k> ZoneSource<'k> {
             Some(MatchedZone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, context })),
             _ => Err(PrimaryError::new(
                 ResponseCode::NotAuth,
-                format!("`{}` is no zone of this server", folded_name(&apex.to_name())),
+                format!("`{}` is not a zone of this server", folded_name(&apex.to_name())),
             )),
         }
     }
@@ -63,7 +63,7 @@ impl<'k> ZoneSource<'k> {
         match Self::for_apex(apex, context)? {
             Self::Live(_) if !can_read_any_node() => Err(PrimaryError::new(
                 ResponseCode::ServFail,
-                "this server's token for DNS sees no node, and the zone would be empty",
+                "this server's DNS token cannot read any node, so the zone would be empty",
             )),
             source => Ok(source),
         }
@@ -142,7 +142,7 @@ pub fn build_transfer(
             ZoneSource::Live(zone) => {
                 if let Some(service) = zone.for_each_rrset(&mut |set| writer.add_rrset(&set)) {
                     writer.warning = Some(format!(
-                        "the zone has only a part of the instances of `{service}`: BIND takes no set beyond 64 KiB"
+                        "the zone contains only some instances of `{service}`: BIND rejects record sets larger than 64 KiB"
                     ));
                 }
             }
@@ -159,7 +159,7 @@ pub fn build_transfer(
     let zone = folded_name(&question.name.to_name());
     writer
         .finish(zone, builder, context.now)
-        .ok_or_else(|| failed("a record of the zone fits into no message"))
+        .ok_or_else(|| failed("a record of the zone is too large for a DNS message"))
 }
 
 fn is_single_reply_transport(incoming: &IncomingQuery<'_>) -> bool {

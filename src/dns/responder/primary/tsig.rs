@@ -78,7 +78,7 @@ pub(super) fn verify<'k>(
         return refuse(
             None,
             ResponseCode::BADKEY,
-            &format!("it is for {}, and the client uses {algorithm}", key.algorithm.0),
+            &format!("its algorithm is {}, but the client uses {algorithm}", key.algorithm.0),
         );
     }
     let mut message = bytes.get(..offset).unwrap_or_default().to_vec();
@@ -111,7 +111,7 @@ pub(super) fn verify<'k>(
         return refuse(
             Some(key),
             ResponseCode::BADTIME,
-            &format!("the client's clock is {skew} s {direction}, and {fudge} s are allowed"),
+            &format!("the client's clock is {skew} s {direction}, but the limit is {fudge} s"),
         );
     }
     if sent < full {

@@ -46,7 +46,7 @@ pub(super) fn admit_update(
     let (apex, zone) = (question.name.to_name(), folded_name(&question.name.to_name()));
     if !context.config.primary.zones.contains(&zone) {
         return Err(refused_error(format!(
-            "`{zone}` takes no updates; only the zones of `dns_zones` do"
+            "`{zone}` does not accept updates: it is not listed in `dns_zones`"
         )));
     }
     let VerifiedMessage { key_name, key, message, receipt } =
@@ -110,7 +110,7 @@ pub fn outcome_to_rcode(
             let name = update.changes.get(number).map_or("", |(name, _)| name);
             Err(PrimaryError::new(
                 ResponseCode::NoError,
-                format!("a record of `{name}` is ignored: a CNAME cannot stand beside other types"),
+                format!("a record of `{name}` is ignored: a CNAME cannot coexist with other types"),
             ))
         }
         UpdateOutcome::NameFull => {
@@ -210,7 +210,7 @@ fn parse_prerequisites(
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {
                 return Err(format_error(format!(
-                    "the prerequisite about `{name}` has a wrong class, a TTL or data"
+                    "the prerequisite for `{name}` has an invalid class, TTL or data"
                 )));
             }
         }
@@ -237,7 +237,7 @@ fn parse_change(
             if is_parsable && (is_wildcard_delegation || !is_valid_rdata(kind, &data)) =>
         {
             Err(refused_error(format!(
-                "this {} record of `{name}` would have secondaries refuse the zone",
+                "this {} record of `{name}` would cause secondaries to reject the zone",
                 type_mnemonic(kind)
             )))
         }
@@ -253,7 +253,7 @@ fn parse_change(
         }
         (CLASS_NONE, 0) if is_parsable => Ok(ZoneChange::DeleteRecord(kind, data)),
         _ => Err(format_error(format!(
-            "{} of `{name}` has a wrong class, TTL or data",
+            "{} of `{name}` has an invalid class, TTL or data",
             type_mnemonic(kind)
         ))),
     }

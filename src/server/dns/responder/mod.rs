@@ -189,7 +189,8 @@ impl DnsResponder {
         self: &Arc<Self>,
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
-        let refused = || RpcError::Refused("such a query is not answered".to_owned());
+        let refused =
+            || RpcError::Refused("the agent does not answer this kind of query".to_owned());
         let request = ResolveRequest::from_body(body)?;
         let (query, nonce) = (request.query.clone(), request.nonce);
         self.token.ensure_resolved().await;

@@ -14,10 +14,10 @@ use crate::catalog::state::Catalog;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The input does not start with the expected magic bytes.
-    #[error("this is no backup, or one of a newer format")]
+    #[error("this is not a backup, or its format is too new")]
     Format,
     /// The input ended at this byte offset.
-    #[error("the backup is cut short at byte {0}")]
+    #[error("the backup is truncated at byte {0}")]
     Truncated(u64),
     #[error("the backup is damaged: its checksum does not match")]
     Checksum,

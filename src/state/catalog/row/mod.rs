@@ -101,7 +101,7 @@ pub enum RowError {
     #[error("the row {key:?} cannot be read")]
     Decode { key: String, source: rmp_serde::decode::Error },
     /// The row refers to a node that does not exist.
-    #[error("the row {0:?} belongs to a node that is not there")]
+    #[error("the row {0:?} belongs to a node that does not exist")]
     Orphan(String),
 }
 

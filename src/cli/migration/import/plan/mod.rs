@@ -48,7 +48,7 @@ pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &
                 plan.sync_node(&build_copy(node), existing);
             }
             Some(_) => plan.warnings.push(format!(
-                "node {key:?} is not copied: the new cluster has another of this name"
+                "node {key:?} is not copied: the new cluster already has a node with this name"
             )),
             None => plan.sync_node(&build_copy(node), &DumpedNode::default()),
         }

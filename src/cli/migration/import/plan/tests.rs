@@ -52,6 +52,6 @@ fn restored_node_is_adopted_but_name_clash_is_not() {
         + {"Node":"restored","Address":"a","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"lictor-copy","Name":"Agent in the old cluster","Status":"passing","Output":"its node is a copy by `lictor import -follow`"}]}
         - {"Node":"restored","ServiceID":"old"}
         - {"Node":"restored","CheckID":"serfhealth"}
-        node "namesake" is not copied: the new cluster has another of this name"#]],
+        node "namesake" is not copied: the new cluster already has a node with this name"#]],
     );
 }

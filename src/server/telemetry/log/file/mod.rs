@@ -69,7 +69,7 @@ impl RotatingLogFile {
             (self.opened_at, self.size_bytes) = (now, 0);
             if let Err(error) = rotated {
                 // Keep using the current file, which is also the only place to report the failure.
-                writeln!(self.file, "==> no new log file: {error}")?;
+                writeln!(self.file, "==> cannot rotate the log file: {error}")?;
             }
         }
         self.file.write_all(line)?;

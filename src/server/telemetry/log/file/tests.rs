@@ -132,7 +132,10 @@ fn logging_continues_after_failed_rotation() {
         log.write_line(Now(0), line.as_bytes()).unwrap();
     }
     let text = fs::read_to_string(moved.join("consul-0.log")).unwrap();
-    assert!(text.starts_with("one\n==> no new log file: ") && text.ends_with("\ntwo\n"), "{text}");
+    assert!(
+        text.starts_with("one\n==> cannot rotate the log file: ") && text.ends_with("\ntwo\n"),
+        "{text}"
+    );
 }
 
 #[test]

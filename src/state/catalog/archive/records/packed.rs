@@ -106,7 +106,7 @@ macro_rules! packed {
 
 packed! {
     bool: |it| *it, |value| default_if_nil(value, value.as_bool(), "boolean");
-    u64: |it| *it, |value| default_if_nil(value, value.as_u64(), "number from 0 up");
+    u64: |it| *it, |value| default_if_nil(value, value.as_u64(), "non-negative number");
     i64: |it| *it, |value| default_if_nil(value, value.as_i64(), "whole number");
     f64: |it| *it, |value| default_if_nil(value, value.as_f64(), "number");
     // Consul accepts any integer as a port. As in the HTTP API, an out-of-range port becomes 0.
