@@ -152,7 +152,7 @@ pub(crate) struct FakeCluster {
 impl FakeCluster {
     pub(crate) fn start() -> (Arc<Self>, ViewReader) {
         let (publisher, reader) = view_channel();
-        publisher.replace(View::new(Catalog::default()));
+        publisher.publish_and_wake_all(View::new(Catalog::default()));
         let state = Mutex::new((Catalog::default(), publisher));
         let has_leader = AtomicBool::new(true);
         let (applied, should_panic) = (Mutex::default(), AtomicBool::new(false));

@@ -107,7 +107,7 @@ impl Agent {
             stop.clone(),
             tasks.clone(),
         );
-        let mut task = AgentTask::open(
+        let mut task = AgentTask::restore(
             prober,
             Arc::clone(&options),
             files,
@@ -140,7 +140,7 @@ impl Agent {
         let mut component = TaskSupervisor::new("checks", &stop);
         tasks.spawn(async move {
             while component.should_restart_after(task.run(&mut receiver, &stop)).await {}
-            task.write_final_states().await;
+            task.persist_final_check_states().await;
         });
         tasks.close();
         let leave = Arc::new(Mutex::new(Some(leave)));

@@ -3,14 +3,14 @@
 //! The catalog misses these changes while no server is reachable.
 
 use imbl::ordmap::DiffItem;
-use lictor_base::model::check::output_headline;
+use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::LocalView;
 
-pub(crate) fn status_changes(
+pub(crate) fn build_status_change_entries(
     node: &NodeName,
     before: &LocalView,
     after: &LocalView,
@@ -24,7 +24,7 @@ pub(crate) fn status_changes(
             kind: HistoryKind::Check,
             service: service.map(|service| service.definition.name.clone()),
             id: id.to_string(),
-            output: output_headline(&new.output),
+            output: redacted_first_line(&new.output),
             ..HistoryEntry::for_node(node, new.status.as_str())
         })
     })

@@ -82,7 +82,7 @@ use lictor_state::catalog::command::NodeAttributes;
 pub use self::change_log::CheckStatusChange;
 pub use self::handle::{Agent, LocalViewWatcher};
 pub use self::probe::handler::WatchHandlerRunner;
-pub use self::store::import::{import_state, is_first_start};
+pub use self::store::import::{import_consul_state, is_first_start};
 
 /// The sources from which the agent accepts script checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

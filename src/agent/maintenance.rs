@@ -9,7 +9,7 @@ use lictor_base::model::name::{CheckId, NameError, ServiceId};
 ///
 /// # Errors
 /// Returns [`NameError`] if the service ID is too long to be embedded in a check ID.
-pub(crate) fn service_check(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
+pub(crate) fn build_service_maintenance_check(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
         ..build_check(
@@ -22,7 +22,7 @@ pub(crate) fn service_check(id: &ServiceId, reason: &str) -> Result<CheckDefinit
 }
 
 /// Builds the maintenance check that marks the whole node as unavailable.
-pub(crate) fn node_check(reason: &str) -> Result<CheckDefinition, NameError> {
+pub(crate) fn build_node_maintenance_check(reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(build_check(node_check_id()?, "Node Maintenance Mode", reason, DEFAULT_NODE_REASON))
 }
 

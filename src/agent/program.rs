@@ -36,11 +36,11 @@ pub(crate) enum ProgramEvent {
 impl RunningProgram {
     /// Spawns `program` with `args`, with stdin connected to `/dev/null`.
     pub(crate) fn start(program: &str, args: &[String]) -> io::Result<Self> {
-        Self::start_command(Command::new(program).args(args).stdin(Stdio::null()))
+        Self::spawn_command(Command::new(program).args(args).stdin(Stdio::null()))
     }
 
     /// Spawns a command whose stdin and environment the caller has configured.
-    pub(crate) fn start_command(command: &mut Command) -> io::Result<Self> {
+    pub(crate) fn spawn_command(command: &mut Command) -> io::Result<Self> {
         // Stdout and stderr share one pipe, which preserves the order of their lines.
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;

@@ -114,7 +114,7 @@ impl CheckTracker {
     }
 
     /// Returns the runs that are due, each with its check definition and a cancellation token.
-    pub(crate) fn poll_due(
+    pub(crate) fn take_due_runs(
         &mut self,
         now: Now,
         stop: &CancellationToken,
@@ -183,7 +183,7 @@ impl CheckTracker {
 
     /// Returns the TTL checks whose deadline has passed, and clears those deadlines so that each
     /// check expires once.
-    pub(crate) fn take_expired(&mut self, now: Now) -> Vec<CheckId> {
+    pub(crate) fn take_expired_ttl_checks(&mut self, now: Now) -> Vec<CheckId> {
         let mut expired = Vec::new();
         while self.ttl_deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
             let Some((_, id)) = self.ttl_deadlines.pop_first() else { break };
@@ -203,7 +203,7 @@ impl CheckTracker {
 
     /// Records a result, and returns `true` if the check is flapping and must stay critical despite
     /// a non-critical result.
-    pub(crate) fn should_hold(
+    pub(crate) fn record_and_should_hold(
         &mut self,
         id: &CheckId,
         status: HealthStatus,
@@ -211,7 +211,7 @@ impl CheckTracker {
         now: Now,
     ) -> bool {
         let Some(run) = self.checks.get_mut(id) else { return false };
-        let is_held = run.damper.should_hold(status, hold, now);
+        let is_held = run.damper.record_and_should_hold(status, hold, now);
         if is_held {
             // The service is actually healthy, so restart the `deregister_critical_service_after`
             // timer.

@@ -184,18 +184,18 @@ impl AgentBackend for StubBackend {
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
     }
-    fn history(&self) -> FanOutFuture<'_, HistoryLog> {
+    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog> {
         let entries =
             [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
         Box::pin(async { (HistoryLog { since: Now(0), entries }, Vec::new()) })
     }
-    fn missing_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
+    fn collect_missing_acl_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })
     }
     fn host_info(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})
     }
-    fn monitor_log(&self, _: LogLevel, _: bool) -> Result<LogSubscription, String> {
+    fn subscribe_to_log(&self, _: LogLevel, _: bool) -> Result<LogSubscription, String> {
         Err("no log".to_owned())
     }
     fn now(&self) -> Now {

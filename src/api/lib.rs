@@ -158,17 +158,17 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.
-    fn history(&self) -> FanOutFuture<'_, HistoryLog>;
+    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog>;
     /// Returns the ACL rules that tokens lacked. The other servers also check the permissions of
     /// `client`.
-    fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
+    fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
     /// Returns host information as JSON, for `/v1/agent/host`.
     fn host_info(&self) -> serde_json::Value;
     /// Subscribes to the log.
     ///
     /// # Errors
     /// Returns a human-readable message if there are too many subscribers.
-    fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String>;
+    fn subscribe_to_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String>;
     /// Returns the current time from the agent's clock.
     fn now(&self) -> Now;
 }

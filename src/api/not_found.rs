@@ -9,11 +9,11 @@ use crate::request::unread_body;
 /// Responds with 404, but redirects `//v1//status/…` to `/v1/status/…`. Clients append paths to
 /// base URLs that end in a slash, and Consul accepts that. Writes get a 308, which preserves the
 /// method.
-pub(crate) async fn not_found(request: Request) -> Response {
+pub(crate) async fn handle_unknown_path(request: Request) -> Response {
     let path = request.uri().path();
     let collapsed = collapse_slashes(path);
     if collapsed == path || collapsed.split('/').nth(1) != Some("v1") {
-        return drain_and_respond(request, StatusCode::NOT_FOUND.into_response()).await;
+        return drain_body_and_respond(request, StatusCode::NOT_FOUND.into_response()).await;
     }
     let is_read = request.method() == Method::GET;
     let status =
@@ -25,15 +25,15 @@ pub(crate) async fn not_found(request: Request) -> Response {
 pub(crate) async fn redirect(request: Request, status: StatusCode, path: String) -> Response {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = [(header::LOCATION, path + &query)];
-    drain_and_respond(request, (status, location).into_response()).await
+    drain_body_and_respond(request, (status, location).into_response()).await
 }
 
-async fn drain_and_respond(request: Request, mut response: Response) -> Response {
+async fn drain_body_and_respond(request: Request, mut response: Response) -> Response {
     let (head, body) = request.into_parts();
     let (body, unread) = unread_body::make_reclaimable(&head.headers, body);
     drop(body);
     if let Some(unread) = unread {
-        unread_body::drain(unread, &mut response).await;
+        unread_body::drain_unread_body(unread, &mut response).await;
     }
     response
 }

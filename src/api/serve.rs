@@ -86,11 +86,11 @@ pub(crate) fn serve_request(
 ) -> impl Future<Output = Response> + use<> {
     let (head, body) = request.into_parts();
     let rules = caller.rules(api);
-    let accepts_gzip = gzip::is_accepted(&head.headers);
+    let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
     let client = caller.client.to_canonical();
     let (body, unread) = unread_body::make_reclaimable(&head.headers, body);
-    let is_relayed = server_relay(api, route, &head).is_some();
-    let rejection = reject_by_rules(&rules, client, &head)
+    let is_relayed = relay_to_servers_if_needed(api, route, &head).is_some();
+    let rejection = check_access_restrictions(&rules, client, &head)
         .or_else(|| reject_relayed_local_request(route, &caller))
         .or_else(|| reject_cross_site_write(&rules, &head).filter(|_| caller.agent.is_none()));
     let preflight = (head.method == Method::OPTIONS).then(|| head.clone());
@@ -102,7 +102,7 @@ pub(crate) fn serve_request(
             let timer = is_counted.then(|| route.timers.start(&head.method, route.path));
             let counter =
                 is_counted.then(|| CatalogRequestCounter::start(&api.options.node, route.path));
-            let start_handler = || dispatch(api, route, &head, caller, body);
+            let start_handler = || forward_or_call_handler(api, route, &head, caller, body);
             let future = recover_from_panic(route.path, catch_panic(start_handler));
             Either::Right(future.inspect(move |response| {
                 drop(timer);
@@ -116,9 +116,9 @@ pub(crate) fn serve_request(
     async move {
         let mut response = future.await;
         if let Some(unread) = unread {
-            unread_body::drain(unread, &mut response).await;
+            unread_body::drain_unread_body(unread, &mut response).await;
         }
-        translate::add_header(&api, &mut response);
+        translate::add_translate_addresses_header(&api, &mut response);
         for (name, value) in &rules.response_headers {
             response.headers_mut().insert(name.clone(), value.clone());
         }
@@ -129,7 +129,7 @@ pub(crate) fn serve_request(
             // The server has already compressed the response, and it buffers any unread data.
             return response;
         }
-        budget::charge_response(
+        budget::reserve_response_memory(
             client,
             if accepts_gzip { gzip::compress(response).await } else { response },
         )
@@ -138,7 +138,7 @@ pub(crate) fn serve_request(
 
 /// Checks the method, then either forwards the request or parses it and calls the endpoint's
 /// handler.
-fn dispatch(
+fn forward_or_call_handler(
     api: &Api,
     route: &Route,
     head: &Parts,
@@ -147,9 +147,9 @@ fn dispatch(
 ) -> ResponseFuture {
     let immediate = |response| -> ResponseFuture { Box::pin(ready(response)) };
     let Some(handler) = route.methods.handler_for(&head.method) else {
-        return immediate(route.methods.allow_response(&head.method));
+        return immediate(route.methods.allowed_methods_response(&head.method));
     };
-    if let Some(servers) = server_relay(api, route, head) {
+    if let Some(servers) = relay_to_servers_if_needed(api, route, head) {
         let agent = local_relaying_agent(api, caller.rules(api));
         let head = build_relay_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);
@@ -245,14 +245,14 @@ async fn serve_blocking_query(
     loop {
         // Register before resolving the token, so that no change between the two is missed.
         let mut acls = reader.register_waiter(vec![Topic::Acl]);
-        let mut remote_change = tokens.remote_tokens_changed();
+        let mut remote_change = tokens.watch_remote_tokens();
         let mut call = match resolve_token_and_parse_call(api, route, head, caller.clone()).await {
             Ok(call) => call,
             Err(error) => return error.into_response(),
         };
         call.acl_changed_at = acl_changed_at;
         let (principal, before) = (call.principal.clone(), call.acl.clone());
-        let is_unchanged = || tokens.authorizer(&principal).is_ok_and(|now| now.is_same(&before));
+        let is_unchanged = || tokens.authorizer(&principal).is_ok_and(|now| now.is_same_instance(&before));
         let changed = async {
             loop {
                 match &mut remote_change {
@@ -262,7 +262,7 @@ async fn serve_blocking_query(
                         () = remote_change => {}
                     },
                 }
-                remote_change = tokens.remote_tokens_changed();
+                remote_change = tokens.watch_remote_tokens();
                 if !is_unchanged() {
                     return;
                 }
@@ -279,7 +279,7 @@ async fn serve_blocking_query(
 
 /// Returns the relay to the servers if this is a client agent and it cannot serve the request
 /// itself.
-fn server_relay<'a>(api: &'a Api, route: &Route, head: &Parts) -> Option<&'a Arc<dyn Relay>> {
+fn relay_to_servers_if_needed<'a>(api: &'a Api, route: &Route, head: &Parts) -> Option<&'a Arc<dyn Relay>> {
     let servers = api.services.relay.as_ref()?;
     let is_remote_dc = || {
         requested_datacenter(route, head)
@@ -293,7 +293,7 @@ fn requested_datacenter(route: &Route, head: &Parts) -> Option<String> {
     // Most requests have no `dc` parameter, so avoid parsing their query string twice.
     let query =
         head.uri.query().filter(|query| query.contains("dc") && route.accepts_dc_param())?;
-    QueryParams::parse(query).ok()?.non_empty("dc").map(str::to_owned)
+    QueryParams::parse(query).ok()?.non_empty_value("dc").map(str::to_owned)
 }
 
 /// Returns a relay to the requested datacenter, if it is remote and reachable.
@@ -327,7 +327,7 @@ fn reject_relayed_local_request(route: &Route, caller: &HttpCaller) -> Option<Ap
 }
 
 /// Returns an error if the endpoint is blocked or the client's network may not write.
-pub(crate) fn reject_by_rules(rules: &HttpRules, client: IpAddr, head: &Parts) -> Option<ApiError> {
+pub(crate) fn check_access_restrictions(rules: &HttpRules, client: IpAddr, head: &Parts) -> Option<ApiError> {
     if rules.is_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
     }
@@ -342,7 +342,7 @@ pub(crate) fn reject_by_rules(rules: &HttpRules, client: IpAddr, head: &Parts) -
 /// this.
 fn reject_cross_site_write(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
     let is_forbidden =
-        !is_read_method(head) && cross_site::is_forbidden(head, &rules.response_headers);
+        !is_read_method(head) && cross_site::is_forbidden_cross_site_request(head, &rules.response_headers);
     is_forbidden.then_some(ApiError::Forbidden(CROSS_SITE_MESSAGE))
 }
 

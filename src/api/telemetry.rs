@@ -65,7 +65,7 @@ pub(crate) fn count_event(name: &str) {
 
 /// Counts a service lookup in `consul.catalog.service.query` and related metrics. `table` is
 /// `catalog` or `health`, `name` is the requested name, and `service` is its catalog entry, if any.
-pub(crate) fn count_lookup(
+pub(crate) fn count_service_lookup(
     table: &str,
     name: &str,
     service: Option<&Arc<ServiceEntry>>,

@@ -84,7 +84,7 @@ pub(super) fn run(command: &CatalogCommand, output: &mut Output) -> Result<(), C
 }
 
 fn list_datacenters(flags: &DatacenterFlags, output: &mut Output) -> Result<(), CliError> {
-    let client = flags.listing.open_client_strict(output)?;
+    let client = flags.listing.open_client_rejecting_args(output)?;
     let request = ApiRequest::get("Error listing datacenters", "/v1/catalog/datacenters");
     let names: Vec<String> = client.fetch_json(&request)?;
     flags.listing.print(&names, output, |names| {
@@ -93,7 +93,7 @@ fn list_datacenters(flags: &DatacenterFlags, output: &mut Output) -> Result<(), 
 }
 
 fn list_nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), CliError> {
-    let client = flags.listing.open_client_strict(output)?;
+    let client = flags.listing.open_client_rejecting_args(output)?;
     let path = match &flags.service {
         Some(service) => format!("/v1/catalog/service/{}", endpoint::percent_encode(service)),
         None => "/v1/catalog/nodes".to_owned(),
@@ -116,7 +116,7 @@ fn list_nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), CliError> {
 }
 
 fn list_services(flags: &ServiceFlags, output: &mut Output) -> Result<(), CliError> {
-    let client = flags.listing.open_client_strict(output)?;
+    let client = flags.listing.open_client_rejecting_args(output)?;
     let services = match &flags.node {
         Some(node) => fetch_node_services(&client, node, &flags.node_meta)?,
         None => {

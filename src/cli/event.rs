@@ -43,7 +43,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let message = "Cannot provide tag filter without service filter.";
         return Err(CliError::Message(message.to_owned()));
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let path = format!("/v1/event/fire/{}", endpoint::percent_encode(name));
     let mut request = ApiRequest::put("Error firing event", path, payload);
     for (key, value) in [("node", &flags.node), ("service", &flags.service), ("tag", &flags.tag)] {

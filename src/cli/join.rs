@@ -25,7 +25,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let message = "At least one address to join must be specified.";
         return Err(CliError::Message(message.to_owned()));
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let mut joined = 0;
     for address in &flags.addresses {
         let context = format!("Error joining address '{address}'");

@@ -70,7 +70,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             let body = json!({ "Key": key }).to_string().into_bytes();
             let request = ApiRequest { method, ..ApiRequest::put("error", KEYRING_PATH, body) };
             let request = request.with_param("relay-factor", Some(flags.relay_factor.to_string()));
-            AgentClient::open_without_timeout(&flags.client, output)?.fetch(&request).map(drop)
+            AgentClient::new_without_timeout(&flags.client, output)?.fetch(&request).map(drop)
         }
         _ => Err(CliError::Message("Only a single action is allowed".to_owned())),
     }
@@ -83,7 +83,7 @@ fn list(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         .with_param("relay-factor", Some(flags.relay_factor.to_string()))
         .with_param("local-only", Some(flags.local_only.to_string()));
     let pools: Vec<KeyringResponse> =
-        AgentClient::open_without_timeout(&flags.client, output)?.fetch_json(&request)?;
+        AgentClient::new_without_timeout(&flags.client, output)?.fetch_json(&request)?;
     let mut text = String::new();
     for pool in &pools {
         let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };

@@ -22,7 +22,7 @@ impl Flags {
     /// Rejects positional arguments, then creates the client.
     pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
         reject_extra_args(&self.operands)?;
-        AgentClient::open(&self.client, output)
+        AgentClient::new(&self.client, output)
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn force_leave(flags: &ForceLeaveFlags, output: &mut Output) -> Resul
         let message = "A single node name must be specified to force leave.";
         return Err(CliError::Message(message.to_owned()));
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let path = format!("/v1/agent/force-leave/{}", endpoint::percent_encode(name));
     let mut request = ApiRequest::put("Error force leaving", path, vec![]);
     if flags.prune {

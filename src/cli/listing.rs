@@ -31,14 +31,14 @@ impl ListingFlags {
     /// Returns an error if the connection flags are invalid.
     pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
         warn_ignored_args(&self.operands, output);
-        AgentClient::open(&self.client, output)
+        AgentClient::new(&self.client, output)
     }
 
     /// Creates the client for a command whose Consul counterpart rejects positional arguments.
     ///
     /// # Errors
     /// Returns an error if there is a positional argument, or the connection flags are invalid.
-    pub(super) fn open_client_strict(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+    pub(super) fn open_client_rejecting_args(&self, output: &mut Output) -> Result<AgentClient, CliError> {
         reject_extra_args(&self.operands)?;
         self.open_client(output)
     }

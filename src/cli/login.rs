@@ -68,7 +68,7 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     }
     // Send no existing token: the token file may be the sink that is about to be written.
     let connection = ClientFlags { token: Some(String::new()), ..flags.client.clone() };
-    let client = AgentClient::open(&connection, output)?;
+    let client = AgentClient::new(&connection, output)?;
     let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
     let token: Value = client
         .fetch_json(&request)
@@ -105,7 +105,7 @@ fn add_forbidden_hint(error: CliError, hint: &str) -> CliError {
 }
 
 pub(super) fn log_out(flags: &LogoutFlags, output: &mut Output) -> Result<(), CliError> {
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let response =
         client.fetch(&post_request("Error destroying token", "/v1/acl/logout", Vec::new()));
     response.map(|_| ()).map_err(|error| add_forbidden_hint(error, LOGOUT_DENIED_HINT))

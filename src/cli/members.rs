@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         request = request.with_param("wan", Some("1".to_owned()));
     }
     let mut members: Vec<AgentMember> = client.fetch_json(&request)?;
-    client.warn_if_filtered(output);
+    client.warn_if_acl_filtered(output);
     members.retain(|member| status.is_match(member.status()));
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {

@@ -27,7 +27,7 @@ pub(super) struct Flags {
 /// Streams the log until the agent stops or the user interrupts the command.
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
-    let client = AgentClient::open_without_timeout(&flags.client, output)?;
+    let client = AgentClient::new_without_timeout(&flags.client, output)?;
     let mut request = ApiRequest::get("Error starting monitor", "/v1/agent/monitor")
         .with_param("loglevel", Some(flags.log_level.clone()));
     if flags.log_json {

@@ -25,17 +25,17 @@ pub(super) struct Flags {
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     if flags.dry_run {
-        let next = client.fetch_json(&outline_request().with_param("next", None))?;
-        return print_changes(&client.fetch_json(&outline_request())?, &next, output);
+        let next = client.fetch_json(&config_summary_request().with_param("next", None))?;
+        return print_changes(&client.fetch_json(&config_summary_request())?, &next, output);
     }
     client.fetch(&ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]))?;
     output.print_text("Configuration reload triggered")
 }
 
 /// Builds the request for the outline of the agent's running configuration.
-pub(super) fn outline_request() -> ApiRequest<'static> {
+pub(super) fn config_summary_request() -> ApiRequest<'static> {
     ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }
 

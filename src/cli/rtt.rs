@@ -41,7 +41,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let message = "Node names must be specified as <node name>.<datacenter> with -wan";
         return Err(CliError::Message(message.to_owned()));
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let target = match target {
         Some(target) => target.clone(),
         None => fetch_agent_name(&client, flags.wan)?,

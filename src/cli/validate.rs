@@ -90,7 +90,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         }
         errors.extend(loaded.errors().cloned());
         diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
-        diagnostics.extend(describe_imports(&loaded, &dynamic_zones));
+        diagnostics.extend(describe_zone_file_imports(&loaded, &dynamic_zones));
     }
     if !flags.quiet {
         for remark in diagnostics {
@@ -102,15 +102,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     if flags.diff {
         let mut running: ConfigOutline =
-            AgentClient::open(&flags.client, output)?.fetch_json(&reload::outline_request())?;
-        running.retain_comparable(!sources.paths.is_empty(), zones_dir.is_some());
+            AgentClient::new(&flags.client, output)?.fetch_json(&reload::config_summary_request())?;
+        running.retain_comparable_items(!sources.paths.is_empty(), zones_dir.is_some());
         reload::print_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
 }
 
 /// Returns a note or warning for each zone file whose zone is also listed in `dns_zones`.
-fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> Vec<String> {
+fn describe_zone_file_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> Vec<String> {
     let files = loaded.zones.iter().filter_map(|(path, zone)| {
         let (path, apex) = (path.display(), dynamic_zones.get(&zone.folded_apex())?);
         Some(match ZoneImport::new(zone) {

@@ -60,7 +60,7 @@ pub(super) struct Flags {
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let query = query_from_flags(flags)?;
-    let client = AgentClient::open_for_blocking_queries(&flags.client, output)?;
+    let client = AgentClient::for_blocking_queries(&flags.client, output)?;
     client.block_on(watch_loop(&client, &query, flags, output))
 }
 
@@ -108,7 +108,7 @@ async fn watch_loop(
             }
         };
         failures = 0;
-        let Some(data) = progress.advance(query, next, value) else { continue };
+        let Some(data) = progress.process_response(query, next, value) else { continue };
         if flags.child.is_empty() {
             return output.print_json_indented(&data, "    ");
         }

@@ -90,7 +90,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
             config.primary_datacenter = Datacenter::new(&name).ok();
         }
     }
-    read_policies(diagnostics, root, ["acl_default_policy", "acl_down_policy"], &mut config);
+    read_default_and_down_policy(diagnostics, root, ["acl_default_policy", "acl_down_policy"], &mut config);
     set_if_some(&mut config.token_ttl, read::get_duration(root, "acl_ttl"));
     set_if_some(
         &mut config.enable_key_list_policy,
@@ -120,7 +120,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
 
 fn read_acl_stanza(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mut AclConfig) {
     set_if_some(&mut config.enabled, read::get_bool(acl, "enabled"));
-    read_policies(diagnostics, acl, ["default_policy", "down_policy"], config);
+    read_default_and_down_policy(diagnostics, acl, ["default_policy", "down_policy"], config);
     set_if_some(&mut config.token_ttl, read::get_duration(acl, "token_ttl"));
     set_if_some(&mut config.persists_tokens, read::get_bool(acl, "enable_token_persistence"));
     set_if_some(&mut config.enable_key_list_policy, read::get_bool(acl, "enable_key_list_policy"));
@@ -139,7 +139,7 @@ fn read_acl_stanza(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mu
     read_token(section, "config_file_service_registration", &mut tokens.file_services);
 }
 
-fn read_policies(
+fn read_default_and_down_policy(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
     keys: [&str; 2],

@@ -26,7 +26,7 @@ impl Config {
             self.join_json(),
             self.tls_json(),
             self.dns_json(),
-            self.behaviour_json(),
+            self.general_settings_json(),
         ];
         let mut all = Map::new();
         for part in parts {
@@ -160,7 +160,7 @@ impl Config {
         })
     }
 
-    fn behaviour_json(&self) -> Value {
+    fn general_settings_json(&self) -> Value {
         json!({
             "ACLDefaultPolicy": policy_name(self.acl.default_policy),
             "ACLEnableKeyListPolicy": self.acl.enable_key_list_policy,

@@ -12,7 +12,7 @@ use lictor_dns::zone::{folded_name, parse_type_mnemonic, parse_zone_name};
 
 use crate::config::Config;
 use crate::error::{ConfigError, SourceLocation};
-use crate::keys::supported;
+use crate::keys::supported_key;
 use crate::read::{self, Diagnostics};
 use crate::schema::{KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigField, ConfigValue};
@@ -187,20 +187,20 @@ const SECRET_BYTES_MIN: usize = 12;
 pub(crate) static DNS_KEY_SCHEMA: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        supported("algorithm", SchemaType::Text),
-        supported("secret", SchemaType::Text),
-        supported("transfer", SchemaType::Texts),
-        supported("notify", SchemaType::Texts),
-        supported("update", SchemaType::MapOfObjects(&UPDATE_PERMISSION_SCHEMA)),
+        supported_key("algorithm", SchemaType::Text),
+        supported_key("secret", SchemaType::Text),
+        supported_key("transfer", SchemaType::Texts),
+        supported_key("notify", SchemaType::Texts),
+        supported_key("update", SchemaType::MapOfObjects(&UPDATE_PERMISSION_SCHEMA)),
     ],
 };
 
 static UPDATE_PERMISSION_SCHEMA: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
-    keys: &[supported("names", SchemaType::Texts), supported("types", SchemaType::Texts)],
+    keys: &[supported_key("names", SchemaType::Texts), supported_key("types", SchemaType::Texts)],
 };
 
 pub(crate) static SECONDARY_SCHEMA: Schema =
-    Schema { matching: KeyMatching::IgnoreCase, keys: &[supported("transfer", SchemaType::Texts)] };
+    Schema { matching: KeyMatching::IgnoreCase, keys: &[supported_key("transfer", SchemaType::Texts)] };
 
 pub(crate) static ZONE_SCHEMA: Schema = Schema { matching: KeyMatching::IgnoreCase, keys: &[] };

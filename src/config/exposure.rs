@@ -17,11 +17,11 @@ use crate::value::{ConfigValue, ValueKind};
 impl Config {
     /// Returns one warning for each unprotected network interface (HTTP API, gossip).
     pub(crate) fn exposure_warnings(&self) -> Vec<String> {
-        [self.open_api_warning(), self.open_gossip_warning()].into_iter().flatten().collect()
+        [self.unprotected_api_warning(), self.unprotected_gossip_warning()].into_iter().flatten().collect()
     }
 
     /// Returns a warning if other hosts can write to the HTTP API without a token.
-    fn open_api_warning(&self) -> Option<String> {
+    fn unprotected_api_warning(&self) -> Option<String> {
         let http = self.http_addrs().into_iter().filter_map(|address| match address {
             HttpAddress::Ip(ip) => Some(ip),
             HttpAddress::Socket(_) => None,
@@ -47,7 +47,7 @@ impl Config {
     /// host can join it.
     ///
     /// A configuration without `data_dir` is only a fragment and gets no warning.
-    fn open_gossip_warning(&self) -> Option<String> {
+    fn unprotected_gossip_warning(&self) -> Option<String> {
         let is_full_config = self.server && self.data_dir.is_some();
         let is_standalone =
             self.bootstrap_expect <= 1 && self.join.has_no_seeds() && self.join_wan.has_no_seeds();

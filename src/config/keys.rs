@@ -15,18 +15,18 @@ use crate::stanza_keys::{
 };
 
 /// Declares a key that lictor implements.
-pub(crate) const fn supported(name: &'static str, value_type: SchemaType) -> SchemaKey {
+pub(crate) const fn supported_key(name: &'static str, value_type: SchemaType) -> SchemaKey {
     SchemaKey { name, value_type, support: KeySupport::Supported }
 }
 
 /// Declares a key that is accepted but has no effect. The agent warns about it at startup.
-pub(crate) const fn no_effect(name: &'static str, value_type: SchemaType) -> SchemaKey {
+pub(crate) const fn no_effect_key(name: &'static str, value_type: SchemaType) -> SchemaKey {
     SchemaKey { name, value_type, support: KeySupport::NoEffect }
 }
 
 /// Declares a key that is silently ignored: it belongs to the service mesh or Consul's commercial
 /// editions, or lictor always behaves as it requests.
-pub(crate) const fn ignored(name: &'static str) -> SchemaKey {
+pub(crate) const fn ignored_key(name: &'static str) -> SchemaKey {
     SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Ignored }
 }
 
@@ -61,7 +61,7 @@ fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
     for row in ROWS {
         let Some(rest) = row.key.strip_prefix(prefix) else { continue };
         let Some((object, _)) = rest.split_once('.') else {
-            keys.push(supported(rest, row.value_type));
+            keys.push(supported_key(rest, row.value_type));
             continue;
         };
         if keys.iter().all(|key| key.name != object) {
@@ -70,7 +70,7 @@ fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
                 _ => &[],
             };
             let schema = build_schema(inner, &format!("{prefix}{object}."));
-            keys.push(supported(object, SchemaType::Object(Box::leak(Box::new(schema)))));
+            keys.push(supported_key(object, SchemaType::Object(Box::leak(Box::new(schema)))));
         }
     }
     keys.append(&mut other_keys);
@@ -82,107 +82,107 @@ static OTHER_KEYS: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
         // Addresses.
-        supported("addresses", SchemaType::Object(&ADDRESSES)),
-        supported("ports", SchemaType::Object(&PORTS)),
-        no_effect("serf_lan", SchemaType::Text),
-        no_effect("serf_lan_bind", SchemaType::Text),
-        no_effect("serf_wan_bind", SchemaType::Text),
-        no_effect("advertise_addrs", SchemaType::Object(&ADVERTISE_ADDRS)),
+        supported_key("addresses", SchemaType::Object(&ADDRESSES)),
+        supported_key("ports", SchemaType::Object(&PORTS)),
+        no_effect_key("serf_lan", SchemaType::Text),
+        no_effect_key("serf_lan_bind", SchemaType::Text),
+        no_effect_key("serf_wan_bind", SchemaType::Text),
+        no_effect_key("advertise_addrs", SchemaType::Object(&ADVERTISE_ADDRS)),
         // Joining.
-        no_effect("retry_join_azure", SchemaType::Any),
-        no_effect("retry_join_ec2", SchemaType::Any),
-        no_effect("retry_join_gce", SchemaType::Any),
-        no_effect("advertise_reconnect_timeout", SchemaType::Duration),
-        no_effect("server_rejoin_age_max", SchemaType::Duration),
-        no_effect("gossip_lan", SchemaType::Object(&GOSSIP)),
-        no_effect("gossip_wan", SchemaType::Object(&GOSSIP)),
+        no_effect_key("retry_join_azure", SchemaType::Any),
+        no_effect_key("retry_join_ec2", SchemaType::Any),
+        no_effect_key("retry_join_gce", SchemaType::Any),
+        no_effect_key("advertise_reconnect_timeout", SchemaType::Duration),
+        no_effect_key("server_rejoin_age_max", SchemaType::Duration),
+        no_effect_key("gossip_lan", SchemaType::Object(&GOSSIP)),
+        no_effect_key("gossip_wan", SchemaType::Object(&GOSSIP)),
         // Storage.
-        no_effect("raft_protocol", SchemaType::Integer),
-        no_effect("raft_snapshot_threshold", SchemaType::Integer),
-        no_effect("raft_snapshot_interval", SchemaType::Duration),
-        no_effect("raft_trailing_logs", SchemaType::Integer),
-        no_effect("raft_logstore", SchemaType::Object(&RAFT_LOGSTORE)),
-        no_effect("raft_prevote_disabled", SchemaType::Bool),
-        no_effect("raft_boltdb", SchemaType::Any),
-        supported("performance", SchemaType::Object(&PERFORMANCE)),
-        no_effect("protocol", SchemaType::Integer),
-        no_effect("rpc", SchemaType::Object(&RPC)),
-        no_effect("cache", SchemaType::Object(&CACHE)),
-        no_effect("use_streaming_backend", SchemaType::Bool),
+        no_effect_key("raft_protocol", SchemaType::Integer),
+        no_effect_key("raft_snapshot_threshold", SchemaType::Integer),
+        no_effect_key("raft_snapshot_interval", SchemaType::Duration),
+        no_effect_key("raft_trailing_logs", SchemaType::Integer),
+        no_effect_key("raft_logstore", SchemaType::Object(&RAFT_LOGSTORE)),
+        no_effect_key("raft_prevote_disabled", SchemaType::Bool),
+        no_effect_key("raft_boltdb", SchemaType::Any),
+        supported_key("performance", SchemaType::Object(&PERFORMANCE)),
+        no_effect_key("protocol", SchemaType::Integer),
+        no_effect_key("rpc", SchemaType::Object(&RPC)),
+        no_effect_key("cache", SchemaType::Object(&CACHE)),
+        no_effect_key("use_streaming_backend", SchemaType::Bool),
         // DNS.
-        supported("dns_config", SchemaType::Object(&DNS_CONFIG)),
+        supported_key("dns_config", SchemaType::Object(&DNS_CONFIG)),
         // HTTP.
-        supported("http_config", SchemaType::Object(&HTTP_CONFIG)),
-        supported("ui_config", SchemaType::Object(&UI_CONFIG)),
-        supported("limits", SchemaType::Object(&LIMITS)),
+        supported_key("http_config", SchemaType::Object(&HTTP_CONFIG)),
+        supported_key("ui_config", SchemaType::Object(&UI_CONFIG)),
+        supported_key("limits", SchemaType::Object(&LIMITS)),
         // Security.
-        no_effect("server_name", SchemaType::Text),
-        no_effect("tls_prefer_server_cipher_suites", SchemaType::Bool),
-        supported("tls", SchemaType::Object(&TLS)),
-        no_effect("auto_encrypt", SchemaType::Any),
-        no_effect("auto_config", SchemaType::Any),
-        supported("acl", SchemaType::Object(&ACL)),
-        no_effect("acl_disabled_ttl", SchemaType::Duration),
-        no_effect("acl_enforce_version_8", SchemaType::Bool),
-        no_effect("enable_acl_replication", SchemaType::Bool),
+        no_effect_key("server_name", SchemaType::Text),
+        no_effect_key("tls_prefer_server_cipher_suites", SchemaType::Bool),
+        supported_key("tls", SchemaType::Object(&TLS)),
+        no_effect_key("auto_encrypt", SchemaType::Any),
+        no_effect_key("auto_config", SchemaType::Any),
+        supported_key("acl", SchemaType::Object(&ACL)),
+        no_effect_key("acl_disabled_ttl", SchemaType::Duration),
+        no_effect_key("acl_enforce_version_8", SchemaType::Bool),
+        no_effect_key("enable_acl_replication", SchemaType::Bool),
         // Logging and telemetry.
-        no_effect("log_sublevels", SchemaType::Map),
-        no_effect("enable_debug", SchemaType::Bool),
-        supported("telemetry", SchemaType::Object(&TELEMETRY)),
-        no_effect("statsite_addr", SchemaType::Text),
-        no_effect("statsite_prefix", SchemaType::Text),
-        no_effect("reap", SchemaType::Bool),
+        no_effect_key("log_sublevels", SchemaType::Map),
+        no_effect_key("enable_debug", SchemaType::Bool),
+        supported_key("telemetry", SchemaType::Object(&TELEMETRY)),
+        no_effect_key("statsite_addr", SchemaType::Text),
+        no_effect_key("statsite_prefix", SchemaType::Text),
+        no_effect_key("reap", SchemaType::Bool),
         // The service mesh.
-        ignored("ca_config"),
-        ignored("config_entries"),
-        ignored("connect"),
-        ignored("connect_enabled"),
-        ignored("default_intention_policy"),
-        ignored("enable_central_service_config"),
-        ignored("enable_xds_load_balancing"),
-        ignored("experiments"),
-        ignored("locality"),
-        ignored("peering"),
-        ignored("primary_gateways"),
-        ignored("primary_gateways_interval"),
-        ignored("xds"),
+        ignored_key("ca_config"),
+        ignored_key("config_entries"),
+        ignored_key("connect"),
+        ignored_key("connect_enabled"),
+        ignored_key("default_intention_policy"),
+        ignored_key("enable_central_service_config"),
+        ignored_key("enable_xds_load_balancing"),
+        ignored_key("experiments"),
+        ignored_key("locality"),
+        ignored_key("peering"),
+        ignored_key("primary_gateways"),
+        ignored_key("primary_gateways_interval"),
+        ignored_key("xds"),
         // Consul's commercial editions and hosted services.
-        ignored("atlas_acl_token"),
-        ignored("atlas_endpoint"),
-        ignored("atlas_infrastructure"),
-        ignored("atlas_join"),
-        ignored("atlas_token"),
-        ignored("audit"),
-        ignored("cloud"),
-        ignored("license_path"),
-        ignored("license_poll_base_time"),
-        ignored("license_poll_max_time"),
-        ignored("license_update_base_time"),
-        ignored("license_update_max_time"),
-        ignored("partition"),
-        ignored("reporting"),
-        ignored("segment"),
-        ignored("segments"),
-        ignored("snapshot_agent"),
+        ignored_key("atlas_acl_token"),
+        ignored_key("atlas_endpoint"),
+        ignored_key("atlas_infrastructure"),
+        ignored_key("atlas_join"),
+        ignored_key("atlas_token"),
+        ignored_key("audit"),
+        ignored_key("cloud"),
+        ignored_key("license_path"),
+        ignored_key("license_poll_base_time"),
+        ignored_key("license_poll_max_time"),
+        ignored_key("license_update_base_time"),
+        ignored_key("license_update_max_time"),
+        ignored_key("partition"),
+        ignored_key("reporting"),
+        ignored_key("segment"),
+        ignored_key("segments"),
+        ignored_key("snapshot_agent"),
         // lictor always behaves this way: node IDs are random, there is no update check, and KV
         // keys are not validated.
-        ignored("disable_anonymous_signature"),
-        ignored("disable_host_node_id"),
-        ignored("disable_kv_key_validation"),
-        ignored("disable_update_check"),
+        ignored_key("disable_anonymous_signature"),
+        ignored_key("disable_host_node_id"),
+        ignored_key("disable_kv_key_validation"),
+        ignored_key("disable_update_check"),
         // Keys that Consul also accepts but does not use.
-        ignored("ae_interval"),
-        ignored("build_date"),
-        ignored("check_deregister_interval_min"),
-        ignored("check_reap_interval"),
-        ignored("consul"),
-        ignored("revision"),
-        ignored("segment_limit"),
-        ignored("segment_name_limit"),
-        ignored("sync_coordinate_interval_min"),
-        ignored("sync_coordinate_rate_target"),
-        ignored("version"),
-        ignored("version_metadata"),
-        ignored("version_prerelease"),
+        ignored_key("ae_interval"),
+        ignored_key("build_date"),
+        ignored_key("check_deregister_interval_min"),
+        ignored_key("check_reap_interval"),
+        ignored_key("consul"),
+        ignored_key("revision"),
+        ignored_key("segment_limit"),
+        ignored_key("segment_name_limit"),
+        ignored_key("sync_coordinate_interval_min"),
+        ignored_key("sync_coordinate_rate_target"),
+        ignored_key("version"),
+        ignored_key("version_metadata"),
+        ignored_key("version_prerelease"),
     ],
 };

@@ -158,7 +158,7 @@ impl LoadedConfig {
     ///
     /// # Errors
     /// Returns a [`ConfigLoadError`] that lists every such check.
-    pub fn reject_disabled_checks(self) -> Result<Self, ConfigLoadError> {
+    pub fn reject_disabled_script_checks(self) -> Result<Self, ConfigLoadError> {
         if self.disabled_checks.is_empty() {
             Ok(self)
         } else {
@@ -189,7 +189,7 @@ fn load_with_diagnostics(
     diagnostics: Diagnostics,
     sources: &ConfigSources,
 ) -> Result<LoadedConfig, ConfigLoadError> {
-    let mut analysis = analyze(diagnostics, sources);
+    let mut analysis = load_and_collect_errors(diagnostics, sources);
     analysis.errors.append(&mut analysis.missing);
     analysis.into_result()
 }
@@ -201,7 +201,7 @@ fn load_with_diagnostics(
 /// # Errors
 /// Fails in the same cases as [`load`].
 pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadError> {
-    let mut analysis = analyze(Diagnostics::new(InputOrigin::Operator), sources);
+    let mut analysis = load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources);
     let is_full_config = analysis.config.data_dir.is_some();
     let mut diagnostics = Vec::new();
     if is_full_config {
@@ -217,7 +217,7 @@ pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadEr
 /// # Errors
 /// Fails like [`load`], except that settings required to start an agent may be missing.
 pub fn load_services(sources: &ConfigSources) -> Result<Vec<ServiceDefinition>, ConfigLoadError> {
-    analyze(Diagnostics::new(InputOrigin::Operator), sources)
+    load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources)
         .into_result()
         .map(|loaded| loaded.config.services)
 }
@@ -239,7 +239,7 @@ struct ConfigAnalysis {
     permission_warnings: Vec<String>,
 }
 
-fn analyze(mut diagnostics: Diagnostics, sources: &ConfigSources) -> ConfigAnalysis {
+fn load_and_collect_errors(mut diagnostics: Diagnostics, sources: &ConfigSources) -> ConfigAnalysis {
     let merged = sources::read_and_merge(sources);
     let config = build::build_config(&mut diagnostics, sources.dev, &merged.root);
     let exposure_warnings = config.exposure_warnings();

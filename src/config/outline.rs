@@ -80,7 +80,7 @@ impl ConfigOutline {
     }
 
     /// Removes the file items or zone items if the outline to compare against does not cover them.
-    pub fn retain_comparable(&mut self, has_files: bool, has_zones: bool) {
+    pub fn retain_comparable_items(&mut self, has_files: bool, has_zones: bool) {
         // Files without `zones_dir` remove all zones, so compare zones unless an agent flag sets
         // that key.
         let has_zones = has_zones || !self.fixed.contains("setting zones_dir");

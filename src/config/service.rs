@@ -15,7 +15,7 @@ use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
 use crate::error::ConfigError;
-use crate::keys::{ignored, supported};
+use crate::keys::{ignored_key, supported_key};
 use crate::mesh::to_json;
 use crate::network;
 use crate::probe::CHECK_SCHEMA;
@@ -335,29 +335,29 @@ fn read_service_checks(
 pub(crate) static SERVICE_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
-        supported("id", SchemaType::Text),
-        supported("name", SchemaType::Text),
-        supported("tags", SchemaType::Texts),
-        supported("tag", SchemaType::Text),
-        supported("address", SchemaType::Text),
-        supported("tagged_addresses", SchemaType::MapOfObjects(&TAGGED_ADDRESS_SCHEMA)),
-        supported("meta", SchemaType::Map),
-        supported("port", SchemaType::Integer),
-        supported("ports", SchemaType::Objects(&PORT_SCHEMA)),
-        supported("check", SchemaType::Object(&CHECK_SCHEMA)),
-        supported("checks", SchemaType::Objects(&CHECK_SCHEMA)),
-        supported("token", SchemaType::Text),
-        supported("weights", SchemaType::Object(&WEIGHTS_SCHEMA)),
-        supported("enable_tag_override", SchemaType::Bool),
-        supported("kind", SchemaType::Text),
-        supported("proxy", SchemaType::Any),
-        supported("connect", SchemaType::Any),
-        ignored("proxy_destination"),
-        ignored("socket_path"),
-        ignored("namespace"),
-        ignored("partition"),
-        ignored("locality"),
-        ignored("peer_name"),
+        supported_key("id", SchemaType::Text),
+        supported_key("name", SchemaType::Text),
+        supported_key("tags", SchemaType::Texts),
+        supported_key("tag", SchemaType::Text),
+        supported_key("address", SchemaType::Text),
+        supported_key("tagged_addresses", SchemaType::MapOfObjects(&TAGGED_ADDRESS_SCHEMA)),
+        supported_key("meta", SchemaType::Map),
+        supported_key("port", SchemaType::Integer),
+        supported_key("ports", SchemaType::Objects(&PORT_SCHEMA)),
+        supported_key("check", SchemaType::Object(&CHECK_SCHEMA)),
+        supported_key("checks", SchemaType::Objects(&CHECK_SCHEMA)),
+        supported_key("token", SchemaType::Text),
+        supported_key("weights", SchemaType::Object(&WEIGHTS_SCHEMA)),
+        supported_key("enable_tag_override", SchemaType::Bool),
+        supported_key("kind", SchemaType::Text),
+        supported_key("proxy", SchemaType::Any),
+        supported_key("connect", SchemaType::Any),
+        ignored_key("proxy_destination"),
+        ignored_key("socket_path"),
+        ignored_key("namespace"),
+        ignored_key("partition"),
+        ignored_key("locality"),
+        ignored_key("peer_name"),
     ],
 };
 
@@ -365,18 +365,18 @@ pub(crate) static SERVICE_SCHEMA: Schema = Schema {
 static PORT_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
-        supported("name", SchemaType::Text),
-        supported("port", SchemaType::Integer),
-        supported("default", SchemaType::Bool),
+        supported_key("name", SchemaType::Text),
+        supported_key("port", SchemaType::Integer),
+        supported_key("default", SchemaType::Bool),
     ],
 };
 
 static TAGGED_ADDRESS_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
-    keys: &[supported("address", SchemaType::Text), supported("port", SchemaType::Integer)],
+    keys: &[supported_key("address", SchemaType::Text), supported_key("port", SchemaType::Integer)],
 };
 
 static WEIGHTS_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
-    keys: &[supported("passing", SchemaType::Integer), supported("warning", SchemaType::Integer)],
+    keys: &[supported_key("passing", SchemaType::Integer), supported_key("warning", SchemaType::Integer)],
 };

@@ -199,7 +199,7 @@ impl MergedSources {
             ConfigFormat::Json => json::parse_json(source, &text),
             ConfigFormat::Hcl => hcl::parse_hcl(source, &text),
         };
-        let parsed = parsed.map(|document| self.deduplicate(document, format));
+        let parsed = parsed.map(|document| self.merge_duplicates_and_warn(document, format));
         match (parsed, encoding_error) {
             (Ok(document), None) => self.add_document(document),
             (Ok(document), Some(ConfigError { location: Some(location), message: text, .. })) => {
@@ -215,7 +215,7 @@ impl MergedSources {
     }
 
     /// Merges the document's duplicate keys and warns about them.
-    fn deduplicate(&mut self, mut document: ConfigValue, format: ConfigFormat) -> ConfigValue {
+    fn merge_duplicates_and_warn(&mut self, mut document: ConfigValue, format: ConfigFormat) -> ConfigValue {
         let mut duplicates = Vec::new();
         duplicates::merge_duplicate_keys(&mut document, format, &mut duplicates);
         self.warn_of_duplicates(&duplicates);
@@ -231,7 +231,7 @@ impl MergedSources {
         self.no_effect_keys.extend(validator.no_effect_keys);
         let file = Path::new(&*value.location.source);
         self.permission_warnings.extend(readable_secrets_warning(file, &value));
-        self.root.merge(singular_to_plural(value));
+        self.root.merge(move_definitions_into_lists(value));
     }
 
     fn warn_of_duplicates(&mut self, duplicates: &[DuplicateKey]) {
@@ -252,7 +252,7 @@ fn no_effect_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
 
 /// Moves `service` and `check` into the `services` and `checks` lists, so that definitions from
 /// several files accumulate.
-fn singular_to_plural(mut value: ConfigValue) -> ConfigValue {
+fn move_definitions_into_lists(mut value: ConfigValue) -> ConfigValue {
     let ValueKind::Object(entries) = &mut value.kind else { return value };
     for (singular, plural) in [("service", "services"), ("check", "checks")] {
         let Some(at) = entries.iter().position(|entry| entry.key == singular) else { continue };

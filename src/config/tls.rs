@@ -25,7 +25,7 @@ pub(crate) fn read_tls_config(
     root: &ConfigValue,
     ports: &mut ListenerPorts,
 ) -> TlsConfig {
-    let mut config = read_rpc_and_https(diagnostics, root, &mut ports.https);
+    let mut config = read_rpc_and_https_tls(diagnostics, root, &mut ports.https);
     if let Some(section) = root.get("dns_config")
         && read::get_bool(section, "https") == Some(true)
     {
@@ -51,7 +51,7 @@ pub(crate) fn read_tls_config(
     config
 }
 
-fn read_rpc_and_https(
+fn read_rpc_and_https_tls(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     https: &mut Option<u16>,

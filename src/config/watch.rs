@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lictor_base::model::watch::{WatchDefinition, WatchHandler, WatchQuery};
 
-use crate::keys::{ignored, supported};
+use crate::keys::{ignored_key, supported_key};
 use crate::read::{self, Diagnostics};
 use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType};
 use crate::sources::to_config_error;
@@ -109,37 +109,37 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) static WATCH_SCHEMA: Schema = Schema {
     matching: KeyMatching::IgnoreCase,
     keys: &[
-        supported("type", SchemaType::Text),
-        supported("key", SchemaType::Text),
-        supported("prefix", SchemaType::Text),
-        supported("service", SchemaType::Text),
-        supported("tag", SchemaType::Any),
-        supported("passingonly", SchemaType::Bool),
-        supported("state", SchemaType::Text),
-        supported("name", SchemaType::Text),
-        supported("datacenter", SchemaType::Text),
-        supported("token", SchemaType::Text),
-        supported("stale", SchemaType::Bool),
-        supported("handler", SchemaType::Text),
-        supported("args", SchemaType::Texts),
-        supported("handler_type", SchemaType::Text),
-        supported("http_handler_config", SchemaType::Any),
-        supported("timeout", SchemaType::Duration),
-        supported("filter", SchemaType::Text),
-        ignored("namespace"),
-        ignored("partition"),
-        ignored("service_id"),
-        ignored("proxy_service_id"),
+        supported_key("type", SchemaType::Text),
+        supported_key("key", SchemaType::Text),
+        supported_key("prefix", SchemaType::Text),
+        supported_key("service", SchemaType::Text),
+        supported_key("tag", SchemaType::Any),
+        supported_key("passingonly", SchemaType::Bool),
+        supported_key("state", SchemaType::Text),
+        supported_key("name", SchemaType::Text),
+        supported_key("datacenter", SchemaType::Text),
+        supported_key("token", SchemaType::Text),
+        supported_key("stale", SchemaType::Bool),
+        supported_key("handler", SchemaType::Text),
+        supported_key("args", SchemaType::Texts),
+        supported_key("handler_type", SchemaType::Text),
+        supported_key("http_handler_config", SchemaType::Any),
+        supported_key("timeout", SchemaType::Duration),
+        supported_key("filter", SchemaType::Text),
+        ignored_key("namespace"),
+        ignored_key("partition"),
+        ignored_key("service_id"),
+        ignored_key("proxy_service_id"),
     ],
 };
 
 static HTTP_HANDLER_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
     keys: &[
-        supported("path", SchemaType::Text),
-        supported("method", SchemaType::Text),
-        supported("header", SchemaType::MapOfTexts),
-        supported("timeout", SchemaType::Duration),
-        supported("tls_skip_verify", SchemaType::Bool),
+        supported_key("path", SchemaType::Text),
+        supported_key("method", SchemaType::Text),
+        supported_key("header", SchemaType::MapOfTexts),
+        supported_key("timeout", SchemaType::Duration),
+        supported_key("tls_skip_verify", SchemaType::Bool),
     ],
 };

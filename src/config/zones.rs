@@ -137,7 +137,7 @@ pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
     )?;
     let origin = path.file_name().and_then(|name| name.to_str()).and_then(origin_from_file_name);
     let origin = origin.and_then(zone::parse_zone_name);
-    zone::parse(&name, &bytes, origin.as_ref(), &mut DiskIncludes)
+    zone::parse_zone_file(&name, &bytes, origin.as_ref(), &mut DiskIncludes)
 }
 
 /// The zone files in a directory, sorted by name.

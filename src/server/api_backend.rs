@@ -82,7 +82,7 @@ pub(in crate::server) struct RunningAgentHandle {
 impl RunningAgentHandle {
     /// Builds the services that the API depends on. Only a client agent has a `relay`. Cancelling
     /// `stop` ends blocking queries.
-    pub(in crate::server) fn api_services(
+    pub(in crate::server) fn build_api_services(
         self: Arc<Self>,
         rules: &Arc<ArcSwap<HttpRules>>,
         relay: Option<Arc<dyn Relay>>,
@@ -201,7 +201,7 @@ impl AgentBackend for RunningAgentHandle {
     }
 
     fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
-        Box::pin(self.role.start_over())
+        Box::pin(self.role.abandon_earlier_cluster())
     }
 
     fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {
@@ -267,19 +267,19 @@ impl AgentBackend for RunningAgentHandle {
         self.responder.config.load().settings.clone()
     }
 
-    fn history(&self) -> FanOutFuture<'_, HistoryLog> {
-        Box::pin(self.diagnostics.cluster_history(&self.identity.node, &self.agent.history))
+    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog> {
+        Box::pin(self.diagnostics.collect_cluster_history(&self.identity.node, &self.agent.history))
     }
 
-    fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
-        Box::pin(self.diagnostics.cluster_missing_rules(&self.identity.node, client))
+    fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
+        Box::pin(self.diagnostics.collect_cluster_missing_rules(&self.identity.node, client))
     }
 
     fn host_info(&self) -> Value {
         host::collect_host_info(clock::now())
     }
 
-    fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String> {
+    fn subscribe_to_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String> {
         self.monitors.subscribe(level, is_json)
     }
 

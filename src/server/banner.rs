@@ -52,7 +52,7 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
 
 /// Reports that all listeners are up, with a line such as
 /// `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
-pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
+pub(in crate::server) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
     log_listeners(http, dns);
     print_flushed(&format!(
         "==> ready:{}{}\n",

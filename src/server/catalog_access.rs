@@ -31,7 +31,7 @@ use crate::server::diagnostics::ClusterDiagnostics;
 use crate::server::dns::DnsCatalog;
 use crate::server::relay::ServerRelay;
 use crate::server::settings::{self, AgentIdentity};
-use crate::server::start::spawn_restarting;
+use crate::server::start::spawn_with_restart_on_panic;
 use crate::server::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
 use crate::server::{ServerError, clock};
 
@@ -109,7 +109,7 @@ impl CatalogAccess {
         let datacenters = DatacenterRouter::new(config, transport, tls.clone(), stop.clone());
         let route = datacenters.route_to_primary();
         let primary_cache = route
-            .and_then(|route| primary_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc));
+            .and_then(|route| build_primary_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc));
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
         let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
         Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, tls }
@@ -137,7 +137,7 @@ impl CatalogAccess {
         // the forwarding server.
         let primary_route = ServerRoute::new(seed);
         let primary_cache =
-            primary_token_cache(config, rpc, primary_route.clone(), RpcMethod::SubscribePrimary);
+            build_primary_token_cache(config, rpc, primary_route.clone(), RpcMethod::SubscribePrimary);
         let shared_peers = Arc::clone(&peers);
         let servers = RemoteProposer::new(
             cache.clone(),
@@ -214,7 +214,7 @@ impl CatalogAccess {
 
     /// Returns the relay that sends HTTP requests to the servers if this agent cannot answer them,
     /// or `None` on a server.
-    pub(in crate::server) fn relay(
+    pub(in crate::server) fn build_http_relay(
         &self,
         config: &Config,
         stop: &CancellationToken,
@@ -276,9 +276,9 @@ impl RemoteCatalog {
         tasks: &mut JoinSet<()>,
     ) {
         let cache = self.cache.clone();
-        spawn_restarting("held catalog", stop, tasks, move |stop| cache.clone().run(stop));
+        spawn_with_restart_on_panic("held catalog", stop, tasks, move |stop| cache.clone().run(stop));
         let (remote, members) = (self.clone(), members.clone());
-        spawn_restarting("servers", stop, tasks, move |stop| {
+        spawn_with_restart_on_panic("servers", stop, tasks, move |stop| {
             remote.clone().watch_members(members.clone(), stop)
         });
     }
@@ -305,7 +305,7 @@ impl RemoteCatalog {
         }
         let Some(identity) = binding.identity() else { return };
         self.cache.set_cluster(identity);
-        let ignored = binding.ignored_servers(members);
+        let ignored = binding.ignored_foreign_servers(members);
         let notice = (!ignored.is_empty()).then(|| {
             let bound_servers: Vec<&str> = identity.servers.keys().map(NodeName::as_str).collect();
             let ignored: Vec<&str> = ignored.iter().map(NodeName::as_str).collect();
@@ -331,7 +331,7 @@ impl RemoteCatalog {
             binding.update(&list, now);
             self.update_routes(&binding, &list);
             members.set_tags([(ClusterTag::KEY, binding.tag().value())]).await;
-            let wait = binding.deadline().map(|deadline| deadline.since(now));
+            let wait = binding.next_update_deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -345,7 +345,7 @@ impl RemoteCatalog {
 
 /// Creates the cache of the primary datacenter's ACL tokens. Returns `None` in the primary
 /// datacenter itself.
-fn primary_token_cache(
+fn build_primary_token_cache(
     config: &Config,
     rpc: &RpcEndpoint,
     route: ServerRoute,

@@ -54,9 +54,9 @@ impl CoordinateReporter {
             last = last.filter(|_| has_node);
             let reported = self.stored_coordinate().or(last);
             let should_report =
-                reported.is_none_or(|reported| is_due && has_moved(&reported, &current));
+                reported.is_none_or(|reported| is_due && has_coordinate_moved(&reported, &current));
             if is_due {
-                delay = (delay * 2).min(update_period(self.members.members().len()));
+                delay = (delay * 2).min(min_update_interval(self.members.members().len()));
                 next =
                     Instant::now() + align_to_batch(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
@@ -96,7 +96,7 @@ impl CoordinateReporter {
 }
 
 /// Returns whether the coordinate has changed enough to affect RTT estimates noticeably.
-fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
+fn has_coordinate_moved(before: &Coordinate, after: &Coordinate) -> bool {
     let (before, after) = (before.values(), after.values());
     let deltas = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
     let shift = deltas.map(|delta| delta * delta).sum::<f64>().sqrt()
@@ -118,7 +118,7 @@ fn align_to_batch(now: Now, delay: Duration) -> Duration {
 
 /// Returns the minimum interval between a node's updates. As in Consul, the whole pool sends at
 /// most 64 per second.
-fn update_period(agents: usize) -> Duration {
+fn min_update_interval(agents: usize) -> Duration {
     PERIOD_MIN.max(Duration::from_millis(1_000 / 64) * u32::try_from(agents).unwrap_or(u32::MAX))
 }
 
@@ -149,7 +149,7 @@ mod tests {
         let check = |change: fn(&mut CoordinateValues), expected| {
             let mut values = origin.values();
             change(&mut values);
-            assert_eq!(has_moved(&origin, &Coordinate::new(&values).unwrap()), expected);
+            assert_eq!(has_coordinate_moved(&origin, &Coordinate::new(&values).unwrap()), expected);
         };
         check(|values| values.error = 0.1, false);
         check(|values| values.height += 5e-6, false);
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn update_period_grows_with_pool_size() {
-        assert_eq!([1, 960].map(update_period), [PERIOD_MIN; 2]);
-        assert_eq!(update_period(64_000), Duration::from_secs(960));
+        assert_eq!([1, 960].map(min_update_interval), [PERIOD_MIN; 2]);
+        assert_eq!(min_update_interval(64_000), Duration::from_secs(960));
     }
 }

@@ -14,7 +14,7 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
-use crate::server::settings::{AgentIdentity, advertised_wan, is_bootstrap_mode, node_info};
+use crate::server::settings::{AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes};
 
 /// Returns the effective configuration for the API, including both configured and auto-detected
 /// values.
@@ -34,7 +34,7 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
         port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
     };
     let (advertised, bound) = (identity.advertised, config.bind_addr);
-    let advertised_wan = advertised_wan(config, identity);
+    let advertised_wan = advertised_wan_address(config, identity);
     let ports = &config.ports;
     let dns = identity.dns.iter();
     let dns =
@@ -60,7 +60,7 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
         "SerfAdvertiseAddrWAN": tcp_url(advertised_wan, ports.serf_wan),
         "SerfBindAddrLAN": tcp_url(bound, ports.serf_lan),
         "SerfBindAddrWAN": tcp_url(config.bind_addr_wan.unwrap_or(bound), ports.serf_wan),
-        "TaggedAddresses": node_info(config, identity).tagged_addresses,
+        "TaggedAddresses": node_attributes(config, identity).tagged_addresses,
         "Version": CONSUL_VERSION,
     })
 }

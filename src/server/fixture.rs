@@ -72,7 +72,7 @@ pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgen
         dns: Vec::new(),
     };
     let files = OpenFileBudget::from_limit(OPEN_FILES);
-    let pool = config.ports.serf_lan.map(|port| host.pool_sockets(port));
+    let pool = config.ports.serf_lan.map(|port| host.bind_gossip_sockets(port));
     let sockets = ClusterSockets { lan: pool, ..ClusterSockets::default() };
     let rpc_port = config.ports.server.filter(|_| config.server);
     let listener = rpc_port.map(|port| host.listen(port));
@@ -169,7 +169,7 @@ impl FixtureAgent {
         match disposition {
             QueryDisposition::Reply(_) => Some(reply),
             QueryDisposition::Fetch(pending) => {
-                Arc::clone(responder).resolve_pending(pending, bytes, transport, source).await
+                Arc::clone(responder).resolve_pending_query(pending, bytes, transport, source).await
             }
             QueryDisposition::ForPrimary => {
                 responder.start_primary_request(&incoming)?.await.next()

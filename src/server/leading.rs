@@ -52,7 +52,7 @@ impl LeaderLoop {
     /// Performs the leader duties whenever this server is the leader, until `stop` is cancelled.
     pub(in crate::server) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
-        let mut changed = self.watch_nodes();
+        let mut changed = self.watch_member_nodes();
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tombstones = TombstoneReaper::default();
@@ -60,7 +60,7 @@ impl LeaderLoop {
         let mut timers = LeaderTimers::default();
         let mut staging = StagedRestoreReaper::default();
         loop {
-            self.reconcile().await;
+            self.reconcile_catalog().await;
             self.expire_sessions(&mut timers).await;
             tokio::select! {
                 // Priority order: shutdown, catalog reconciliation, then reaping old tombstones and
@@ -68,10 +68,10 @@ impl LeaderLoop {
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
-                () = members.changed() => changed = self.watch_nodes(),
+                () = members.changed() => changed = self.watch_member_nodes(),
                 () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
-                () = timers.wait_for_expiry() => {}
+                () = timers.wait_for_session_expiry() => {}
                 _ = clock.tick() => {
                     let now = clock::now();
                     let reap_tombstones = tombstones.poll(now, &self.reader.load());
@@ -86,7 +86,7 @@ impl LeaderLoop {
     }
 
     /// Returns a waiter for changes to the catalog nodes of all pool members.
-    fn watch_nodes(&self) -> TopicWaiter {
+    fn watch_member_nodes(&self) -> TopicWaiter {
         let members = self.members.members();
         self.reader.register_waiter(
             members.iter().map(|member| Topic::Node(member.name.clone())).collect(),
@@ -95,7 +95,7 @@ impl LeaderLoop {
 
     /// Registers pool members that are missing from the catalog, and updates the health of the
     /// others.
-    async fn reconcile(&self) {
+    async fn reconcile_catalog(&self) {
         if !self.proposer.cluster_status().is_leader {
             return;
         }
@@ -106,8 +106,8 @@ impl LeaderLoop {
         let commands = leader::reconcile(&view, &members, &self.datacenter);
         let known_for = self.members.uptime();
         let forgotten = leader::reap_orphaned_nodes(&view, &members, known_for, clock::now());
-        let tokens = self.token_commands(&view);
-        let stale_imports = mark_stale_imports(&view);
+        let tokens = self.build_token_maintenance_commands(&view);
+        let stale_imports = build_stale_import_commands(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
             let member = member_health_change(&command);
@@ -125,7 +125,7 @@ impl LeaderLoop {
     }
 
     /// Returns the commands that delete expired tokens and create the initial management token.
-    fn token_commands(&self, view: &View) -> Vec<Command> {
+    fn build_token_maintenance_commands(&self, view: &View) -> Vec<Command> {
         let now = clock::now();
         let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
         let initial = self.initial_management.as_ref().zip(accessor);
@@ -152,7 +152,7 @@ impl LeaderLoop {
         expiries
             .for_each_concurrent(CONCURRENT_EXPIRIES_MAX, |command| self.propose(command).map(drop))
             .await;
-        timers.update_gauge();
+        timers.update_session_ttl_gauge();
     }
 
     /// Proposes a command. Returns `true` if it was accepted.
@@ -169,9 +169,9 @@ impl LeaderLoop {
 
 /// Returns the commands that mark imported nodes as stale once the import stops updating them, and
 /// logs a warning.
-fn mark_stale_imports(view: &View) -> Vec<Command> {
+fn build_stale_import_commands(view: &View) -> Vec<Command> {
     let now = clock::now();
-    let Some((updated, commands)) = leader::mark_stale_copies(view, now) else { return Vec::new() };
+    let Some((updated, commands)) = leader::mark_imported_nodes_stale(view, now) else { return Vec::new() };
     let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
     tracing::warn!(nodes, %age, "`lictor import -follow` no longer updates its copies; they stay as they are");
     commands
@@ -210,7 +210,7 @@ impl LeaderTimers {
     }
 
     /// Waits until the next session expires. Never completes if no session has a TTL.
-    async fn wait_for_expiry(&self) {
+    async fn wait_for_session_expiry(&self) {
         match self.sessions.next_deadline() {
             Some(next) => tokio::time::sleep(next.since(self.now()) + TICK).await,
             None => std::future::pending().await,
@@ -218,7 +218,7 @@ impl LeaderTimers {
     }
 
     /// Updates the gauge of sessions that have a TTL.
-    fn update_gauge(&self) {
+    fn update_session_ttl_gauge(&self) {
         let count = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
     }

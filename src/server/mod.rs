@@ -114,7 +114,7 @@ pub use crate::server::telemetry::panics::install_panic_hook;
 /// Returns a [`ServerError`] if the agent cannot start. The error has not been printed yet.
 pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let inherited = sockets::InheritedSockets::from_env();
-    let loaded = lictor_config::load(sources)?.reject_disabled_checks()?;
+    let loaded = lictor_config::load(sources)?.reject_disabled_script_checks()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")
@@ -131,7 +131,7 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
                 // A stop signal aborts startup, which can be slow if the Raft log is long. This is
                 // safe: it leaves the same state behind as a kill at the same moment.
                 biased;
-                () = signals.wait_for_stop() => return Ok(ExitCode::FAILURE),
+                () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
                 running = start::start(loaded, sources.clone(), inherited) => running?,
             };
             Ok::<_, ServerError>(Box::pin(running.run_until_stopped(signals, config_watcher)).await)

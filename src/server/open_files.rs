@@ -57,9 +57,9 @@ impl OpenFileBudget {
         let checks_files = programs * FILES_PER_SCRIPT + others * FILES_PER_CHECK;
         let non_http_files = forwarded_queries + checks_files + dns_files + rpc_files;
         Self {
-            http_connections: connections_within(CONNECTIONS_REFUSED_MAX, rest - non_http_files),
-            dns_connections: connections_within(DNS_TCP_EVICTING_MAX, dns_files),
-            rpc_connections: connections_within(CONNECTIONS_REFUSED_MAX, rpc_files),
+            http_connections: max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rest - non_http_files),
+            dns_connections: max_connections_for_descriptors(DNS_TCP_EVICTING_MAX, dns_files),
+            rpc_connections: max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rpc_files),
             forwarded_queries,
             checks: CheckConcurrency { scripts_max: programs, sockets_max: others },
         }
@@ -68,7 +68,7 @@ impl OpenFileBudget {
 
 /// Returns how many open connections fit into `files` descriptors. Closing connections also use
 /// descriptors: at most `closing` of them, and never more than there are open connections.
-fn connections_within(closing: usize, files: usize) -> usize {
+fn max_connections_for_descriptors(closing: usize, files: usize) -> usize {
     files.saturating_sub(closing).max(files / 2)
 }
 

@@ -85,7 +85,7 @@ pub(in crate::server) fn agent_options(
         };
     AgentOptions {
         node: identity.node.clone(),
-        node_info: node_info(config, identity),
+        node_info: node_attributes(config, identity),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
@@ -114,9 +114,9 @@ pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
 }
 
 /// Returns the node attributes that this agent registers in the catalog.
-pub(in crate::server) fn node_info(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
+pub(in crate::server) fn node_attributes(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
-    let networks = [("lan", identity.advertised), ("wan", advertised_wan(config, identity))];
+    let networks = [("lan", identity.advertised), ("wan", advertised_wan_address(config, identity))];
     for (network, address) in networks {
         let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
         tagged_addresses.insert(network.to_owned(), address.to_string());
@@ -141,13 +141,13 @@ pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
 }
 
 /// Returns the address that is advertised to other datacenters.
-pub(in crate::server) fn advertised_wan(config: &Config, identity: &AgentIdentity) -> IpAddr {
+pub(in crate::server) fn advertised_wan_address(config: &Config, identity: &AgentIdentity) -> IpAddr {
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 
 /// Builds this agent's LAN pool member, with the tags that Consul's tools read. Only a server has a
 /// `raft_id`.
-pub(in crate::server) fn lan_member(
+pub(in crate::server) fn build_lan_member(
     config: &Config,
     identity: &AgentIdentity,
     sockets: &ClusterSockets,
@@ -188,7 +188,7 @@ pub(in crate::server) fn lan_member(
 }
 
 /// Builds this server's WAN pool member. Returns `None` for a client agent.
-pub(in crate::server) fn wan_member(
+pub(in crate::server) fn build_wan_member(
     config: &Config,
     identity: &AgentIdentity,
     sockets: &ClusterSockets,
@@ -196,7 +196,7 @@ pub(in crate::server) fn wan_member(
 ) -> Option<Member> {
     let port = sockets.wan_port().unwrap_or(0);
     let server = member.to_wan_member()?;
-    Some(Member { address: advertised_wan(config, identity), port, ..server })
+    Some(Member { address: advertised_wan_address(config, identity), port, ..server })
 }
 
 /// Returns the names that server certificates must contain.

@@ -58,12 +58,12 @@ pub(in crate::server) async fn start(
     let identity = AgentIdentity { dns: sockets.dns_addresses(), ..identity };
     print_startup_banner(&config, &identity, &http_addresses, &sockets);
     let warnings = [warnings, sockets.warnings.clone()].concat();
-    let log_level = start_log(&config, &warnings, sockets.cluster_bind_error.as_ref())?;
+    let log_level = init_logging(&config, &warnings, sockets.cluster_bind_error.as_ref())?;
     let ui = config.ui.clone();
     let starting =
         start_components(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
     let running = Box::pin(starting).await?;
-    banner::print_ready(&http_addresses, &running.identity.dns, &ui);
+    banner::print_ready_line(&http_addresses, &running.identity.dns, &ui);
     Ok(running)
 }
 
@@ -110,11 +110,11 @@ async fn start_components(
         build_agent_handle(context, &agent, &cluster, metrics, tokens, &log_level, request_sender);
     let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::api_rules(&config)));
-    let mut tasks = spawn_maintenance(&handle, &tls, &shutdown.http);
+    let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
     statsd::spawn_sinks(&config.statsd, &handle, &shutdown.http, &mut tasks);
     let services =
-        handle.api_services(&rules, catalog.relay(&config, &shutdown.http), &shutdown.http);
-    let api = open_api(&config, &identity, services, &cluster.relay_handler);
+        handle.build_api_services(&rules, catalog.build_http_relay(&config, &shutdown.http), &shutdown.http);
+    let api = build_and_register_api(&config, &identity, services, &cluster.relay_handler);
     let http_limiter =
         start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
     let (members, stop) = (&cluster.lan_pool, &shutdown.leader);
@@ -182,25 +182,25 @@ fn build_agent_handle(
 
 /// Spawns the background tasks for metrics, user events, member history, memory release and
 /// certificate expiry.
-fn spawn_maintenance(
+fn spawn_maintenance_tasks(
     handle: &RunningAgentHandle,
     tls: &AgentTls,
     stop: &CancellationToken,
 ) -> JoinSet<()> {
     let (mut tasks, metrics, tls) = (JoinSet::new(), handle.metrics.clone(), tls.clone());
     let dumped = metrics.clone();
-    spawn_restarting("dump of metrics", stop, &mut tasks, move |stop| {
+    spawn_with_restart_on_panic("dump of metrics", stop, &mut tasks, move |stop| {
         dumped.clone().dump_on_signal(stop)
     });
     handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
-    spawn_restarting("metrics", stop, &mut tasks, move |stop| metrics.clone().run_intervals(stop));
+    spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| metrics.clone().run_intervals(stop));
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
-    spawn_restarting("history of members", stop, &mut tasks, move |stop| {
-        Arc::clone(&diagnostics).watch_members(node.clone(), members.clone(), stop)
+    spawn_with_restart_on_panic("history of members", stop, &mut tasks, move |stop| {
+        Arc::clone(&diagnostics).record_member_changes(node.clone(), members.clone(), stop)
     });
-    spawn_restarting("memory", stop, &mut tasks, memory::release_periodically);
-    spawn_restarting("certificates", stop, &mut tasks, move |stop| {
+    spawn_with_restart_on_panic("memory", stop, &mut tasks, memory::release_memory_periodically);
+    spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
         certificates::watch_expiry(tls.clone(), stop)
     });
     tasks
@@ -225,23 +225,23 @@ pub(in crate::server) fn spawn_catalog_tasks(
             proposer: Arc::clone(&proposer),
             view_has_coordinates: backend.raft().is_some(),
         };
-        spawn_restarting("coordinates", stop, tasks, move |stop| reporter.clone().run(stop));
+        spawn_with_restart_on_panic("coordinates", stop, tasks, move |stop| reporter.clone().run(stop));
     }
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
-        spawn_restarting("missing rules", stop, tasks, move |stop| {
+        spawn_with_restart_on_panic("missing rules", stop, tasks, move |stop| {
             Arc::clone(&diagnostics).watch_missing_rules(stop)
         });
     }
     let Some(raft) = backend.raft() else {
         let (responder, members) = (Arc::clone(responder), members.clone());
-        spawn_restarting("prefetch", stop, tasks, move |stop| {
+        spawn_with_restart_on_panic("prefetch", stop, tasks, move |stop| {
             Arc::clone(&responder).run_prefetch(members.clone(), stop)
         });
         return;
     };
     let (zone_responder, notify_responder) = (Arc::clone(responder), Arc::clone(responder));
-    spawn_restarting("dynamic zones", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("dynamic zones", stop, tasks, move |stop| {
         Arc::clone(&zone_responder).watch_zones(stop)
     });
     let sources: Vec<_> = config
@@ -249,23 +249,23 @@ pub(in crate::server) fn spawn_catalog_tasks(
         .iter()
         .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
         .collect();
-    spawn_restarting("secondaries", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("secondaries", stop, tasks, move |stop| {
         Arc::clone(&notify_responder).run_notify_loop(sources.clone(), stop)
     });
     let (responder, age_proposer) = (Arc::clone(responder), Arc::clone(&proposer));
-    spawn_restarting("age of the catalog", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
         Arc::clone(&responder).sample_catalog_age(Arc::clone(&age_proposer), stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
-    spawn_restarting("leader", stop, tasks, move |stop| Arc::clone(&leader_loop).run(stop));
+    spawn_with_restart_on_panic("leader", stop, tasks, move |stop| Arc::clone(&leader_loop).run(stop));
     let node = node.clone();
-    spawn_restarting("log of the catalog", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
         CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
     });
 }
 
 /// Spawns a task that is restarted from scratch if it panics.
-pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'static>(
+pub(in crate::server) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Send + 'static>(
     name: &'static str,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -321,7 +321,7 @@ fn print_startup_banner(
 }
 
 /// Builds the API router and starts serving the requests that other agents relay to it.
-fn open_api(
+fn build_and_register_api(
     config: &Config,
     identity: &AgentIdentity,
     services: ApiServices,
@@ -357,7 +357,7 @@ fn start_http(
 
 /// Initializes logging, then logs the configuration warnings and any failure to bind the cluster
 /// ports.
-fn start_log(
+fn init_logging(
     config: &Config,
     warnings: &[String],
     cluster_error: Option<&ServerError>,
@@ -382,7 +382,7 @@ fn lock_and_load_identity(
     config: &Config,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
-    ConsulTakeover::if_pending(config).map(|takeover| takeover.copy_identity()).transpose()?;
+    ConsulTakeover::find_pending_import(config).map(|takeover| takeover.copy_identity()).transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
     let identity = AgentIdentity {
@@ -425,7 +425,7 @@ async fn start_agent(
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
     let files = settings::file_definitions(config);
-    if let Some(takeover) = ConsulTakeover::if_pending(config) {
+    if let Some(takeover) = ConsulTakeover::find_pending_import(config) {
         takeover.import_definitions(&options, &files).await?;
     }
     let agent = Agent::start(options, files, reader.clone(), Arc::clone(proposer), stop.clone())?;

@@ -21,7 +21,7 @@ pub(in crate::server) struct ConsulTakeover<'a> {
 
 impl<'a> ConsulTakeover<'a> {
     /// Returns `None` if `import_dir` is not set or this agent has run before.
-    pub(in crate::server) fn if_pending(config: &'a Config) -> Option<Self> {
+    pub(in crate::server) fn find_pending_import(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
         lictor_agent::is_first_start(target).then_some(Self { source, target })
@@ -64,7 +64,7 @@ impl<'a> ConsulTakeover<'a> {
             tracing::warn!("{warning}");
         }
         let (services, checks) = (inherited.services.len(), inherited.checks.len());
-        lictor_agent::import_state(self.target, options, files, inherited).await?;
+        lictor_agent::import_consul_state(self.target, options, files, inherited).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())
     }

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::server::start::spawn_restarting;
+use crate::server::start::spawn_with_restart_on_panic;
 
 pub(in crate::server) struct WatchSet {
     runner: Arc<WatchRunner>,
@@ -65,7 +65,7 @@ impl WatchSet {
 
     fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
         let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
-        spawn_restarting("watch", &stop, &mut self.tasks, move |stop| {
+        spawn_with_restart_on_panic("watch", &stop, &mut self.tasks, move |stop| {
             Arc::clone(&runner).run(watch.clone(), stop)
         });
         stop.drop_guard()
@@ -83,7 +83,7 @@ impl WatchRunner {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
                 Ok((index, value)) => {
-                    if let Some(update) = progress.advance(&watch.query, index, value) {
+                    if let Some(update) = progress.process_response(&watch.query, index, value) {
                         self.run_handler(&watch, index, &format!("{update}\n")).await;
                     }
                 }

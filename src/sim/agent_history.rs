@@ -63,13 +63,13 @@ pub(super) const STEADY_SERVICE: &str = "steady";
 
 impl AgentHistory {
     /// Returns a unique number for the next write.
-    pub(super) fn next_number(&mut self) -> u64 {
+    pub(super) fn next_write_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
     /// Formats each write and read, paired with the sequence number of its completion.
-    pub(super) fn lines(&self) -> impl Iterator<Item = (u64, String)> {
+    pub(super) fn format_operations(&self) -> impl Iterator<Item = (u64, String)> {
         let writes = self.writes.iter().map(|write| (write.ended.sequence, write.to_string()));
         let reads = self.reads.iter().map(|read| (read.ended.sequence, read.to_string()));
         writes.chain(reads)
@@ -148,7 +148,7 @@ pub(super) fn instance_state(view: &View, (node, id): &(NodeName, ServiceId)) ->
 }
 
 /// Describes the services and nodes for which a client agent's cache differs from the catalog.
-pub(super) fn find_differences(cached: &View, catalog: &View) -> Vec<String> {
+pub(super) fn find_cache_differences(cached: &View, catalog: &View) -> Vec<String> {
     let services = |view: &View| -> Vec<_> {
         let names = view.services().map(|service| service.name.clone());
         names.filter(|name| cached.covers_service(name.folded())).map(ExcerptKey::Service).collect()

@@ -108,7 +108,7 @@ impl SimAgents {
         let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
         config.data_dir = Some(data_dir);
         config.dns_primary.zones = self.servers.primary_config().zones;
-        config.join.retry_join = self.servers.seeds();
+        config.join.retry_join = self.servers.retry_join_addresses();
         let seed = state.rng.u64(..);
         let machine = FixtureOptions { config, host: host.clone(), disk: None, seed };
         let starting = process.run(fixture::start(machine));
@@ -152,7 +152,7 @@ impl SimAgents {
     }
 
     /// Resumes or restarts an agent after the last fault.
-    pub(super) async fn repair(&self, number: u8) {
+    pub(super) async fn ensure_running(&self, number: u8) {
         while let Some(agent) = self.agent(number) {
             agent.process.resume();
             if !agent.stopping.is_cancelled() {
@@ -173,7 +173,7 @@ impl SimAgents {
     }
 
     /// Assigns a new IP address to a stopped agent. Does nothing if it is running.
-    pub(super) fn relocate(&self, number: u8) {
+    pub(super) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
             self.servers.net.remove_host(state.ip(number));

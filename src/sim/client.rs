@@ -119,7 +119,7 @@ impl KvClient {
     pub(super) async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
-            let running = self.servers.running();
+            let running = self.servers.running_numbers();
             let (Some(number), Some(kind)) =
                 (self.rng.choice(running), self.rng.choice(&self.kinds))
             else {

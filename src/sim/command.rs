@@ -141,7 +141,7 @@ impl RunTotals {
 
 /// Runs a script. Any panic fails it, even one from which the server recovers.
 pub(super) fn run_catching_panics(script: &SimScript) -> RunReport {
-    let (report, panics) = panics::capture(|| catch_panic(|| run(script)));
+    let (report, panics) = panics::capture_panics(|| catch_panic(|| run(script)));
     let mut report = report.unwrap_or_default();
     report.violations.extend(panics);
     report

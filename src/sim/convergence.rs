@@ -18,7 +18,7 @@ use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::server::fixture::FixtureAgent;
-use crate::sim::agent_history::find_differences;
+use crate::sim::agent_history::find_cache_differences;
 use crate::sim::client::{CHECKER_CLIENT, KvRequestKind};
 use crate::sim::simulation::{Simulation, current_leader};
 use crate::sim::updater::NameClaims;
@@ -67,7 +67,7 @@ impl Simulation {
         let started = Instant::now();
         for number in self.agents.numbers() {
             let mut deadline = started + CACHE_LAG_MAX;
-            while let Some(differences) = self.cache_differences(number) {
+            while let Some(differences) = self.describe_cache_differences(number) {
                 let now = Instant::now();
                 if self.uses_removed_server(number) && now < started + SERVER_FAILOVER_MAX {
                     deadline = now + CACHE_LAG_MAX;
@@ -84,7 +84,7 @@ impl Simulation {
 
     /// Describes how a client agent's cache differs from the leader's catalog. Returns `None` if it
     /// is up to date.
-    fn cache_differences(&self, number: u8) -> Option<String> {
+    fn describe_cache_differences(&self, number: u8) -> Option<String> {
         let Some(agent) = self.agents.agent(number) else {
             return Some("it has exited".to_owned());
         };
@@ -92,7 +92,7 @@ impl Simulation {
             return Some("there is no leader".to_owned());
         };
         let catalog = self.servers.reader(leader).load_full();
-        let mut differences = find_differences(&agent.cache.reader().load(), &catalog);
+        let mut differences = find_cache_differences(&agent.cache.reader().load(), &catalog);
         if agent.cache.prefetch_state() != PrefetchState::Complete {
             differences.push("it has not prefetched all services".to_owned());
         }
@@ -148,7 +148,7 @@ impl Simulation {
         deadline: Instant,
     ) -> Result<(), String> {
         for (name, agent, process) in self.running_agents() {
-            while let Some(difference) = process.run(claims.find_difference(&agent)).await {
+            while let Some(difference) = process.run(claims.find_contradicting_answer(&agent)).await {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!(
                         "DNS of {name} reports that {difference}"

@@ -69,7 +69,7 @@ impl DnsMonitor {
     /// Registers the services that are always healthy. `fixed` is registered last, so an agent that
     /// has it also has the others.
     pub(super) async fn register_services(&self) {
-        for name in (0..COLD_SERVICES).map(cold_service).chain([FIXED_SERVICE.to_owned()]) {
+        for name in (0..COLD_SERVICES).map(cold_service_name).chain([FIXED_SERVICE.to_owned()]) {
             let service = json!({"id": name, "name": name});
             let machine = json!({"address": "10.3.0.1"});
             self.register(
@@ -97,7 +97,7 @@ impl DnsMonitor {
 
     /// Marks the services that a script action may make unhealthy. Call this before applying the
     /// action.
-    pub(super) fn observe_action(&self, action: &ScriptAction) {
+    pub(super) fn mark_disturbed_services(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
             ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
             ScriptAction::NodeAction(_, selectors) => {
@@ -107,7 +107,7 @@ impl DnsMonitor {
         };
         lock(&self.state)
             .disturbed
-            .extend(self.agents.numbers().filter(is_disturbed).map(hosted_service));
+            .extend(self.agents.numbers().filter(is_disturbed).map(agent_service_name));
     }
 
     pub(super) fn take_report(&self) -> DnsReport {
@@ -119,7 +119,7 @@ impl DnsMonitor {
         let mut registrations = JoinSet::new();
         for number in self.agents.numbers() {
             // This registration is rejected until the leader has registered the agent's node.
-            let service = json!({"id": hosted_service(number), "name": hosted_service(number)});
+            let service = json!({"id": agent_service_name(number), "name": agent_service_name(number)});
             let command =
                 json!({"op": "register", "node": agent_node_name(number), "service": service});
             let monitor = self.clone();
@@ -130,7 +130,7 @@ impl DnsMonitor {
             while let Some(ended) = tasks.try_join_next() {
                 monitored.remove(&ended.unwrap());
             }
-            for (machine, target) in self.targets() {
+            for (machine, target) in self.running_processes() {
                 if monitored.insert(machine.clone()) {
                     tasks.spawn(self.clone().monitor_process(machine, target));
                 }
@@ -141,8 +141,8 @@ impl DnsMonitor {
 
     /// Returns the running processes by host name. A server with a new disk is treated as a new
     /// host.
-    fn targets(&self) -> Vec<(String, MonitoredProcess)> {
-        let servers = self.servers.running().into_iter().filter_map(|number| {
+    fn running_processes(&self) -> Vec<(String, MonitoredProcess)> {
+        let servers = self.servers.running_numbers().into_iter().filter_map(|number| {
             let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
             Some((machine, MonitoredProcess::Server(self.servers.server(number)?)))
         });
@@ -160,20 +160,20 @@ impl DnsMonitor {
         lock(&self.state).rounds_cached.retain(is_retained);
         loop {
             let elapsed = self.servers.start_time.elapsed();
-            let cold = cold_service(elapsed.as_secs() % COLD_SERVICES);
-            let hosted = self.agents.numbers().map(hosted_service);
+            let cold = cold_service_name(elapsed.as_secs() % COLD_SERVICES);
+            let hosted = self.agents.numbers().map(agent_service_name);
             for service in [FIXED_SERVICE.to_owned(), cold].into_iter().chain(hosted) {
-                let must_answer = self.must_answer(&machine, &service);
+                let must_answer = self.is_expected_to_resolve(&machine, &service);
                 let started = Instant::now();
                 let Some(result) = target.query(&service).await else { return machine };
                 self.record_result((&machine, &service), must_answer, started, result);
             }
-            self.end_round(&machine, &target);
+            self.record_completed_round(&machine, &target);
             sleep(ROUND_INTERVAL).await;
         }
     }
 
-    fn must_answer(&self, machine: &str, service: &str) -> bool {
+    fn is_expected_to_resolve(&self, machine: &str, service: &str) -> bool {
         lock(&self.state).rounds_cached.contains_key(&(machine.to_owned(), service.to_owned()))
     }
 
@@ -202,15 +202,15 @@ impl DnsMonitor {
         }
     }
 
-    fn end_round(&self, machine: &str, target: &MonitoredProcess) {
+    fn record_completed_round(&self, machine: &str, target: &MonitoredProcess) {
         let has_all = match target {
-            MonitoredProcess::Server(_) => self.must_answer(machine, FIXED_SERVICE),
+            MonitoredProcess::Server(_) => self.is_expected_to_resolve(machine, FIXED_SERVICE),
             MonitoredProcess::Client(agent) => {
                 agent.cache.prefetch_state() == PrefetchState::Complete
             }
         };
         let rounds_cached = &mut lock(&self.state).rounds_cached;
-        for service in (0..COLD_SERVICES).map(cold_service).filter(|_| has_all) {
+        for service in (0..COLD_SERVICES).map(cold_service_name).filter(|_| has_all) {
             rounds_cached.entry((machine.to_owned(), service)).or_default();
         }
         rounds_cached
@@ -241,11 +241,11 @@ impl MonitoredProcess {
     }
 }
 
-fn cold_service(number: u64) -> String {
+fn cold_service_name(number: u64) -> String {
     format!("cold-{number}")
 }
 
-fn hosted_service(agent: u8) -> String {
+fn agent_service_name(agent: u8) -> String {
     format!("on-a{agent}")
 }
 

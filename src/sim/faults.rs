@@ -13,7 +13,7 @@ impl Simulation {
         match action {
             ScriptAction::Partition(groups) => {
                 let groups: Vec<_> =
-                    groups.iter().map(|selectors| self.addresses(selectors)).collect();
+                    groups.iter().map(|selectors| self.resolve_addresses(selectors)).collect();
                 self.partition(&groups);
             }
             ScriptAction::Heal => self.servers.net.heal(),
@@ -46,7 +46,7 @@ impl Simulation {
             (NodeAction::Move, ..) => {
                 self.servers.kill(number);
                 self.failed_disks.remove(&number);
-                self.servers.relocate(number);
+                self.servers.assign_new_ip(number);
                 self.start_server(number);
             }
             (NodeAction::WipeDisk, ..) => self.servers.wipe_disk(number),
@@ -102,7 +102,7 @@ impl Simulation {
             NodeAction::Kill => self.agents.kill(number),
             NodeAction::Move => {
                 self.agents.kill(number);
-                self.agents.relocate(number);
+                self.agents.assign_new_ip(number);
                 self.agents.start(number);
             }
             NodeAction::Pause(time) => {
@@ -149,7 +149,7 @@ impl Simulation {
         servers.chain(self.agents.numbers().map(|number| self.agents.ip(number))).collect()
     }
 
-    fn addresses(&self, selectors: &[NodeSelector]) -> Vec<IpAddr> {
+    fn resolve_addresses(&self, selectors: &[NodeSelector]) -> Vec<IpAddr> {
         let servers =
             self.resolve_servers(selectors).into_iter().map(|number| self.servers.ip(number));
         let agents = self.resolve_agents(selectors).map(|number| self.agents.ip(number));

@@ -47,13 +47,13 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
     builder.script.purges_logs_early = rng.u8(0..4) == 0;
     builder.script.has_updates = rng.u8(0..3) == 0;
     if rng.u8(0..8) == 0 {
-        block_udp(&mut builder.script, &mut rng);
+        add_udp_block_step(&mut builder.script, &mut rng);
     }
     builder.script
 }
 
 /// Blocks UDP to one host or to all hosts, at the start or before a random step.
-fn block_udp(script: &mut SimScript, rng: &mut Rng) {
+fn add_udp_block_step(script: &mut SimScript, rng: &mut Rng) {
     let mut selectors: Vec<NodeSelector> = (1..=script.servers).map(NodeSelector::Server).collect();
     selectors.extend((1..=script.agents).map(NodeSelector::Agent));
     if rng.bool() {
@@ -164,8 +164,8 @@ const WEIGHTED_FAULTS: &[(u32, FaultGenerator)] = &[
     (5, |builder| builder.add_server_action(NodeAction::TransferLeadership)),
     (3, ScriptBuilder::replace_server),
     (4, ScriptBuilder::add_server),
-    (2, |builder| builder.remove_vote(NodeAction::Remove)),
-    (2, |builder| builder.remove_vote(NodeAction::Demote)),
+    (2, |builder| builder.demote_or_remove_server(NodeAction::Remove)),
+    (2, |builder| builder.demote_or_remove_server(NodeAction::Demote)),
     (2, |builder| builder.add_server_action(NodeAction::Promote)),
 ];
 
@@ -281,7 +281,7 @@ impl ScriptBuilder {
     }
 
     /// Demotes or removes a random server, unless the script wipes disks.
-    fn remove_vote(&mut self, node_action: NodeAction) {
+    fn demote_or_remove_server(&mut self, node_action: NodeAction) {
         if self.keeps_disks {
             self.add_server_action(node_action);
         }

@@ -70,15 +70,15 @@ impl InstanceWorkload {
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
     pub(super) fn start(mut self, stop: &CancellationToken, tasks: &mut JoinSet<()>) {
         for node in self.nodes() {
-            tasks.spawn(self.fork().churn_instances(node, stop.clone()));
+            tasks.spawn(self.clone_with_forked_rng().churn_instances(node, stop.clone()));
         }
         for number in self.agents.numbers() {
-            tasks.spawn(self.fork().query_agent(number, stop.clone()));
+            tasks.spawn(self.clone_with_forked_rng().query_agent(number, stop.clone()));
         }
         tasks.spawn(self.move_steady_service(stop.clone()));
     }
 
-    fn fork(&mut self) -> Self {
+    fn clone_with_forked_rng(&mut self) -> Self {
         Self {
             servers: self.servers.clone(),
             agents: self.agents.clone(),
@@ -90,7 +90,7 @@ impl InstanceWorkload {
 
     /// Returns the initial instance of the steady service.
     fn first_steady_instance(&self) -> WorkloadInstance {
-        WorkloadInstance::steady(&self.nodes()[0], 0)
+        WorkloadInstance::for_steady_service(&self.nodes()[0], 0)
     }
 
     /// Returns all nodes, starting with those that have no agent.
@@ -129,7 +129,7 @@ impl InstanceWorkload {
         let (nodes, mut old) = (self.nodes(), self.first_steady_instance());
         for number in 1.. {
             self.sleep_randomly().await;
-            let new = WorkloadInstance::steady(&nodes[self.rng.usize(0..nodes.len())], number);
+            let new = WorkloadInstance::for_steady_service(&nodes[self.rng.usize(0..nodes.len())], number);
             let has_moved =
                 self.write_until_acknowledged(&new, HealthStatus::Passing.into(), &stop).await
                     && self.write_until_acknowledged(&old, InstanceState::Absent, &stop).await;
@@ -159,7 +159,7 @@ impl InstanceWorkload {
     /// Sends one write and records its result. Returns whether it was acknowledged.
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
         let WorkloadInstance { node: WorkloadNode { name: node, agent }, id, .. } = instance;
-        let state = state.with_number(lock(&self.history).next_number());
+        let state = state.with_number(lock(&self.history).next_write_number());
         let (started, command) = (self.recorder.now(), instance.to_command(state, self.rng.bool()));
         let instance_key = (node.clone(), id.clone());
         let (via, result, is_visible) = if let Some(number) = *agent {
@@ -171,7 +171,7 @@ impl InstanceWorkload {
             let (result, is_visible) = proposed.await.unzip();
             (format!("a{number}"), classify_write(result.as_ref()), is_visible.unwrap_or_default())
         } else {
-            let Some(number) = self.rng.choice(self.servers.running()) else { return false };
+            let Some(number) = self.rng.choice(self.servers.running_numbers()) else { return false };
             let Some(server) = self.servers.server(number) else { return false };
             let result = server.call(server.node.propose(&Principal::Agent, command)).await;
             (format!("n{number}"), classify_write(result.as_ref()), true)
@@ -232,7 +232,7 @@ impl InstanceWorkload {
 impl WorkloadInstance {
     /// Creates an instance with a unique ID, so that a delayed, unacknowledged write cannot affect
     /// a later instance.
-    fn steady(node: &WorkloadNode, number: u32) -> Self {
+    fn for_steady_service(node: &WorkloadNode, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }
     }

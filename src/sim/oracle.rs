@@ -138,11 +138,11 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
         let server = by_server.entry(operation.server).or_default();
         let start = by_start.entry((operation.server, operation.server_started)).or_default();
         let (before, problem) = if operation.kind != KvRequestKind::Stale {
-            (observed.latest_before(operation), "an operation missed another")
+            (observed.highest_index_before(operation), "an operation missed another")
         } else if operation.started.time < operation.server_started + STARTUP_CATCH_UP {
-            (server.latest_before(operation), "a server's index is lower than before its restart")
+            (server.highest_index_before(operation), "a server's index is lower than before its restart")
         } else {
-            (start.latest_before(operation), "a server's index decreased")
+            (start.highest_index_before(operation), "a server's index decreased")
         };
         let is_write = operation.kind.is_write();
         if before.is_some_and(|(before, _)| index < before || (is_write && index == before)) {
@@ -185,7 +185,7 @@ impl<'a> ObservedProgress<'a> {
 
     /// Returns the highest log index observed before `operation` started, and the operation that
     /// observed it.
-    fn latest_before(
+    fn highest_index_before(
         &self,
         operation: &ClientOperation,
     ) -> Option<(Revision, &'a ClientOperation)> {

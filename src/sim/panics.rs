@@ -5,7 +5,7 @@ use std::sync::Once;
 
 /// Runs `work` and returns the message and location of each panic on this thread. This covers a
 /// whole simulation, which is single-threaded.
-pub(super) fn capture<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
+pub(super) fn capture_panics<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
     HOOK.call_once(|| {
         let previous = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
@@ -25,14 +25,14 @@ pub(super) fn capture<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
 static HOOK: Once = Once::new();
 
 thread_local! {
-    /// `None` outside of [`capture`].
+    /// `None` outside of [`capture_panics`].
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 #[test]
 fn panic_caught_by_the_runtime_is_captured() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (is_caught, panics) = capture(|| {
+    let (is_caught, panics) = capture_panics(|| {
         runtime
             .block_on(async {
                 tokio::task::JoinSet::from_iter([async { panic!("a bug") }]).join_next().await

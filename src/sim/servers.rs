@@ -223,7 +223,7 @@ impl SimServers {
     }
 
     /// Assigns a new IP address to a stopped server. Does nothing if it is running.
-    pub(crate) fn relocate(&self, number: u8) {
+    pub(crate) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
         if !state.started.contains_key(&number) {
             self.net.remove_host(state.ip(number));
@@ -238,7 +238,7 @@ impl SimServers {
 
     /// Cuts all links between a server and the other running servers.
     pub(crate) fn isolate(&self, number: u8) {
-        for other in self.running().into_iter().filter(|other| *other != number) {
+        for other in self.running_numbers().into_iter().filter(|other| *other != number) {
             self.net.cut_link(self.ip(number), self.ip(other));
             self.net.cut_link(self.ip(other), self.ip(number));
         }
@@ -251,7 +251,7 @@ impl SimServers {
     }
 
     /// Returns the numbers of the running servers.
-    pub(crate) fn running(&self) -> Vec<u8> {
+    pub(crate) fn running_numbers(&self) -> Vec<u8> {
         let state = lock(&self.state);
         let running = state.started.iter().filter(|(_, started)| started.server.is_some());
         running.map(|(number, _)| *number).collect()
@@ -280,7 +280,7 @@ impl SimServers {
     /// Waits until a server holds the leader lease, and returns its number.
     pub(crate) async fn wait_for_leader(&self) -> u8 {
         let has_lease = |number: &u8| self.node(*number).leader_contact().has_lease;
-        self.wait_for("a leader", || self.running().into_iter().find(has_lease)).await
+        self.wait_for("a leader", || self.running_numbers().into_iter().find(has_lease)).await
     }
 
     /// Polls `find` until it returns `Some`. Panics on timeout.
@@ -292,7 +292,7 @@ impl SimServers {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let clusters: Vec<_> =
-            self.running().into_iter().map(|number| self.node(number).cluster_status()).collect();
+            self.running_numbers().into_iter().map(|number| self.node(number).cluster_status()).collect();
         panic!("waited too long for {what}: {clusters:#?}");
     }
 
@@ -320,8 +320,8 @@ impl SimServers {
     }
 
     /// Returns the `retry_join` addresses for newly started agents.
-    pub(crate) fn seeds(&self) -> Vec<SeedAddress> {
-        lock(&self.state).seeds()
+    pub(crate) fn retry_join_addresses(&self) -> Vec<SeedAddress> {
+        lock(&self.state).retry_join_addresses()
     }
 
     fn random_seed(&self) -> u64 {
@@ -329,7 +329,7 @@ impl SimServers {
     }
 
     pub(crate) async fn stop(self) {
-        for number in self.running() {
+        for number in self.running_numbers() {
             self.node(number).shutdown().await.unwrap();
         }
     }
@@ -341,7 +341,7 @@ impl SimServersState {
         IpAddr::from([10, 0, subnet, number])
     }
 
-    fn seeds(&self) -> Vec<SeedAddress> {
+    fn retry_join_addresses(&self) -> Vec<SeedAddress> {
         let hosts = (1..=self.bootstrap_expect).map(|number| server_node_name(number).to_string());
         hosts.map(|host| SeedAddress { host, port: None }).collect()
     }
@@ -354,7 +354,7 @@ impl SimServersState {
         );
         (config.server, config.dns_primary) = (true, self.primary.clone());
         config.data_dir = Some(self.dir.path().join(disk.to_string()));
-        config.join.retry_join = self.seeds();
+        config.join.retry_join = self.retry_join_addresses();
         if let Some(wait) = self.bootstrap_wait {
             config.settings.bootstrap_wait = wait;
         }

@@ -46,7 +46,7 @@ impl RunReport {
     /// Formats all client operations, one per line, in order of completion.
     pub(super) fn format_history(&self) -> String {
         let operations = self.history.iter().map(|one| (one.ended.sequence, one.to_string()));
-        let mut lines: Vec<_> = operations.chain(self.agent_history.lines()).collect();
+        let mut lines: Vec<_> = operations.chain(self.agent_history.format_operations()).collect();
         lines.sort_unstable();
         lines.into_iter().flat_map(|(_, line)| [line, "\n".to_owned()]).collect()
     }
@@ -127,7 +127,7 @@ impl Simulation {
         for number in &server_numbers {
             self.start_server(*number);
         }
-        self.wait_until("the servers are running", |servers| servers.running() == server_numbers)
+        self.wait_until("the servers are running", |servers| servers.running_numbers() == server_numbers)
             .await?;
         self.wait_until("there is a first leader", |servers| current_leader(servers).is_some())
             .await?;
@@ -143,7 +143,7 @@ impl Simulation {
         let mut expected = Vec::new();
         for step in &script.steps {
             sleep_until(started + step.at).await;
-            self.dns.observe_action(&step.action);
+            self.dns.mark_disturbed_services(&step.action);
             match &step.action {
                 ScriptAction::ExpectWrite(within) => expected.push((offset + step.at, *within)),
                 action => self.apply(action),
@@ -225,7 +225,7 @@ impl Simulation {
         };
         workload.register_steady_service().await;
         let is_replicated = |servers: &SimServers| {
-            let running = servers.running();
+            let running = servers.running_numbers();
             running
                 .iter()
                 .all(|number| servers.reader(*number).load().service(STEADY_SERVICE).is_some())
@@ -278,11 +278,11 @@ impl Simulation {
             }
         }
         for number in self.agents.numbers() {
-            self.agents.repair(number).await;
+            self.agents.ensure_running(number).await;
         }
         let server_numbers: Vec<u8> = self.server_numbers.iter().copied().collect();
         self.wait_until("all servers are running again", |servers| {
-            servers.running() == server_numbers
+            servers.running_numbers() == server_numbers
         })
         .await
     }
@@ -372,7 +372,7 @@ pub(super) fn current_leader(servers: &SimServers) -> Option<u8> {
         let cluster = servers.server(*number).map(|server| server.node.cluster_status());
         cluster.is_some_and(|cluster| cluster.is_leader)
     };
-    servers.running().into_iter().find(is_leader)
+    servers.running_numbers().into_iter().find(is_leader)
 }
 
 /// Maximum virtual duration of a run.

@@ -49,17 +49,17 @@ impl UpdateClient {
         let work = async {
             for number in 0..=u16::MAX {
                 let has_won =
-                    self.send_until_decided(&build_claim_update(number, self.address)).await;
+                    self.retry_until_definite_reply(&build_claim_update(number, self.address)).await;
                 lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
             }
         };
         stop.run_until_cancelled(work).await;
     }
 
-    async fn send_until_decided(&mut self, message: &[u8]) -> bool {
+    async fn retry_until_definite_reply(&mut self, message: &[u8]) -> bool {
         loop {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
-            let reply = timeout(REPLY_TIMEOUT, self.send(message.to_vec())).await.ok().flatten();
+            let reply = timeout(REPLY_TIMEOUT, self.send_to_random_agent(message.to_vec())).await.ok().flatten();
             let code = reply.map(|reply| ResponseCode::from_low(reply[3]));
             // Drop one reply in eight to simulate packet loss.
             match code.filter(|_| 0 < self.rng.u8(0..8)) {
@@ -70,14 +70,14 @@ impl UpdateClient {
         }
     }
 
-    async fn send(&mut self, message: Vec<u8>) -> Option<Vec<u8>> {
+    async fn send_to_random_agent(&mut self, message: Vec<u8>) -> Option<Vec<u8>> {
         if let Some(number) = self.rng.choice(self.agents.numbers().collect::<Vec<_>>())
             && self.rng.bool()
         {
             let agent = self.agents.agent(number)?;
             return agent.call(agent.running.exchange_dns(message)).await?;
         }
-        let server = self.servers.server(self.rng.choice(self.servers.running())?)?;
+        let server = self.servers.server(self.rng.choice(self.servers.running_numbers())?)?;
         server.call(server.agent.exchange_dns(message)).await?
     }
 }
@@ -85,9 +85,9 @@ impl UpdateClient {
 impl NameClaims {
     /// Describes the first name for which the agent's DNS answer contradicts the replies that the
     /// clients received.
-    pub(super) async fn find_difference(&self, agent: &FixtureAgent) -> Option<String> {
+    pub(super) async fn find_contradicting_answer(&self, agent: &FixtureAgent) -> Option<String> {
         for (number, claims) in &self.0 {
-            let name = claim_name(*number).to_string();
+            let name = numbered_zone_name(*number).to_string();
             let reply = Message::from_vec(&agent.query_dns(&name, "A").await.unwrap()).unwrap();
             let owners: Vec<_> = reply.answers.iter().filter_map(|it| it.data.ip_addr()).collect();
             let is_consistent = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
@@ -107,14 +107,14 @@ fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
     (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
     message.add_query(Query::query(ZONE.parse().unwrap(), RecordType::SOA));
-    let mut is_free = Record::update0(claim_name(number), 0, RecordType::ANY);
+    let mut is_free = Record::update0(numbered_zone_name(number), 0, RecordType::ANY);
     is_free.dns_class = DNSClass::NONE;
     message.add_answer(is_free);
-    message.add_authority(Record::from_rdata(claim_name(number), 60, RData::A(address.into())));
+    message.add_authority(Record::from_rdata(numbered_zone_name(number), 60, RData::A(address.into())));
     sign_request(message.to_vec().unwrap(), KEY_NAME, &tsig_key(), SIM_START_TIME).unwrap()
 }
 
-fn claim_name(number: u16) -> Name {
+fn numbered_zone_name(number: u16) -> Name {
     format!("n{number}.{ZONE}").parse().unwrap()
 }
 

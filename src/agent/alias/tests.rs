@@ -19,7 +19,7 @@ fn check(
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     for service in services {
-        local::put_service(
+        local::upsert_service(
             &mut local,
             service,
             DefinitionSource::Http,
@@ -29,14 +29,14 @@ fn check(
         .unwrap();
     }
     for check in checks {
-        local::put_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
+        local::upsert_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
     }
     for (id, status) in statuses {
         local::set_check_result(&mut local, &check_id(id), *status, format!("out of {id}"));
     }
     let mut index = AliasIndex::default();
-    update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
-    let is_changed = update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
+    update_aliases(&mut local, &mut index, &View::not_ready(), &node("n1"));
+    let is_changed = update_aliases(&mut local, &mut index, &View::not_ready(), &node("n1"));
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -117,7 +117,7 @@ fn only_remote_nodes_are_watched() {
         alias_check("c", None, None),
         ttl_check("t", 1),
     ] {
-        local::put_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+        local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     }
     assert_eq!(aliased_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
 }

@@ -8,7 +8,7 @@ mod diff;
 
 mod status;
 
-use lictor_base::model::check::{maintenance_reason, output_headline};
+use lictor_base::model::check::{maintenance_reason, redacted_first_line};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
@@ -76,7 +76,7 @@ impl ChangeLog {
     pub(crate) fn log_ttl_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
         if self.statuses.record(id, now) {
             let (service, output) =
-                (service_id_of(&check.definition), output_headline(&check.output));
+                (service_id_of(&check.definition), redacted_first_line(&check.output));
             let check = id.as_str();
             tracing::warn!(check, service, output, "Check missed TTL, is now critical");
         }

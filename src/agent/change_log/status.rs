@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::check::{Check, output_headline};
+use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::time::GoDuration;
@@ -60,7 +60,7 @@ impl<'a> CheckStatusChange<'a> {
         let changes = self.repeats.map(|(count, _)| count);
         let during = self.repeats.map(|(_, span)| GoDuration(span).to_string());
         let output =
-            Some(output_headline(strip_url(self.output))).filter(|output| !output.is_empty());
+            Some(redacted_first_line(strip_url(self.output))).filter(|output| !output.is_empty());
         // The `tracing` macros require the level and the message to be compile-time constants.
         macro_rules! line {
             ($level:ident, $message:literal) => {

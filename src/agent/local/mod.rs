@@ -50,7 +50,7 @@ pub(crate) struct OrphanedCheck {
 ///
 /// # Errors
 /// Returns an error if the script policy forbids a check, or the limit on definitions is reached.
-pub(crate) fn put_service(
+pub(crate) fn upsert_service(
     local: &mut LocalView,
     definition: ServiceDefinition,
     origin: DefinitionSource,
@@ -62,7 +62,7 @@ pub(crate) fn put_service(
     for check in &checks {
         enforce_script_policy(check, origin, script_policy)?;
     }
-    ensure_capacity(local.services.len(), local.services.contains_key(&id), "services")?;
+    enforce_definition_limit(local.services.len(), local.services.contains_key(&id), "services")?;
     let mut definition = ServiceDefinition { checks: Vec::new(), ..definition };
     add_tagged_addresses(&mut definition);
     let before = local.services.get(&id).map(|service| &service.definition);
@@ -76,7 +76,7 @@ pub(crate) fn put_service(
         });
     }
     for check in checks {
-        put_check(local, check, origin, script_policy)?;
+        upsert_check(local, check, origin, script_policy)?;
     }
     Ok(())
 }
@@ -99,7 +99,7 @@ fn add_tagged_addresses(definition: &mut ServiceDefinition) {
 
 /// Applies tags that were changed in the catalog, except to services that have been re-registered
 /// since.
-pub(crate) fn adopt_tags(local: &mut LocalView, adopted: &[AdoptedTags]) {
+pub(crate) fn apply_catalog_tag_overrides(local: &mut LocalView, adopted: &[AdoptedTags]) {
     for AdoptedTags { before, after } in adopted {
         let Some(service) = local.services.get_mut(&before.id) else { continue };
         if Arc::ptr_eq(&service.definition, before) {
@@ -116,7 +116,7 @@ pub(crate) fn adopt_tags(local: &mut LocalView, adopted: &[AdoptedTags]) {
 /// # Errors
 /// Returns an error if the check's service is missing, the script policy forbids the check, or the
 /// limit on definitions is reached.
-pub(crate) fn put_check(
+pub(crate) fn upsert_check(
     local: &mut LocalView,
     definition: CheckDefinition,
     origin: DefinitionSource,
@@ -130,7 +130,7 @@ pub(crate) fn put_check(
     }
     let id = definition.id.clone();
     let before = local.checks.get(&id);
-    ensure_capacity(local.checks.len(), before.is_some(), "checks")?;
+    enforce_definition_limit(local.checks.len(), before.is_some(), "checks")?;
     let status = before.map(|check| check.status).or(definition.initial_status);
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
     let definition = reuse_if_equal(before.map(|check| &check.definition), definition);
@@ -195,7 +195,7 @@ pub(crate) fn set_check_result(
 }
 
 /// Applies the definitions from the configuration files, and removes those that the files no longer
-/// contain. Returns the checks that [`put_file_checks`] skipped.
+/// contain. Returns the checks that [`upsert_configured_checks`] skipped.
 ///
 /// A file definition overrides an API registration with the same ID, as in Consul at startup and on
 /// every reload.
@@ -221,21 +221,21 @@ pub(crate) fn apply_file_definitions(
     remove_checks(local, |id, check| {
         check.origin == DefinitionSource::File && !checks.contains(id)
     });
-    put_file_services(local, files.services, script_policy)?;
-    put_file_checks(local, files.checks, script_policy)
+    upsert_configured_services(local, files.services, script_policy)?;
+    upsert_configured_checks(local, files.checks, script_policy)
 }
 
 /// Inserts the services from the configuration files, with their embedded checks.
 ///
 /// # Errors
 /// Returns the error of the first rejected service.
-pub(crate) fn put_file_services(
+pub(crate) fn upsert_configured_services(
     local: &mut LocalView,
     services: Vec<ServiceDefinition>,
     script_policy: ScriptPolicy,
 ) -> Result<(), AgentError> {
     for service in services {
-        put_service(local, service, DefinitionSource::File, ExistingChecks::Keep, script_policy)?;
+        upsert_service(local, service, DefinitionSource::File, ExistingChecks::Keep, script_policy)?;
     }
     Ok(())
 }
@@ -248,7 +248,7 @@ pub(crate) fn put_file_services(
 ///
 /// # Errors
 /// Returns the error of the first check that is rejected for another reason.
-pub(crate) fn put_file_checks(
+pub(crate) fn upsert_configured_checks(
     local: &mut LocalView,
     checks: Vec<CheckDefinition>,
     script_policy: ScriptPolicy,
@@ -256,7 +256,7 @@ pub(crate) fn put_file_checks(
     let mut orphans = Vec::new();
     for check in checks {
         let id = check.id.clone();
-        match put_check(local, check, DefinitionSource::File, script_policy) {
+        match upsert_check(local, check, DefinitionSource::File, script_policy) {
             Ok(()) => {}
             Err(AgentError::ServiceMissing(service)) => {
                 // Remove the check's previous file definition, which may have referred to another
@@ -304,7 +304,7 @@ pub(crate) fn enforce_script_policy(
     }
 }
 
-fn ensure_capacity(count: usize, exists: bool, kind: &str) -> Result<(), AgentError> {
+fn enforce_definition_limit(count: usize, exists: bool, kind: &str) -> Result<(), AgentError> {
     if exists || count < AGENT_DEFINITIONS_MAX {
         return Ok(());
     }

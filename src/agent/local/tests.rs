@@ -6,7 +6,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 
 use super::{
-    CheckChange, ExistingChecks, OrphanedCheck, apply_file_definitions, put_check, put_service,
+    CheckChange, ExistingChecks, OrphanedCheck, apply_file_definitions, upsert_check, upsert_service,
     remove_service, set_check_result,
 };
 use crate::fixture::{check_id, format_local, script_check, service, service_id, ttl_check};
@@ -14,7 +14,7 @@ use crate::{AgentError, DefinitionSource, FileDefinitions, LocalView, ScriptPoli
 
 /// Asserts whether `script_policy` allows a script check from `origin`.
 fn check(script_policy: ScriptPolicy, origin: DefinitionSource, is_allowed: bool) {
-    let put = put_check(&mut LocalView::default(), script_check("s"), origin, script_policy);
+    let put = upsert_check(&mut LocalView::default(), script_check("s"), origin, script_policy);
     assert_eq!(put.is_ok(), is_allowed, "{script_policy:?} {origin:?}");
 }
 
@@ -33,9 +33,9 @@ fn unchanged_definition_keeps_its_allocation() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     let web = || service("web", vec![ttl_check("w", 3)]);
-    put_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let before = local.clone();
-    put_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let (id, check_id) = (service_id("web"), check_id("w"));
     assert!(Arc::ptr_eq(&before.services[&id].definition, &local.services[&id].definition));
     assert!(Arc::ptr_eq(&before.checks[&check_id], &local.checks[&check_id]));
@@ -44,7 +44,7 @@ fn unchanged_definition_keeps_its_allocation() {
 #[test]
 fn set_check_result_reports_what_changed() {
     let mut local = LocalView::default();
-    put_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+    upsert_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     let cases = [
         ("c", HealthStatus::Critical, "", CheckChange::Unchanged),
         ("c", HealthStatus::Critical, "x", CheckChange::FailureOutput),
@@ -62,7 +62,7 @@ fn file_definitions_override_and_are_removed() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     let http = service("web", vec![ttl_check("kept", 3)]);
-    put_service(&mut local, http, DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    upsert_service(&mut local, http, DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let web_check = CheckDefinition { service_id: Some(service_id("web")), ..ttl_check("own", 3) };
     let files = |checks| FileDefinitions { services: vec![service("web", Vec::new())], checks };
     apply_file_definitions(&mut local, files(vec![web_check]), policy).unwrap();
@@ -92,11 +92,11 @@ fn definition_count_is_limited() {
     let policy = ScriptPolicy::Never;
     for number in 0..AGENT_DEFINITIONS_MAX {
         let definition = service(&number.to_string(), Vec::new());
-        put_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
+        upsert_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
             .unwrap();
     }
     let mut put = |id: &str| {
-        put_service(
+        upsert_service(
             &mut local,
             service(id, Vec::new()),
             DefinitionSource::Http,
@@ -108,6 +108,6 @@ fn definition_count_is_limited() {
     assert_eq!(put("0"), Ok(()), "an existing service can still be updated");
     remove_service(&mut local, &service_id("0")).unwrap();
     let definition = service("more", Vec::new());
-    put_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
+    upsert_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
         .unwrap();
 }

@@ -76,7 +76,7 @@ impl DockerClient {
         let mut tail = OutputTail::new(output_bytes_max);
         match timeout(time_limit, self.exec(&job, &mut tail)).await {
             Ok(Ok(code)) => {
-                ProbeResult { status: status_from_exit_code(code), output: tail.text_with_note() }
+                ProbeResult { status: status_from_exit_code(code), output: tail.text_with_truncation_message() }
             }
             Ok(Err(error)) => {
                 ProbeResult::critical(format!("docker exec in `{}`: {error}", job.container))
@@ -87,7 +87,7 @@ impl DockerClient {
 
     /// Runs the program, appends its output to `tail`, and returns its exit code.
     async fn exec(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
-        let root = self.api_root().await?;
+        let root = self.fetch_versioned_base_url().await?;
         self.ensure_previous_exited(job, &root).await?;
         let exec = json!({
             "AttachStdin": false,
@@ -140,7 +140,7 @@ impl DockerClient {
 
     /// Returns the base URL of the API with the daemon's version prefix, such as `/v1.47`. If the
     /// daemon reports no version, there is no prefix.
-    async fn api_root(&self) -> Result<Url, String> {
+    async fn fetch_versioned_base_url(&self) -> Result<Url, String> {
         let (client, base) = self.client().await?;
         let response = self.send(client.get(join_url(base, &["_ping"]))).await?;
         let version =

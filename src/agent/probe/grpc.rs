@@ -54,7 +54,7 @@ async fn query_health(
     let request = build_request(target, time_limit)?;
     let message = encode_request(service);
     let response =
-        with_connection(target, async |sender, _| exchange(sender, request, message).await).await;
+        with_connection(target, async |sender, _| send_and_read_response(sender, request, message).await).await;
     let response = response.map_err(|error| format_rpc_error(14, &error))?;
     parse_response(&response)
 }
@@ -81,7 +81,7 @@ struct GrpcResponse {
     body: Bytes,
 }
 
-async fn exchange(
+async fn send_and_read_response(
     sender: SendRequest<Bytes>,
     request: Request<()>,
     message: Bytes,
@@ -150,17 +150,17 @@ fn encode_request(service: &str) -> Bytes {
         message.push(1 << 3 | 2);
         let mut length = service.len();
         while 0x80 <= length {
-            message.push(low_bits(length) | 0x80);
+            message.push(low_seven_bits(length) | 0x80);
             length >>= 7;
         }
-        message.push(low_bits(length));
+        message.push(low_seven_bits(length));
         message.extend(service.as_bytes());
     }
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     [&[0][..], &length.to_be_bytes(), &message].concat().into()
 }
 
-fn low_bits(number: usize) -> u8 {
+fn low_seven_bits(number: usize) -> u8 {
     u8::try_from(number & 0x7f).unwrap_or_default()
 }
 

@@ -69,7 +69,7 @@ impl WatchHandlerRunner {
 async fn run_program(args: &[String], index: u64, input: &str) -> Result<String, String> {
     let (program, args) = args.split_first().ok_or("the watch has no program to run")?;
     let to_message = |error: io::Error| format!("cannot run `{program}`: {error}");
-    let started = RunningProgram::start_command(
+    let started = RunningProgram::spawn_command(
         Command::new(program)
             .args(args)
             .env("CONSUL_INDEX", index.to_string())

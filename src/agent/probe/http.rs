@@ -49,7 +49,7 @@ pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> 
     let method = if request.method.is_empty() { "GET" } else { request.method };
     let url = request.url;
     let deadline = Instant::now() + request.timeout;
-    match timeout_at(deadline, fetch(request, method, connector)).await {
+    match timeout_at(deadline, fetch_following_redirects(request, method, connector)).await {
         Ok(Ok((response, mut connection))) => {
             let code = response.status();
             let mut tail = OutputTail::new(request.output_bytes_max);
@@ -84,7 +84,7 @@ fn status_from_http_code(code: StatusCode) -> HealthStatus {
 }
 
 /// Follows redirects, and returns the last response with the connection that delivers its body.
-async fn fetch(
+async fn fetch_following_redirects(
     probe: &HttpProbe<'_>,
     method: &str,
     connector: &ProbeConnector,

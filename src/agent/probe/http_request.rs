@@ -13,7 +13,7 @@ use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 pub(super) struct ProbeRequest {
     method: Method,
     url: Url,
-    headers: HeaderMap,
+    build_headers: HeaderMap,
     body: String,
 }
 
@@ -22,7 +22,7 @@ impl ProbeRequest {
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
         let target = NormalizedUrl::new(probe.url);
         let url = Url::parse(&target.url).map_err(|error| error.to_string())?;
-        let mut headers = headers(probe)?;
+        let mut headers = build_headers(probe)?;
         if probe.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
             // RFC 9110 §8.6: some servers respond with 411 if `Content-Length` is missing.
             headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
@@ -37,7 +37,7 @@ impl ProbeRequest {
                 .entry(header::AUTHORIZATION)
                 .or_insert(header_value(&format!("Basic {login}"))?);
         }
-        Ok(Self { method, url, headers, body: probe.body.to_owned() })
+        Ok(Self { method, url, build_headers: headers, body: probe.body.to_owned() })
     }
 
     pub(super) fn is_https(&self) -> bool {
@@ -62,7 +62,7 @@ impl ProbeRequest {
             .map_err(|error| error.to_string())?;
         let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
         let host = header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
-        message.headers_mut().clone_from(&self.headers);
+        message.headers_mut().clone_from(&self.build_headers);
         message.headers_mut().entry(header::HOST).or_insert(host);
         Ok(message)
     }
@@ -98,20 +98,20 @@ impl ProbeRequest {
                 &(previous.origin().ascii_serialization() + &path_and_query(&previous)),
             )
         {
-            self.headers.insert(header::REFERER, referer);
+            self.build_headers.insert(header::REFERER, referer);
         }
         true
     }
 
     fn remove_headers(&mut self, names: &[&str]) {
         for name in names {
-            self.headers.remove(*name);
+            self.build_headers.remove(*name);
         }
     }
 }
 
 /// Returns the default request headers, overridden by those of the check.
-fn headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
+fn build_headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     headers.insert(header::USER_AGENT, HeaderValue::from_static("Consul Health Check"));
     headers.insert(header::ACCEPT, HeaderValue::from_static("text/plain, text/*, */*"));

@@ -38,7 +38,7 @@ impl OutputTail {
 
     /// Returns the retained output, prefixed with Consul's truncation notice if bytes were
     /// discarded.
-    pub(super) fn text_with_note(&self) -> String {
+    pub(super) fn text_with_truncation_message(&self) -> String {
         if self.total <= self.bytes_max {
             return self.text();
         }

@@ -20,7 +20,7 @@ pub(super) async fn run(
 ) -> ProbeResult {
     match execute(args, time_limit, output_bytes_max).await {
         Ok(ProgramExit { status, tail }) => {
-            ProbeResult { status: status_from_exit(status), output: tail.text_with_note() }
+            ProbeResult { status: status_from_exit(status), output: tail.text_with_truncation_message() }
         }
         Err(ProgramError::Failed(error)) => ProbeResult::critical(error),
         Err(ProgramError::TimedOut(tail)) => timeout_result(time_limit, &tail),
@@ -29,7 +29,7 @@ pub(super) async fn run(
 
 /// Builds the critical result for a program that timed out, including its output so far.
 pub(super) fn timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
-    let (time_limit, output) = (GoDuration(time_limit), tail.text_with_note());
+    let (time_limit, output) = (GoDuration(time_limit), tail.text_with_truncation_message());
     ProbeResult::critical(format!("Timed out ({time_limit}) running check\n\n{output}"))
 }
 

@@ -57,11 +57,11 @@ impl<'a> JobReporter<'a> {
     /// Both happen in one transaction, so that a client agent cannot read a stale definition.
     pub(super) async fn accept_job(&self) -> Result<Option<Bytes>, JobReportError> {
         let job = KvKey::new(self.keys.job_key())?;
-        let acknowledged = self.key_for(RemoteJobUpdate::Acknowledged)?;
+        let acknowledged = self.result_key(RemoteJobUpdate::Acknowledged)?;
         let operations = vec![
             TxnOperation::KvGet { key: job.clone() },
             TxnOperation::KvCheckNotExists { key: acknowledged.clone() },
-            TxnOperation::KvAcquire(self.kv_lock(acknowledged, Bytes::new())),
+            TxnOperation::KvAcquire(self.build_kv_lock(acknowledged, Bytes::new())),
         ];
         let command = Command::Transact(Transaction { operations });
         let Reply::Transacted(found) = self.proposer.propose(&Principal::Agent, command).await?
@@ -76,13 +76,13 @@ impl<'a> JobReporter<'a> {
 
     /// Writes the next chunk of output. An empty chunk is a heartbeat.
     pub(super) async fn write_output(&mut self, chunk: Bytes) -> Result<(), JobReportError> {
-        let key = self.key_for(RemoteJobUpdate::Output(self.chunk_count))?;
+        let key = self.result_key(RemoteJobUpdate::Output(self.chunk_count))?;
         self.chunk_count += 1;
         self.write_key(key, chunk).await
     }
 
     pub(super) async fn write_exit_code(&self, code: i32) -> Result<(), JobReportError> {
-        self.write_key(self.key_for(RemoteJobUpdate::Exited)?, code.to_string().into()).await
+        self.write_key(self.result_key(RemoteJobUpdate::Exited)?, code.to_string().into()).await
     }
 
     /// Writes a key under the session's lock. Server errors are retried, since they may be
@@ -90,7 +90,7 @@ impl<'a> JobReporter<'a> {
     async fn write_key(&self, key: KvKey, value: Bytes) -> Result<(), JobReportError> {
         let mut attempts = 1;
         let reply = loop {
-            let command = Command::KvAcquire(self.kv_lock(key.clone(), value.clone()));
+            let command = Command::KvAcquire(self.build_kv_lock(key.clone(), value.clone()));
             match self.proposer.propose(&Principal::Agent, command).await {
                 Ok(reply) => break reply,
                 Err(error) if attempts == ATTEMPTS_MAX => return Err(error.into()),
@@ -107,11 +107,11 @@ impl<'a> JobReporter<'a> {
         }
     }
 
-    fn kv_lock(&self, key: KvKey, value: Bytes) -> KvLock {
+    fn build_kv_lock(&self, key: KvKey, value: Bytes) -> KvLock {
         KvLock { key, value, flags: 0, session: self.session }
     }
 
-    fn key_for(&self, kind: RemoteJobUpdate) -> Result<KvKey, NameError> {
+    fn result_key(&self, kind: RemoteJobUpdate) -> Result<KvKey, NameError> {
         KvKey::new(self.keys.node_key(self.node.as_str(), kind))
     }
 }

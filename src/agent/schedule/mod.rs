@@ -130,16 +130,16 @@ impl CheckSchedule {
     pub(crate) fn poll(&mut self, now: Now) -> Vec<DueRun> {
         let mut runs = Vec::new();
         for lane in [ProbeLane::Script, ProbeLane::Socket] {
-            self.poll_lane(lane, now, &mut runs);
+            self.collect_due_runs(lane, now, &mut runs);
         }
         runs
     }
 
-    fn poll_lane(&mut self, lane: ProbeLane, now: Now, runs: &mut Vec<DueRun>) {
+    fn collect_due_runs(&mut self, lane: ProbeLane, now: Now, runs: &mut Vec<DueRun>) {
         while self.queue_mut(lane).next_deadline().is_some_and(|due| due <= now) {
             let Some((due, id)) = self.queue_mut(lane).due.pop_first() else { break };
             let Some(entry) = self.entries.get_mut(&id) else { continue };
-            entry.due = next_in_phase(due, entry.interval, now);
+            entry.due = next_aligned_run_time(due, entry.interval, now);
             let next = (entry.due, id.clone());
             self.queue_mut(lane).due.insert(next);
             if self.running.contains_key(&id) {
@@ -190,7 +190,7 @@ impl CheckSchedule {
 }
 
 /// Returns the first time after `now` that is a whole number of intervals after `due`.
-fn next_in_phase(due: Now, interval: Duration, now: Now) -> Now {
+fn next_aligned_run_time(due: Now, interval: Duration, now: Now) -> Now {
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
     let late_ms = now.0.saturating_sub(due.0);
     let intervals = late_ms / interval_ms + 1;

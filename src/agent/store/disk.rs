@@ -21,7 +21,7 @@ pub(crate) struct FileWrite {
 
 /// Creates `dir` if necessary, and returns its `NUMBER.json` files sorted by number. Deletes
 /// temporary files left by a crash.
-pub(super) fn open_definitions_dir(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
+pub(super) fn prepare_and_list_definitions(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(dir).map_err(|error| {
         AgentError::Storage(format!("cannot create `{}`: {error}", dir.display()))
@@ -65,7 +65,7 @@ pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Renames a corrupt file to `*.json.damaged`, and returns a description of the outcome for the
 /// log.
-pub(super) fn quarantine(path: &Path) -> String {
+pub(super) fn quarantine_corrupt_file(path: &Path) -> String {
     let aside = path.with_extension("json.damaged");
     match fs::rename(path, &aside) {
         Ok(()) => format!("it was renamed to `{}`", aside.display()),

@@ -29,7 +29,7 @@ pub fn is_first_start(data_dir: &Path) -> bool {
 ///
 /// # Errors
 /// Returns [`AgentError::Storage`] if the data directory cannot be written.
-pub async fn import_state(
+pub async fn import_consul_state(
     data_dir: &Path,
     options: &AgentOptions,
     files: &FileDefinitions,
@@ -47,7 +47,7 @@ pub async fn import_state(
     let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
     // The staging directory exists only if an earlier import was interrupted.
     let _ = fs_err::remove_dir_all(&staging_dir);
-    disk::open_definitions_dir(&definitions_dir(&staging_dir))?;
+    disk::prepare_and_list_definitions(&definitions_dir(&staging_dir))?;
     let mut writes = vec![FileWrite {
         path: states_file(&staging_dir),
         bytes: Some(encode_versioned(check_states)?),

@@ -114,7 +114,7 @@ impl AgentStore {
             Self { root, file_numbers: OrdMap::new(), next_number: 1, needs_sweep: true };
         let mut persisted = PersistedState::default();
         let Some(root) = store.root.clone() else { return Ok((store, persisted)) };
-        let files = disk::open_definitions_dir(&definitions_dir(&root))?;
+        let files = disk::prepare_and_list_definitions(&definitions_dir(&root))?;
         for (number, path) in files {
             store.next_number = store.next_number.max(number.saturating_add(1));
             match read_versioned::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(&path) {
@@ -182,7 +182,7 @@ impl AgentStore {
             }
         }
         if std::mem::take(&mut self.needs_sweep) {
-            writes.extend(self.plan_sweep(&dir, after));
+            writes.extend(self.plan_obsolete_file_removals(&dir, after));
         }
         Ok(writes)
     }
@@ -195,7 +195,7 @@ impl AgentStore {
 
     /// Plans the removal of files whose definition no longer exists or now comes from a
     /// configuration file.
-    fn plan_sweep(&mut self, dir: &Path, after: &LocalView) -> Vec<FileWrite> {
+    fn plan_obsolete_file_removals(&mut self, dir: &Path, after: &LocalView) -> Vec<FileWrite> {
         let is_registered = |id: &PersistedId| {
             let origin = match id {
                 PersistedId::Service(id) => after.services.get(id).map(|service| service.origin),
@@ -322,7 +322,7 @@ fn read_versioned<T: DeserializeOwned>(path: &Path) -> Option<T> {
             None
         }
         Err(error) => {
-            let aside = disk::quarantine(path);
+            let aside = disk::quarantine_corrupt_file(path);
             tracing::error!("`{}` is damaged ({error}); {aside}", path.display());
             None
         }

@@ -32,7 +32,7 @@ fn check(dir: &Path, expected: &Expect) {
 }
 
 fn put_service(local: &mut LocalView, definition: ServiceDefinition, origin: DefinitionSource) {
-    local::put_service(local, definition, origin, ExistingChecks::Keep, ScriptPolicy::Never)
+    local::upsert_service(local, definition, origin, ExistingChecks::Keep, ScriptPolicy::Never)
         .unwrap();
 }
 

@@ -179,9 +179,9 @@ pub(crate) fn plan_sync(
     let mut diff = SyncPlan::default();
     if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info)) {
         diff.node_registration =
-            Some(register_command(desired, Some(desired.node_info.clone()), None, Vec::new()));
+            Some(build_register_command(desired, Some(desired.node_info.clone()), None, Vec::new()));
     }
-    let mut checks = differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
+    let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let services = scope.services.iter();
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
@@ -203,23 +203,23 @@ pub(crate) fn plan_sync(
             let service = (!is_same).then_some(service);
             let mut chunks = split_into_chunks(checks).into_iter();
             let first_chunk = chunks.next().unwrap_or_default();
-            diff.commands.push(register_command(desired, None, service, first_chunk));
+            diff.commands.push(build_register_command(desired, None, service, first_chunk));
             diff.overflow_commands
-                .extend(chunks.map(|checks| register_command(desired, None, None, checks)));
+                .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
         }
     }
     for checks in checks.into_values().flat_map(split_into_chunks) {
-        diff.commands.push(register_command(desired, None, None, checks));
+        diff.commands.push(build_register_command(desired, None, None, checks));
     }
     if let Some(entry) = entry {
-        diff.commands.extend(deregister_surplus(entry, desired, scope));
+        diff.commands.extend(plan_deregistrations(entry, desired, scope));
     }
     diff
 }
 
 /// Returns the checks that are missing or different in the catalog, grouped by service. Checks
 /// whose output sync is deferred are added to `outputs` instead.
-fn differing_checks(
+fn collect_differing_checks(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
@@ -228,7 +228,7 @@ fn differing_checks(
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        let state = to_check_state(local);
+        let state = to_check_registration(local);
         let before = entry.and_then(|entry| entry.checks.get(id));
         match before.map_or(CheckComparison::Different, |before| compare_check(before, &state)) {
             CheckComparison::Same => continue,
@@ -275,7 +275,7 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
 }
 
 /// Returns commands that deregister the node's catalog entries that are not registered locally.
-fn deregister_surplus(
+fn plan_deregistrations(
     entry: &NodeEntry,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
@@ -303,7 +303,7 @@ fn deregister_surplus(
         .collect()
 }
 
-fn register_command(
+fn build_register_command(
     desired: &DesiredState<'_>,
     node_info: Option<NodeAttributes>,
     service: Option<Service>,
@@ -343,7 +343,7 @@ fn to_catalog_service(
     }
 }
 
-fn to_check_state(local: &LocalCheck) -> CheckRegistration {
+fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
     CheckRegistration {
         id: definition.id.clone(),

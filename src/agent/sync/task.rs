@@ -166,10 +166,10 @@ impl CatalogSyncer {
     /// Compares the local state with the catalog, and proposes the commands that remove the
     /// differences.
     async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
-        let (plan, scope) = self.plan(due, extent);
+        let (plan, scope) = self.plan_next_sync(due, extent);
         let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
             plan;
-        self.adopt_tags(&adopted);
+        self.request_local_tag_update(&adopted);
         if node_registration.is_none() && commands.is_empty() && overflow_commands.is_empty() {
             return SyncReport { outcome: SyncOutcome::InSync, deferred_outputs, scope };
         }
@@ -220,7 +220,7 @@ impl CatalogSyncer {
 
     /// Plans a sync. An incremental sync covers the entries that changed on either side since the
     /// previous sync, and those that differed then.
-    fn plan(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (SyncPlan, SyncScope) {
+    fn plan_next_sync(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
         let entry =
             view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_obsolete());
@@ -261,7 +261,7 @@ impl CatalogSyncer {
     }
 
     /// Asks the agent task to adopt service tags that were overridden in the catalog.
-    fn adopt_tags(&mut self, adopted: &[AdoptedTags]) {
+    fn request_local_tag_update(&mut self, adopted: &[AdoptedTags]) {
         if adopted.is_empty() {
             return;
         }
@@ -273,7 +273,7 @@ impl CatalogSyncer {
         // If the channel is full, the next sync finds the same tags and retries.
         if requests.try_send(ActionRequest { action, done }).is_ok() {
             // Update the baseline too, so that the adoption is not mistaken for a re-registration.
-            local::adopt_tags(&mut compared.local, adopted);
+            local::apply_catalog_tag_overrides(&mut compared.local, adopted);
         }
     }
 

@@ -23,7 +23,7 @@ fn local_view(services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) ->
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     for service in services {
-        local::put_service(
+        local::upsert_service(
             &mut local,
             service,
             DefinitionSource::Http,
@@ -33,7 +33,7 @@ fn local_view(services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) ->
         .unwrap();
     }
     for check in checks {
-        local::put_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
+        local::upsert_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
     }
     local
 }
@@ -317,7 +317,7 @@ fn tag_override_preserves_catalog_tags() {
     let plan = plan_full_sync(&view, &by_agent);
     expect![[r#"adopted: web ["theirs"]"#]].assert_eq(&format_plan(&plan));
     let mut adopted = local.clone();
-    local::adopt_tags(&mut adopted, &plan.adopted);
+    local::apply_catalog_tag_overrides(&mut adopted, &plan.adopted);
     assert_eq!(
         format_plan(&plan_full_sync(&view, &DesiredState { local: &adopted, ..by_agent })),
         ""
@@ -335,7 +335,7 @@ fn tag_override_preserves_catalog_tags() {
     expect![[r#"register n1 service web ["mine"]"#]]
         .assert_eq(&format_plan(&super::plan_sync(entry, &by_agent, &scope)));
     let mut unmoved = moved.clone();
-    local::adopt_tags(&mut unmoved, &plan.adopted);
+    local::apply_catalog_tag_overrides(&mut unmoved, &plan.adopted);
     assert_eq!(unmoved, moved);
 }
 
@@ -349,7 +349,7 @@ fn mutate_randomly(local: &mut LocalView, catalog: &mut Catalog, rng: &mut fastr
             let policy = ScriptPolicy::Never;
             let mut service = service(id, vec![ttl_check(check_id.as_str(), 1)]);
             service.port = rng.u16(..3);
-            local::put_service(
+            local::upsert_service(
                 local,
                 service,
                 DefinitionSource::Http,

@@ -12,7 +12,7 @@ use crate::local::{self, CheckChange};
 use crate::probe::truncate_output;
 use crate::sync::task::Generation;
 use crate::task::results::PublishTo;
-use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphans};
+use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphaned_checks};
 use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
 impl AgentTask {
@@ -29,7 +29,7 @@ impl AgentTask {
             // Adopted tags are not persisted. After a restart, the sync task finds them in the
             // catalog again.
             let before = self.local.clone();
-            local::adopt_tags(&mut self.local, &adopted);
+            local::apply_catalog_tag_overrides(&mut self.local, &adopted);
             let now = self.clock.now();
             self.log.log_definition_changes(&before, &self.local, ChangeSource::Catalog, now);
             return Ok(self.publish(PublishTo::Catalog));
@@ -39,8 +39,8 @@ impl AgentTask {
         } else {
             ChangeSource::Api
         };
-        let after = self.view_after(action)?;
-        self.commit(after, source).await
+        let after = self.view_with_action_applied(action)?;
+        self.persist_and_publish_view(after, source).await
     }
 
     /// Deregisters a service whose check has been critical for too long.
@@ -48,17 +48,17 @@ impl AgentTask {
         &mut self,
         id: &ServiceId,
     ) -> Result<Option<Generation>, AgentError> {
-        let after = self.view_after(AgentAction::DeregisterService(id.clone()))?;
-        self.commit(after, ChangeSource::Reaper).await
+        let after = self.view_with_action_applied(AgentAction::DeregisterService(id.clone()))?;
+        self.persist_and_publish_view(after, ChangeSource::Reaper).await
     }
 
     /// Returns a copy of the current view with `action` applied.
-    fn view_after(&self, action: AgentAction) -> Result<LocalView, AgentError> {
+    fn view_with_action_applied(&self, action: AgentAction) -> Result<LocalView, AgentError> {
         let script_policy = self.options.script_policy;
         let mut after = self.local.clone();
         match action {
             AgentAction::RegisterService(definition, existing_checks) => {
-                local::put_service(
+                local::upsert_service(
                     &mut after,
                     *definition,
                     DefinitionSource::Http,
@@ -68,7 +68,7 @@ impl AgentTask {
             }
             AgentAction::DeregisterService(id) => local::remove_service(&mut after, &id)?,
             AgentAction::RegisterCheck(definition) => {
-                local::put_check(&mut after, *definition, DefinitionSource::Http, script_policy)?;
+                local::upsert_check(&mut after, *definition, DefinitionSource::Http, script_policy)?;
             }
             AgentAction::DeregisterCheck(id) => local::remove_check(&mut after, &id)?,
             AgentAction::UpdateTtl { .. } | AgentAction::AdoptTags(_) => {}
@@ -77,11 +77,11 @@ impl AgentTask {
             }
             AgentAction::NodeMaintenance(reason) => {
                 let id = maintenance::node_check_id().map_err(|error| id_too_long_error(&error))?;
-                let check = reason.map(|reason| maintenance::node_check(&reason));
+                let check = reason.map(|reason| maintenance::build_node_maintenance_check(&reason));
                 self.apply_maintenance(&mut after, &id, check)?;
             }
             AgentAction::Reload(files) => {
-                warn_about_orphans(&local::apply_file_definitions(
+                warn_about_orphaned_checks(&local::apply_file_definitions(
                     &mut after,
                     *files,
                     script_policy,
@@ -92,7 +92,7 @@ impl AgentTask {
     }
 
     /// Persists the view `after`, makes it the current view, and publishes it.
-    async fn commit(
+    async fn persist_and_publish_view(
         &mut self,
         after: LocalView,
         source: ChangeSource,
@@ -130,8 +130,8 @@ impl AgentTask {
         self.tracker.renew_ttl(id, self.clock.now());
         // Persist the new expiry time even if the status is unchanged, so that the remaining TTL
         // survives a crash. The delay lets one write cover many updates.
-        self.schedule_states_write((ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX));
-        let change = self.record_result(id, status, output);
+        self.schedule_persisting_check_states((ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX));
+        let change = self.apply_and_log_result(id, status, output);
         let generation = self.publish_change(change);
         // The caller waits for the catalog only if the status changed.
         Ok(generation.filter(|_| change == CheckChange::Status))
@@ -148,7 +148,7 @@ impl AgentTask {
         }
         let check_id =
             maintenance::service_check_id(id).map_err(|error| id_too_long_error(&error))?;
-        let check = reason.map(|reason| maintenance::service_check(id, &reason));
+        let check = reason.map(|reason| maintenance::build_service_maintenance_check(id, &reason));
         self.apply_maintenance(after, &check_id, check)
     }
 
@@ -162,7 +162,7 @@ impl AgentTask {
         match check {
             Some(check) => {
                 let check = check.map_err(|error| id_too_long_error(&error))?;
-                local::put_check(after, check, DefinitionSource::Http, self.options.script_policy)
+                local::upsert_check(after, check, DefinitionSource::Http, self.options.script_policy)
             }
             None => {
                 after.checks.remove(id);

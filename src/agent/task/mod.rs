@@ -114,7 +114,7 @@ impl AgentTask {
         clippy::too_many_arguments,
         reason = "called once, by the handle that creates the channels"
     )]
-    pub(crate) fn open(
+    pub(crate) fn restore(
         prober: Arc<dyn Prober>,
         options: Arc<AgentOptions>,
         files: FileDefinitions,
@@ -181,7 +181,7 @@ impl AgentTask {
                 // clients can send requests without limit. The timer can be last, because timeouts
                 // are handled after every branch.
                 () = stop.cancelled() => break,
-                _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_results(&mut batch),
+                _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
                 request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, done }) => {
                         let result = self.handle_action_catching_panic(action).await;
@@ -190,7 +190,7 @@ impl AgentTask {
                     }
                     None => is_open = false,
                 },
-                () = wait_for_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
+                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
                 () = self.clock.wait_until(next) => {}
             }
             self.handle_timeouts().await;
@@ -209,7 +209,7 @@ impl AgentTask {
     }
 
     fn start_probes(&mut self, sender: &mpsc::Sender<FinishedRun>, stop: &CancellationToken) {
-        for (due, definition, cancel) in self.tracker.poll_due(self.clock.now(), stop) {
+        for (due, definition, cancel) in self.tracker.take_due_runs(self.clock.now(), stop) {
             let output_bytes_max = self.output_bytes_max(&definition);
             let running =
                 catch_probe_panic(due.id.clone(), self.prober.run(definition, output_bytes_max));
@@ -237,7 +237,7 @@ impl AgentTask {
             self.reap_critical_services(now).await;
         }
         if self.states_due.is_some_and(|due| due <= now) {
-            self.start_states_write(now);
+            self.start_persisting_check_states(now);
         }
         if self.log.next_deadline().is_some_and(|due| due <= now) {
             self.log.flush_summaries(&self.local, now);
@@ -264,7 +264,7 @@ impl AgentTask {
 
     /// Starts persisting the check states in the background, or postpones that if a write is still
     /// in progress.
-    fn start_states_write(&mut self, now: Now) {
+    fn start_persisting_check_states(&mut self, now: Now) {
         if self.states_write.as_ref().is_some_and(|write| !write.is_finished()) {
             self.states_due = Some(now.after(STATES_WRITE_DELAY));
             return;
@@ -284,7 +284,7 @@ impl AgentTask {
     }
 
     /// Persists the check states at shutdown.
-    pub(crate) async fn write_final_states(&mut self) {
+    pub(crate) async fn persist_final_check_states(&mut self) {
         if let Some(write) = self.states_write.take() {
             // The background write logs its own errors.
             let _ = write.await;
@@ -316,9 +316,9 @@ fn restore_local_view(
     // Insert all services before checks, because a check from a file may refer to a service
     // registered through the API. Insert file definitions first, so that persisted ones cannot
     // displace them.
-    local::put_file_services(&mut view, files.services, options.script_policy)?;
+    local::upsert_configured_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
-    warn_about_orphans(&local::put_file_checks(&mut view, files.checks, options.script_policy)?);
+    warn_about_orphaned_checks(&local::upsert_configured_checks(&mut view, files.checks, options.script_policy)?);
     restore_checks(&mut view, persisted.checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
@@ -353,7 +353,7 @@ fn restore_services(
             );
             continue;
         }
-        let put = local::put_service(
+        let put = local::upsert_service(
             view,
             service,
             DefinitionSource::Http,
@@ -376,7 +376,7 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
             continue;
         }
         if let Err(error) =
-            local::put_check(view, check, DefinitionSource::Http, options.script_policy)
+            local::upsert_check(view, check, DefinitionSource::Http, options.script_policy)
         {
             tracing::warn!("cannot restore check `{id}`: {error}");
         }
@@ -384,7 +384,7 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
 }
 
 /// Logs a warning for each configured check that was skipped because its service is missing.
-fn warn_about_orphans(orphans: &[OrphanedCheck]) {
+fn warn_about_orphaned_checks(orphans: &[OrphanedCheck]) {
     for OrphanedCheck { check, service } in orphans {
         tracing::warn!(
             "check `{check}` from the configuration files is skipped until the next reload: there \
@@ -394,7 +394,7 @@ fn warn_about_orphans(orphans: &[OrphanedCheck]) {
 }
 
 /// Waits until an aliased node changes, or forever if `waiter` is `None`.
-async fn wait_for_change(waiter: &mut Option<TopicWaiter>) {
+async fn wait_for_aliased_node_change(waiter: &mut Option<TopicWaiter>) {
     match waiter {
         Some(waiter) => waiter.changed().await,
         None => std::future::pending().await,

@@ -45,7 +45,7 @@ impl AgentTask {
         self.alias_index = alias::AliasIndex::default();
         self.aliased_nodes = (BTreeSet::new(), None);
         self.update_aliases();
-        self.schedule_states_write(STATES_WRITE_DELAY);
+        self.schedule_persisting_check_states(STATES_WRITE_DELAY);
         self.publish(PublishTo::Catalog);
     }
 }

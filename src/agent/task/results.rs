@@ -27,19 +27,19 @@ pub(super) enum PublishTo {
 }
 
 impl AgentTask {
-    pub(super) fn handle_results(&mut self, batch: &mut Vec<FinishedRun>) {
+    pub(super) fn handle_probe_results(&mut self, batch: &mut Vec<FinishedRun>) {
         let mut change = CheckChange::Unchanged;
         for FinishedRun { due, result } in batch.drain(..) {
             let probe_status = result.as_ref().map(|result| result.status);
             let Some(status) = self.tracker.finish_run(&due, probe_status) else { continue };
             let output = result.map(|result| result.output).unwrap_or_default();
-            change = merge_changes(change, self.record_result(&due.id, status, output));
+            change = more_significant_change(change, self.apply_and_log_result(&due.id, status, output));
         }
         self.publish_change(change);
     }
 
     /// Applies a check result, and logs a change of status.
-    pub(super) fn record_result(
+    pub(super) fn apply_and_log_result(
         &mut self,
         id: &CheckId,
         status: HealthStatus,
@@ -60,7 +60,7 @@ impl AgentTask {
 
     fn apply_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
         let hold = GoDuration(self.options.flap_hold);
-        let (status, output) = if self.tracker.should_hold(id, status, hold.0, self.clock.now()) {
+        let (status, output) = if self.tracker.record_and_should_hold(id, status, hold.0, self.clock.now()) {
             (HealthStatus::Critical, format!("Flapping: critical until it has passed for {hold}"))
         } else {
             (status, output)
@@ -69,7 +69,7 @@ impl AgentTask {
         let change = local::set_check_result(&mut self.local, id, status, output);
         if change == CheckChange::Status {
             self.tracker.record_status(id, status, self.clock.now());
-            self.schedule_states_write(STATES_WRITE_DELAY);
+            self.schedule_persisting_check_states(STATES_WRITE_DELAY);
         }
         change
     }
@@ -77,13 +77,13 @@ impl AgentTask {
     /// Marks TTL checks as critical if they were not updated in time.
     pub(super) fn expire_ttl_checks(&mut self, now: Now) -> CheckChange {
         let mut change = CheckChange::Unchanged;
-        for id in self.tracker.take_expired(now) {
+        for id in self.tracker.take_expired_ttl_checks(now) {
             let Some(check) = self.local.checks.get(&id) else { continue };
             let output = match check.output.as_str() {
                 "" => "TTL expired".to_owned(),
                 last => format!("TTL expired (last output before timeout follows): {last}"),
             };
-            change = merge_changes(change, self.apply_result(&id, HealthStatus::Critical, output));
+            change = more_significant_change(change, self.apply_result(&id, HealthStatus::Critical, output));
             if let Some(check) = self.local.checks.get(&id) {
                 self.log.log_ttl_expiry(&id, check, now);
             }
@@ -121,7 +121,7 @@ impl AgentTask {
     }
 
     /// Schedules a write of the check states within `delay`.
-    pub(super) fn schedule_states_write(&mut self, delay: Duration) {
+    pub(super) fn schedule_persisting_check_states(&mut self, delay: Duration) {
         let due = self.clock.now().after(delay);
         self.states_due = Some(self.states_due.map_or(due, |before| before.min(due)));
     }
@@ -179,7 +179,7 @@ impl AgentTask {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
                 let (node, now) = (&self.options.node, AgentClock::wall_time());
-                self.history.extend(history::status_changes(node, &before, &self.local, now));
+                self.history.extend(history::build_status_change_entries(node, &before, &self.local, now));
                 let next = Generation(self.generation.borrow().0.saturating_add(1));
                 self.generation.send_replace(next);
                 Some(next)
@@ -189,7 +189,7 @@ impl AgentTask {
 }
 
 /// Returns the more significant of two changes.
-pub(super) fn merge_changes(one: CheckChange, other: CheckChange) -> CheckChange {
+pub(super) fn more_significant_change(one: CheckChange, other: CheckChange) -> CheckChange {
     match (one, other) {
         (CheckChange::Status, _) | (_, CheckChange::Status) => CheckChange::Status,
         (CheckChange::FailureOutput, _) | (_, CheckChange::FailureOutput) => {

@@ -26,7 +26,7 @@ use crate::request::filter::FilterSchema;
 use crate::request::selection::{InstanceSelection, NodeSelection};
 use crate::response::{json, translate};
 use crate::router::{Routes, get, put};
-use crate::telemetry::count_lookup;
+use crate::telemetry::count_service_lookup;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -75,7 +75,7 @@ async fn list_datacenters(api: Api, call: ApiCall) -> Result<Response, ApiError>
 }
 
 async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::NODE)?;
     let datacenter = api.options.datacenter.folded();
@@ -99,7 +99,7 @@ async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Lists all service names, each with the union of its instances' tags. `?filter` is evaluated
 /// against the instances.
 async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
@@ -133,13 +133,13 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Lists the instances of a service, regardless of their health.
 async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
-    count_lookup("catalog", &target.folded, found.as_ref(), &call);
+    count_service_lookup("catalog", &target.folded, found.as_ref(), &call);
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_index(&target.folded),
@@ -174,7 +174,7 @@ pub(crate) async fn empty_mesh_response(
     call: &ApiCall,
     schema: FilterSchema,
 ) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let target = service_from_path(call)?;
     call.parse_filter(schema)?;
     let read_topics = BlockingQuery {
@@ -210,7 +210,7 @@ async fn respond_with_node(
     call: &ApiCall,
     build_body: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let target = node_from_path(call, |text| resolve_node_name(api, text))?;
     let filter = call.parse_filter(FilterSchema::SERVICE)?;
     let read_topics = BlockingQuery {

@@ -18,7 +18,7 @@ use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json;
 use crate::request::call::{ApiCall, check_datacenter};
 use crate::request::guard::PermissionExt as _;
-use crate::response::{empty, json, json_with_headers, not_found};
+use crate::response::{empty_ok_response, json, json_with_headers, not_found};
 use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
@@ -91,7 +91,7 @@ async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Respon
     call.acl.can_write_node(&update.node).or_deny("node:write", update.node.as_str())?;
     let command = Command::UpdateCoordinate(Box::new(update));
     api.propose(&call, command).await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Returns a node's coordinates in the segment given by `?segment`, or in all segments.

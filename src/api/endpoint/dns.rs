@@ -57,7 +57,7 @@ async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
         return;
     }
     let backend = &api.services.backend;
-    let ((history, _), now) = (backend.history().await, backend.now());
+    let ((history, _), now) = (backend.collect_history().await, backend.now());
     let mut counts: HashMap<_, usize> = HashMap::new();
     for entry in
         history.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)
@@ -77,27 +77,27 @@ async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
 
 fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
     let params = &call.params;
-    let name = params.non_empty("name").ok_or_else(|| {
+    let name = params.non_empty_value("name").ok_or_else(|| {
         ApiError::Invalid("Missing name: `?name=web.service.consul&type=A`".to_owned())
     })?;
     let invalid = |key: &str, value: &str, expected: &str| {
         ApiError::Invalid(format!("Invalid {key} {value:?}: {expected}"))
     };
-    let transport = params.non_empty("transport").map_or(Ok(DnsTransport::Udp), |label| {
+    let transport = params.non_empty_value("transport").map_or(Ok(DnsTransport::Udp), |label| {
         DnsTransport::parse_plaintext(label)
             .ok_or_else(|| invalid("transport", label, "expected udp or tcp"))
     })?;
     let udp_size =
-        params.non_empty("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
+        params.non_empty_value("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
             text.parse().map_err(|_| invalid("size", text, "expected a number from 0 to 65535"))
         })?;
     let client =
-        params.non_empty("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
+        params.non_empty_value("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
             text.parse().map_err(|_| invalid("client", text, "expected an IP address"))
         })?;
     Ok(ExplainRequest {
         name: name.to_owned(),
-        qtype: params.non_empty("type").unwrap_or("A").to_owned(),
+        qtype: params.non_empty_value("type").unwrap_or("A").to_owned(),
         transport,
         // 0 is not a payload size in RFC 6891 §6.2.3, so it is used here to mean a query without
         // EDNS.

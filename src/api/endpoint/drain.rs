@@ -53,7 +53,7 @@ async fn build_drain_report(
     settings: &DnsSettings,
 ) -> Result<DrainReport, ApiError> {
     let node = call.agent_node(&api.options);
-    let id = call.params.non_empty("service").map(ServiceId::new).transpose();
+    let id = call.params.non_empty_value("service").map(ServiceId::new).transpose();
     let id = id.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();

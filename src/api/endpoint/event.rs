@@ -45,7 +45,7 @@ async fn fire_event(api: Api, call: ApiCall, body: Body) -> Result<Response, Api
 /// Lists the recent events that this agent has received, optionally filtered by `?name`.
 async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
-    let name = call.params.non_empty("name");
+    let name = call.params.non_empty_value("name");
     let agent = &api.services.agent;
     let find = || -> Vec<Arc<UserEvent>> {
         let mut events = agent.events();

@@ -17,7 +17,7 @@ use crate::request::filter::FilterSchema;
 use crate::request::selection::{InstanceSelection, NodeSelection};
 use crate::response::translate;
 use crate::router::{Routes, get};
-use crate::telemetry::count_lookup;
+use crate::telemetry::count_service_lookup;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Routes {
 
 /// Lists a node's checks, including those of its services.
 async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let target = node_from_path(&call, |name| name)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
@@ -51,7 +51,7 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
 
 /// Lists the checks of a service's instances, excluding node checks.
 async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
@@ -77,13 +77,13 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
 
 /// Lists a service's instances, each with its node and checks.
 async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
-    let selection = InstanceSelection::with_health(&call)?;
+    let options = call.discovery_read_options(&api.options)?;
+    let selection = InstanceSelection::from_health_params(&call)?;
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&target.folded).cloned();
-    count_lookup("health", &target.folded, found.as_ref(), &call);
+    count_service_lookup("health", &target.folded, found.as_ref(), &call);
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
         revision_of: |view: &View| view.service_index(&target.folded),
@@ -102,13 +102,13 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
 
 /// Lists all checks that have the status given in the path.
 async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_options(&api.options)?;
+    let options = call.discovery_read_options(&api.options)?;
     let state = call.required_path_suffix("Missing check state")?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
-        topics: selection.topics(Topic::Checks),
-        revision_of: |view: &View| selection.revision(view.tables().checks, view),
+        topics: selection.topics_to_watch(Topic::Checks),
+        revision_of: |view: &View| selection.result_revision(view.tables().checks, view),
         scope: TopicScope::partial_if(
             state != ANY_STATE || selection.is_active() || filter.is_active(),
         ),

@@ -17,7 +17,7 @@ use crate::Api;
 use crate::endpoint::session::parse_lock_session;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_scoped_view, read_view};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view_for_query, read_view};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
@@ -90,7 +90,7 @@ async fn list_keys(
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     // Old clients misspell this parameter, and Consul accepts the misspelling.
     let separator =
-        call.params.non_empty("separator").or_else(|| call.params.non_empty("seperator"));
+        call.params.non_empty_value("separator").or_else(|| call.params.non_empty_value("seperator"));
     let read_topics = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
         revision_of: |view: &View| view.prefix_revision(prefix),
@@ -99,7 +99,7 @@ async fn list_keys(
     };
     let build_body =
         |view: &View| call.serialize_body(&collect_keys(view, call, prefix, separator));
-    let (view, index) = read_scoped_view(api, options, read_topics, build_body).await?;
+    let (view, index) = read_view_for_query(api, options, read_topics, build_body).await?;
     let keys = collect_keys(&view, call, prefix, separator);
     // A prefix without matches is a 404, but listing an empty store is not.
     if keys.is_empty() && !prefix.is_empty() {

@@ -25,31 +25,31 @@ use crate::router::{Routes, get, post, put};
 
 /// Returns the mesh routes, with the same HTTP methods as in Consul.
 pub(crate) fn routes() -> Routes {
-    let intention = get(intention_not_found).put(connect_disabled).delete(intention_not_found);
+    let intention = get(intention_not_found).put(reject_connect_request).delete(intention_not_found);
     Routes::default()
-        .route("/v1/agent/connect/ca/roots", get(connect_disabled))
-        .route("/v1/agent/connect/ca/leaf/", get(connect_disabled))
-        .route("/v1/agent/connect/authorize", post(connect_disabled))
-        .route("/v1/connect/ca/roots", get(connect_disabled))
-        .route("/v1/connect/ca/configuration", get(connect_disabled).put(connect_disabled))
-        .route("/v1/connect/intentions", get(empty_list).post(connect_disabled))
+        .route("/v1/agent/connect/ca/roots", get(reject_connect_request))
+        .route("/v1/agent/connect/ca/leaf/", get(reject_connect_request))
+        .route("/v1/agent/connect/authorize", post(reject_connect_request))
+        .route("/v1/connect/ca/roots", get(reject_connect_request))
+        .route("/v1/connect/ca/configuration", get(reject_connect_request).put(reject_connect_request))
+        .route("/v1/connect/intentions", get(respond_with_empty_list).post(reject_connect_request))
         .route("/v1/connect/intentions/match", get(match_intentions))
-        .route("/v1/connect/intentions/check", get(connect_disabled))
+        .route("/v1/connect/intentions/check", get(reject_connect_request))
         .route("/v1/connect/intentions/", intention)
-        .route("/v1/config", put(connect_disabled))
+        .route("/v1/config", put(reject_connect_request))
         .route("/v1/config/", get(get_config_entries).delete(delete_config_entry))
-        .route("/v1/discovery-chain/", get(connect_disabled).post(connect_disabled))
-        .route("/v1/internal/federation-states", get(empty_list))
+        .route("/v1/discovery-chain/", get(reject_connect_request).post(reject_connect_request))
+        .route("/v1/internal/federation-states", get(respond_with_empty_list))
         .route("/v1/internal/federation-states/mesh-gateways", get(list_mesh_gateways))
 }
 
 /// Rejects a request that needs the service mesh.
-async fn connect_disabled(_: Api, _: ApiCall) -> Result<Response, ApiError> {
+async fn reject_connect_request(_: Api, _: ApiCall) -> Result<Response, ApiError> {
     Err(ApiError::Refused("Connect must be enabled in order to use this endpoint".to_owned()))
 }
 
 /// Responds with a list that is always empty. A blocking query waits until its timeout.
-async fn empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn respond_with_empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_with_constant::<[u8; 0]>(&api, &call, &[]).await
 }
 

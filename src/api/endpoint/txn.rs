@@ -14,7 +14,7 @@ use crate::json::transaction::{
     ParsedTxnOp, TxnErrorJson, TxnQueryMetaJson, TxnResponseJson, TxnResultJson, parse_txn_ops,
 };
 use crate::read::blocking::read_view;
-use crate::request::authorize::denied_operations;
+use crate::request::authorize::find_denied_operations;
 use crate::request::body::read_transaction;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::response::{QueryMeta, acl_filter_headers, json_with_headers};
@@ -39,7 +39,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
             Err(what) => failures.push(TxnErrorJson { op_index, what }),
         }
     }
-    for (position, error) in denied_operations(&call.acl, &api.services.reader.load(), &operations)
+    for (position, error) in find_denied_operations(&call.acl, &api.services.reader.load(), &operations)
     {
         failures.extend(failure_to_json(&op_indexes, position, &error));
     }
@@ -56,7 +56,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
             indexed.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
     }
     if must_fail || operations.iter().all(TxnOperation::is_read_only) {
-        return evaluate_read_only(&api, &call, options, &op_indexes, &operations).await;
+        return dry_run_txn(&api, &call, options, &op_indexes, &operations).await;
     }
     let command = Command::Transact(Transaction { operations });
     let reply = api.services.proposer.propose(&call.principal, command).await?;
@@ -76,7 +76,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
 ///
 /// Used for read-only transactions and for those that are bound to abort because they contain an
 /// impossible operation.
-async fn evaluate_read_only(
+async fn dry_run_txn(
     api: &Api,
     call: &ApiCall,
     options: ReadOptions,
@@ -119,7 +119,7 @@ fn txn_response(
         consistency_level: "",
     });
     let headers =
-        index.map_or_else(|| acl_filter_headers(call), |index| index.contact_headers(call));
+        index.map_or_else(|| acl_filter_headers(call), |index| index.leader_contact_headers(call));
     json_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
 }
 

@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_scoped_view, read_view};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view_for_query, read_view};
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
@@ -45,7 +45,7 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
                 entry.instances.values().filter(|instance| call.can_see_instance(instance));
             overview.add_service(&entry.name, visible.map(AsRef::as_ref));
         }
-        call.serialize_body(&overview.finish())
+        call.serialize_body(&overview.sort_and_truncate_failures())
     })
     .await
 }
@@ -146,7 +146,7 @@ async fn respond_from_catalog(
     };
     let topics = vec![Topic::Nodes, Topic::Services, Topic::Checks];
     let read_topics = BlockingQuery { topics, revision_of, scope };
-    let (view, index) = read_scoped_view(api, options, read_topics, &build_body).await?;
+    let (view, index) = read_view_for_query(api, options, read_topics, &build_body).await?;
     let body = build_body(&view)?;
     Ok(json_bytes(index.headers(call), body))
 }

@@ -69,11 +69,11 @@ pub(crate) struct DatacenterCoordinatesJson<'a> {
 pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, CoordinateUpdate), ApiError> {
     let value = parse_json(body)?;
     let root = JsonObject::from_value(&value, "CoordinateUpdateRequest")?;
-    let root = root.allow_only(&["Datacenter", "Node", "Segment", "Coord", "Token"])?;
+    let root = root.reject_unknown_fields(&["Datacenter", "Node", "Segment", "Coord", "Token"])?;
     let datacenter = root.get_str("Datacenter")?.to_owned();
     let (node, segment) = (root.get_str("Node")?, root.get_str("Segment")?);
     let coordinate = match root.get_object("Coord", "Coordinate")? {
-        Some(object) => object.allow_only(&["Vec", "Error", "Adjustment", "Height"])?,
+        Some(object) => object.reject_unknown_fields(&["Vec", "Error", "Adjustment", "Height"])?,
         None => return Err(ApiError::Invalid("Must provide coordinate".to_owned())),
     };
     let vec = coordinate.get_f64_list("Vec")?;

@@ -66,13 +66,13 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Changes the type name used in error messages.
-    pub(crate) fn with_name(self, name: &'static str) -> Self {
+    pub(crate) fn with_type_name(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
 
     /// Rejects any field that is not in `keys`, so that a misspelled field cannot silently change
     /// the request's meaning.
-    pub(crate) fn allow_only(self, keys: &[&str]) -> Result<Self, ApiError> {
+    pub(crate) fn reject_unknown_fields(self, keys: &[&str]) -> Result<Self, ApiError> {
         let is_unknown = |found: &&String| !keys.iter().any(|key| is_same_key(found, key));
         match self.fields.keys().find(is_unknown) {
             None => Ok(self),

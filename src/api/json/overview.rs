@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, output_headline};
+use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::time::Now;
@@ -88,7 +88,7 @@ impl<'a> OverviewJson<'a> {
 
     /// Sorts the failures by severity and keeps the first `URGENT_MAX`. Equally severe failures
     /// stay in insertion order.
-    pub(crate) fn finish(mut self) -> Self {
+    pub(crate) fn sort_and_truncate_failures(mut self) -> Self {
         self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
         self.urgent.sort_by_key(|failure| failure.status);
         self.urgent.truncate(URGENT_MAX);
@@ -108,7 +108,7 @@ impl<'a> OverviewFailureJson<'a> {
             check: check.id.as_str(),
             status,
             since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
-            output: output_headline(if status == HealthSeverity::Maintenance {
+            output: redacted_first_line(if status == HealthSeverity::Maintenance {
                 &check.notes
             } else {
                 &check.output
@@ -125,7 +125,7 @@ fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option
 }
 
 fn check_severity(check: &Check) -> HealthSeverity {
-    HealthSeverity::from(check.status).for_check(check.id.as_str())
+    HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str())
 }
 
 const URGENT_MAX: usize = 100;

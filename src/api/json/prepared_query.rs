@@ -35,17 +35,17 @@ pub(crate) fn parse_query(
 ) -> Result<PreparedQueryInput, ApiError> {
     let value = parse_json(body)?;
     let root = JsonObject::from_value(&value, "structs.PreparedQuery")?;
-    let root = root.with_name("PreparedQuery").allow_only(QUERY_KEYS)?;
+    let root = root.with_type_name("PreparedQuery").reject_unknown_fields(QUERY_KEYS)?;
     let dns = root.get_object("DNS", "structs.QueryDNSOptions")?;
     let dns = dns
-        .map(|dns| dns.with_name("QueryDNSOptions.DNS").allow_only(&["TTL"])?.get_str("TTL"))
+        .map(|dns| dns.with_type_name("QueryDNSOptions.DNS").reject_unknown_fields(&["TTL"])?.get_str("TTL"))
         .transpose()?
         .unwrap_or_default();
     let service = root.get_object("Service", "structs.ServiceQuery")?;
     let (template, unknown_template) =
         match root.get_object("Template", "structs.QueryTemplateOptions")? {
             Some(object) => parse_template(
-                &object.with_name("QueryTemplateOptions.Template").allow_only(TEMPLATE_KEYS)?,
+                &object.with_type_name("QueryTemplateOptions.Template").reject_unknown_fields(TEMPLATE_KEYS)?,
             )?,
             None => (QueryTemplate::default(), None),
         };
@@ -61,7 +61,7 @@ pub(crate) fn parse_query(
         template,
         service: match service {
             Some(object) => parse_service_query(
-                &object.with_name("ServiceQuery.Service").allow_only(SERVICE_KEYS)?,
+                &object.with_type_name("ServiceQuery.Service").reject_unknown_fields(SERVICE_KEYS)?,
             )?,
             None => ServiceQuery::default(),
         },
@@ -87,8 +87,8 @@ fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError
     let failover = match object.get_object("Failover", "structs.QueryDatacenterOptions")? {
         Some(object) => parse_failover(
             &object
-                .with_name("QueryDatacenterOptions.Service.Failover")
-                .allow_only(FAILOVER_KEYS)?,
+                .with_type_name("QueryDatacenterOptions.Service.Failover")
+                .reject_unknown_fields(FAILOVER_KEYS)?,
         )?,
         None => QueryFailover::default(),
     };
@@ -107,7 +107,7 @@ fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError
 
 fn parse_failover(object: &JsonObject<'_>) -> Result<QueryFailover, ApiError> {
     let target = |object: JsonObject<'_>| {
-        let object = object.allow_only(TARGET_KEYS)?;
+        let object = object.reject_unknown_fields(TARGET_KEYS)?;
         let datacenter = object.get_str("Datacenter")?.to_owned();
         Ok(FailoverTarget { datacenter, peer: object.get_str("Peer")?.to_owned() })
     };

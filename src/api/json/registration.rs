@@ -33,7 +33,7 @@ pub(crate) struct DatacenterCommand {
 /// [`ApiError::Invalid`] for a missing or invalid field.
 pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
-    let root = JsonObject::from_value(&value, "RegisterRequest")?.allow_only(REGISTER_KEYS)?;
+    let root = JsonObject::from_value(&value, "RegisterRequest")?.reject_unknown_fields(REGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
     // Even with `SkipNodeUpdate`, an unknown node is created from the given fields, which may be
     // just its name.
@@ -44,13 +44,13 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
     }
     let node_info = Some(parse_node_attributes(&root, "NodeMeta")?);
     let service = match root.get_object("Service", "NodeService")? {
-        Some(object) => Some(parse_service(&object.allow_only(SERVICE_KEYS)?, &node)?),
+        Some(object) => Some(parse_service(&object.reject_unknown_fields(SERVICE_KEYS)?, &node)?),
         None => None,
     };
     let mut checks = Vec::new();
     let single = root.get_object("Check", "HealthCheck")?;
     for object in single.into_iter().chain(root.get_objects("Checks", "HealthCheck")?) {
-        checks.push(parse_check(&object.allow_only(CHECK_KEYS)?, &node)?);
+        checks.push(parse_check(&object.reject_unknown_fields(CHECK_KEYS)?, &node)?);
     }
     if CHECKS_MAX < checks.len() {
         return Err(ApiError::Invalid(format!(
@@ -68,7 +68,7 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
 /// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
-    let root = JsonObject::from_value(&value, "DeregisterRequest")?.allow_only(DEREGISTER_KEYS)?;
+    let root = JsonObject::from_value(&value, "DeregisterRequest")?.reject_unknown_fields(DEREGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
     let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {

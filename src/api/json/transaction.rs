@@ -76,21 +76,21 @@ pub(crate) fn parse_txn_ops(
 }
 
 fn parse_txn_op(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperation>, ApiError> {
-    let root = JsonObject::from_value(value, "api.TxnOp")?.allow_only(OP_KEYS)?;
+    let root = JsonObject::from_value(value, "api.TxnOp")?.reject_unknown_fields(OP_KEYS)?;
     if let Some(object) = root.get_object("KV", "api.KVTxnOp")? {
-        return parse_kv_op(&object.allow_only(KV_KEYS)?, options).map(Some);
+        return parse_kv_op(&object.reject_unknown_fields(KV_KEYS)?, options).map(Some);
     }
     if let Some(object) = root.get_object("Node", "api.NodeTxnOp")? {
-        return parse_node_op(&object.allow_only(&["Verb", "Node"])?).map(Some);
+        return parse_node_op(&object.reject_unknown_fields(&["Verb", "Node"])?).map(Some);
     }
     if let Some(object) = root.get_object("Service", "api.ServiceTxnOp")? {
-        return parse_service_op(&object.allow_only(&["Verb", "Node", "Service"])?).map(Some);
+        return parse_service_op(&object.reject_unknown_fields(&["Verb", "Node", "Service"])?).map(Some);
     }
     if let Some(object) = root.get_object("Check", "api.CheckTxnOp")? {
-        return parse_check_op(&object.allow_only(&["Verb", "Check"])?).map(Some);
+        return parse_check_op(&object.reject_unknown_fields(&["Verb", "Check"])?).map(Some);
     }
     if let Some(object) = root.get_object("Session", "api.SessionTxnOp")? {
-        return parse_session_op(&object.allow_only(&["Verb", "Session"])?).map(Some);
+        return parse_session_op(&object.reject_unknown_fields(&["Verb", "Session"])?).map(Some);
     }
     Ok(None)
 }
@@ -168,7 +168,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
 /// Parses a node operation. Its `Datacenter` field is ignored, as in Consul.
 fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = require_object(object, "Node", "api.Node")?.allow_only(NODE_KEYS)?;
+    let input = require_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
     let id = input.get_str("ID")?;
     if verb == "get" && !id.is_empty() {
         return Ok(TxnOperation::GetNodeById { id: id.to_ascii_lowercase() });
@@ -189,7 +189,7 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
         return Err(refusal_error("Missing node registration"));
     }
     let node = registration::require_valid(NodeName::new(node), "node name")?;
-    let input = require_object(object, "Service", "api.AgentService")?.allow_only(SERVICE_KEYS)?;
+    let input = require_object(object, "Service", "api.AgentService")?.reject_unknown_fields(SERVICE_KEYS)?;
     // The ID defaults to the service name.
     let id = match input.get_str("ID")? {
         "" => input.get_str("Service")?,
@@ -209,7 +209,7 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
 
 fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = require_object(object, "Check", "api.HealthCheck")?.allow_only(CHECK_KEYS)?;
+    let input = require_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
     let node = input.get_str("Node")?;
     if node.is_empty() {
         return Err(refusal_error("Missing node registration"));

@@ -101,9 +101,9 @@ impl LoginVerifier {
     ///
     /// # Errors
     /// Returns an error if the fetch fails.
-    pub async fn check_keys(&self, now: Now) -> Result<(), LoginError> {
+    pub async fn check_keys_fetchable(&self, now: Now) -> Result<(), LoginError> {
         match &self.0 {
-            VerifierKind::Jwt(jwt) => jwt.check_keys(now).await,
+            VerifierKind::Jwt(jwt) => jwt.check_keys_fetchable(now).await,
             VerifierKind::Kubernetes(_) => Ok(()),
         }
     }

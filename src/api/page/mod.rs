@@ -20,7 +20,7 @@ use crate::Api;
 use crate::request::params::decode_lossy;
 use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
-use crate::serve::reject_by_rules;
+use crate::serve::check_access_restrictions;
 
 /// Returns whether [`serve`] handles this path, even if only to report that the UI is disabled.
 pub(crate) fn is_ui_path(api: &Api, path: &str) -> bool {
@@ -37,22 +37,22 @@ pub(crate) fn rewrite_api_uri(api: &Api, uri: &Uri) -> Option<Uri> {
     (ui.is_enabled && target.starts_with("/v1/")).then(|| target.parse().ok())?
 }
 
-pub(crate) async fn serve(api: Api, request: Request, client: IpAddr) -> Response {
+pub(crate) async fn serve_web_ui(api: Api, request: Request, client: IpAddr) -> Response {
     let (head, _) = request.into_parts();
     let rules = api.services.rules.load_full();
-    let mut response = match reject_by_rules(&rules, client, &head) {
+    let mut response = match check_access_restrictions(&rules, client, &head) {
         Some(error) => error.into_response(),
-        None => dispatch(&api, &head).await,
+        None => route_ui_request(&api, &head).await,
     };
     response.headers_mut().extend(rules.response_headers.clone());
-    let accepts_gzip = gzip::is_accepted(&head.headers);
-    budget::charge_response(
+    let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
+    budget::reserve_response_memory(
         client,
         if accepts_gzip { gzip::compress(response).await } else { response },
     )
 }
 
-async fn dispatch(api: &Api, head: &Parts) -> Response {
+async fn route_ui_request(api: &Api, head: &Parts) -> Response {
     let (ui, path) = (&api.options.ui, head.uri.path());
     match head.method {
         Method::GET | Method::HEAD => {}

@@ -57,13 +57,13 @@ pub(crate) async fn respond_json(
     query: BlockingQuery<impl Fn(&View) -> Revision>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (view, index) = read_scoped_view(api, options, query, &render_body).await?;
+    let (view, index) = read_view_for_query(api, options, query, &render_body).await?;
     let body = render_body(&view)?;
     // Build the headers last: only rendering reveals whether ACLs filtered any results.
     Ok(json_bytes(index.headers_with_consistency(call), body))
 }
 
-/// Calls [`read_scoped_view`] with `TopicScope::Full`.
+/// Calls [`read_view_for_query`] with `TopicScope::Full`.
 ///
 /// # Errors
 /// Returns an error if the requested consistency cannot be met.
@@ -74,7 +74,7 @@ pub(crate) async fn read_view(
     revision_of: impl Fn(&View) -> Revision,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
     let query = BlockingQuery { topics, revision_of, scope: TopicScope::Full };
-    read_scoped_view(api, options, query, |_| Ok(Vec::new())).await
+    read_view_for_query(api, options, query, |_| Ok(Vec::new())).await
 }
 
 /// Returns a View with the requested consistency, and the metadata for the index headers. For a
@@ -86,7 +86,7 @@ pub(crate) async fn read_view(
 ///
 /// # Errors
 /// See [`respond_json`].
-pub(crate) async fn read_scoped_view(
+pub(crate) async fn read_view_for_query(
     api: &Api,
     options: ReadOptions,
     query: BlockingQuery<impl Fn(&View) -> Revision>,
@@ -106,7 +106,7 @@ pub(crate) async fn read_scoped_view(
                 {
                     // Drop the View before waiting, because it keeps old state alive.
                     let view = api.services.reader.load();
-                    if has_changed(
+                    if has_query_result_changed(
                         &view,
                         block.index,
                         &revision_of,
@@ -133,7 +133,7 @@ pub(crate) async fn read_scoped_view(
     let index = QueryMeta {
         // Clients ignore a response whose index they have already seen, so an ACL change must raise
         // it.
-        revision: visible_revision(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
+        revision: revision_to_report(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
         has_leader: contact.has_leader,
         last_contact_ms: contact.last_contact.as_millis(),
         consistency,
@@ -144,7 +144,7 @@ pub(crate) async fn read_scoped_view(
 
 /// Returns whether a blocking query should return. `last_digest` holds the digest of the response
 /// that the client already has.
-fn has_changed(
+fn has_query_result_changed(
     view: &View,
     index: Revision,
     revision_of: &impl Fn(&View) -> Revision,
@@ -152,21 +152,21 @@ fn has_changed(
     render_body: &impl Fn(&View) -> Result<Vec<u8>, ApiError>,
     last_digest: &mut Option<u64>,
 ) -> Result<bool, ApiError> {
-    let is_newer = index < visible_revision(revision_of, view);
+    let is_newer = index < revision_to_report(revision_of, view);
     match (scope, *last_digest) {
         (TopicScope::Full, _) => Ok(is_newer),
         // The client's data was already outdated when the request arrived.
         (_, None) if is_newer => Ok(true),
         (_, None) => {
-            *last_digest = Some(digest(&render_body(view)?));
+            *last_digest = Some(hash_response_body(&render_body(view)?));
             Ok(false)
         }
-        (_, Some(before)) => Ok(is_newer && digest(&render_body(view)?) != before),
+        (_, Some(before)) => Ok(is_newer && hash_response_body(&render_body(view)?) != before),
     }
 }
 
 /// Hashes a response body to detect changes.
-fn digest(body: &[u8]) -> u64 {
+fn hash_response_body(body: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     body.hash(&mut hasher);
     hasher.finish()
@@ -174,7 +174,7 @@ fn digest(body: &[u8]) -> u64 {
 
 /// Returns the index to report to clients. It is never 0, which would make blocking queries spin,
 /// and never older than the last snapshot restore, because an index must not decrease.
-fn visible_revision(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
+fn revision_to_report(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
     revision_of(view).max(view.tables().restored).max(Revision(1))
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn sort_by_rtt<T>(
     node_of: impl Fn(&T) -> &NodeName,
 ) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
-    let Some(text) = call.params.non_empty("near") else { return items };
+    let Some(text) = call.params.non_empty_value("near") else { return items };
     let view = api.services.reader.load();
     let near = view.resolve_near(text, &near_context(api, call));
     if let Some(near) = near.and_then(|node| view.rtt_sorter(node.folded())) {

@@ -218,7 +218,7 @@ pub(crate) async fn forward_to_datacenter(
     let rules = api.services.rules.load_full();
     let relay = relay_for_datacenter(api, call.agent(), rules, datacenter)
         .ok_or(ApiError::NoPathToDatacenter)?;
-    forward_via(call, relay, method, body).await
+    forward_via_relay(call, relay, method, body).await
 }
 
 /// Forwards a request to the primary datacenter, even one that came from another datacenter.
@@ -255,7 +255,7 @@ pub(crate) async fn forward_dns_read(
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, ApiError> {
     let target = format!("{}?{}", call.path(), call.params.to_query_string());
-    let dns_rights = Some(Arc::new(DnsPermissions::from_tokens(&*api.services.tokens)));
+    let dns_rights = Some(Arc::new(DnsPermissions::from_token_resolver(&*api.services.tokens)));
     let agent = RelayingAgent {
         dns_permissions: dns_rights,
         ..local_relaying_agent(api, api.services.rules.load_full())
@@ -264,7 +264,7 @@ pub(crate) async fn forward_dns_read(
 }
 
 /// Sends `body` to the call's path through `relay`.
-pub(crate) async fn forward_via(
+pub(crate) async fn forward_via_relay(
     call: &ApiCall,
     relay: (Arc<dyn Relay>, RelayingAgent),
     method: Method,

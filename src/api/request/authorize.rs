@@ -54,7 +54,7 @@ pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> b
                 session.is_none_or(|session| acl.can_write_session(&session.node))
             }
             Command::Transact(transaction) => {
-                denied_operations(acl, view, &transaction.operations).is_empty()
+                find_denied_operations(acl, view, &transaction.operations).is_empty()
             }
             // The remaining commands only come from HTTP requests, which servers handle themselves.
             _ => authorize_catalog_write(acl, view, command).is_ok(),
@@ -152,7 +152,7 @@ pub(crate) fn authorize_deregistration(
 }
 
 /// Returns the index and error of each transaction operation that the caller may not perform.
-pub(crate) fn denied_operations(
+pub(crate) fn find_denied_operations(
     acl: &Authorizer,
     view: &View,
     operations: &[TxnOperation],

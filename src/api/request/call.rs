@@ -217,7 +217,7 @@ impl ApiCall {
 
     /// Fails if `?dc` names another datacenter.
     pub(crate) fn check_datacenter(&self, options: &ApiOptions) -> Result<(), ApiError> {
-        match self.params.non_empty("dc") {
+        match self.params.non_empty_value("dc") {
             Some(dc) => check_datacenter(dc, options),
             None => Ok(()),
         }
@@ -225,15 +225,15 @@ impl ApiCall {
 
     /// Parses the consistency and blocking parameters of a read.
     pub(crate) fn read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
-        let freshness = ReadFreshness::Mode(self.consistency()?);
-        let freshness = self.max_stale()?.unwrap_or(freshness);
+        let freshness = ReadFreshness::Mode(self.parse_consistency_mode()?);
+        let freshness = self.parse_max_stale()?.unwrap_or(freshness);
         let blocking = self.blocking_options(options)?;
         self.check_datacenter(options)?;
         Ok(ReadOptions { freshness, blocking })
     }
 
     /// Parses the options of a read that supports `?cached`.
-    pub(crate) fn cacheable_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+    pub(crate) fn cacheable_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
         let requested = self.read_options(options)?;
         if !self.wants_cached() {
             return Ok(requested);
@@ -243,8 +243,8 @@ impl ApiCall {
 
     /// Parses the options of a catalog read, which supports `?cached` and applies
     /// `discovery_max_stale` if the client chose no consistency mode.
-    pub(crate) fn discovery_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
-        let requested = self.cacheable_options(options)?;
+    pub(crate) fn discovery_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+        let requested = self.cacheable_read_options(options)?;
         let has_consistency_param =
             ["consistent", "leader", "stale"].iter().any(|p| self.params.has(p));
         let stale_max = match &self.agent {
@@ -266,7 +266,7 @@ impl ApiCall {
     /// # Errors
     /// Returns [`ApiError::Filter`] if the expression is invalid.
     pub(crate) fn parse_filter(&self, schema: FilterSchema) -> Result<Filter, ApiError> {
-        let Some(text) = self.params.non_empty("filter") else { return Ok(Filter::NONE) };
+        let Some(text) = self.params.non_empty_value("filter") else { return Ok(Filter::NONE) };
         Ok(Filter::parse(text, schema)?)
     }
 
@@ -277,7 +277,7 @@ impl ApiCall {
     /// Returns whether `?peer` selects another cluster. lictor has no cluster peers, so such reads
     /// find nothing.
     pub(crate) fn has_peer_param(&self) -> bool {
-        self.params.non_empty("peer").is_some()
+        self.params.non_empty_value("peer").is_some()
     }
 
     /// Serializes a value as the JSON response body.
@@ -285,7 +285,7 @@ impl ApiCall {
         to_json_bytes(self.pretty, value)
     }
 
-    fn consistency(&self) -> Result<ReadConsistency, ApiError> {
+    fn parse_consistency_mode(&self) -> Result<ReadConsistency, ApiError> {
         let params = &self.params;
         let conflict = |flag: &str| {
             let text = format!("Cannot specify {flag} with ?consistent, conflicting semantics.");
@@ -296,7 +296,7 @@ impl ApiCall {
             let is_stale = params.has("stale");
             return Ok(if is_stale { ReadConsistency::Stale } else { ReadConsistency::Lease });
         }
-        if params.has("stale") || self.max_stale()?.is_some() {
+        if params.has("stale") || self.parse_max_stale()?.is_some() {
             return conflict("?stale");
         }
         if self.wants_cached() {
@@ -306,8 +306,8 @@ impl ApiCall {
     }
 
     /// Parses `?max_stale`. A zero or negative duration is treated as absent.
-    fn max_stale(&self) -> Result<Option<ReadFreshness>, ApiError> {
-        let Some(text) = self.params.non_empty("max_stale") else { return Ok(None) };
+    fn parse_max_stale(&self) -> Result<Option<ReadFreshness>, ApiError> {
+        let Some(text) = self.params.non_empty_value("max_stale") else { return Ok(None) };
         match parse_duration(text) {
             Ok(age_max) if age_max.is_zero() => Ok(None),
             Ok(age_max) => Ok(Some(ReadFreshness::StaleUpTo(age_max))),
@@ -328,13 +328,13 @@ impl ApiCall {
     ) -> Result<Option<(&str, Duration)>, ApiError> {
         // `?index` is not used here, but must still be valid.
         self.blocking_options(options)?;
-        let wait = self.wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
-        Ok(self.params.non_empty("hash").map(|hash| (hash, wait)))
+        let wait = self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
+        Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
     }
 
     fn blocking_options(&self, options: &ApiOptions) -> Result<Option<BlockingOptions>, ApiError> {
-        let wait = self.wait_time(options)?.unwrap_or(options.wait_default);
-        let Some(index) = self.params.non_empty("index") else { return Ok(None) };
+        let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
+        let Some(index) = self.params.non_empty_value("index") else { return Ok(None) };
         // Rust's parser accepts a leading plus sign, but Go's does not.
         let index = if index.starts_with('+') { None } else { index.parse().ok() };
         let index = index.ok_or_else(|| ApiError::Invalid("Invalid index".to_owned()))?;
@@ -347,8 +347,8 @@ impl ApiCall {
     }
 
     /// Parses `?wait`, capped at the configured maximum. Returns `None` if the default applies.
-    fn wait_time(&self, options: &ApiOptions) -> Result<Option<Duration>, ApiError> {
-        match self.params.non_empty("wait").map(parse_duration) {
+    fn parse_wait_time(&self, options: &ApiOptions) -> Result<Option<Duration>, ApiError> {
+        match self.params.non_empty_value("wait").map(parse_duration) {
             Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
             // Go parses negative durations, and Consul uses the default for them.
             None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),

@@ -17,7 +17,7 @@ use crate::request::principal::TOKEN_HEADER;
 
 /// Returns whether a request is cross-site and the configured response headers do not let its
 /// origin write.
-pub(crate) fn is_forbidden(head: &Parts, response_headers: &HeaderMap) -> bool {
+pub(crate) fn is_forbidden_cross_site_request(head: &Parts, response_headers: &HeaderMap) -> bool {
     is_cross_site(head)
         && !is_origin_allowed(&head.headers, response_headers)
         && !allows_any_origin_to_write(response_headers)

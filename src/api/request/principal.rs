@@ -28,7 +28,7 @@ fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'
         scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
     };
     let is_set = |secret: &&str| !secret.is_empty();
-    let token = params.non_empty("token").or_else(|| header(TOKEN_HEADER).filter(is_set));
+    let token = params.non_empty_value("token").or_else(|| header(TOKEN_HEADER).filter(is_set));
     token.or_else(|| bearer().filter(is_set))
 }
 

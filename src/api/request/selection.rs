@@ -38,13 +38,13 @@ impl NodeSelection {
     }
 
     /// Returns `base`, plus `Topic::Nodes` if the selection depends on node metadata.
-    pub(crate) fn topics(&self, base: Topic) -> Vec<Topic> {
+    pub(crate) fn topics_to_watch(&self, base: Topic) -> Vec<Topic> {
         if self.meta.is_empty() { vec![base] } else { vec![base, Topic::Nodes] }
     }
 
     /// Returns `base`, raised to the node table's revision if the selection depends on node
     /// metadata.
-    pub(crate) fn revision(&self, base: Revision, view: &View) -> Revision {
+    pub(crate) fn result_revision(&self, base: Revision, view: &View) -> Revision {
         if self.meta.is_empty() { base } else { base.max(view.tables().nodes) }
     }
 
@@ -87,7 +87,7 @@ impl InstanceSelection {
     ///
     /// # Errors
     /// Returns an error if `passing` is not a boolean.
-    pub(crate) fn with_health(call: &ApiCall) -> Result<Self, ApiError> {
+    pub(crate) fn from_health_params(call: &ApiCall) -> Result<Self, ApiError> {
         let health = if call.bool_param("passing")? {
             HealthSelection::Passing
         } else {

@@ -39,13 +39,13 @@ pub(crate) struct QueryMeta {
 impl QueryMeta {
     /// Returns the index, leader contact and ACL filter headers.
     pub(crate) fn headers(&self, call: &ApiCall) -> HeaderMap {
-        let mut headers = self.contact_headers(call);
+        let mut headers = self.leader_contact_headers(call);
         headers.insert(INDEX, HeaderValue::from(self.revision.0));
         headers
     }
 
     /// Returns the headers for a read that does not support blocking, and so has no index.
-    pub(crate) fn contact_headers(&self, call: &ApiCall) -> HeaderMap {
+    pub(crate) fn leader_contact_headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = acl_filter_headers(call);
         let has_leader = if self.has_leader { "true" } else { "false" };
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
@@ -156,7 +156,7 @@ pub(crate) fn plain_text(status: StatusCode, text: &str) -> Response {
 }
 
 /// Builds the empty 200 response that agent writes return.
-pub(crate) fn empty() -> Response {
+pub(crate) fn empty_ok_response() -> Response {
     StatusCode::OK.into_response()
 }
 

@@ -17,7 +17,7 @@ use crate::request::call::ApiCall;
 
 /// Adds `X-Consul-Translate-Addresses` to a response of any status if `translate_wan_addrs` is
 /// enabled.
-pub(crate) fn add_header(api: &Api, response: &mut Response) {
+pub(crate) fn add_translate_addresses_header(api: &Api, response: &mut Response) {
     if api.options.translate_wan_addrs {
         response.headers_mut().insert(TRANSLATE_ADDRESSES, HeaderValue::from_static("true"));
     }

@@ -16,7 +16,7 @@ use foldhash::fast::FixedState;
 use futures_util::FutureExt as _;
 
 use crate::error::ApiError;
-use crate::not_found::{not_found, redirect};
+use crate::not_found::{handle_unknown_path, redirect};
 use crate::request::call::ApiCall;
 use crate::request_log::RequestLog;
 use crate::serve::serve_request;
@@ -97,16 +97,16 @@ impl Route {
     /// Returns whether every agent serves this route itself. All other routes are served by
     /// servers.
     pub(crate) fn is_agent_local(&self) -> bool {
-        self.endpoint_family().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
+        self.first_segment_after_v1().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
     }
 
     /// Returns whether `?dc` selects the target datacenter on this route.
     pub(crate) fn accepts_dc_param(&self) -> bool {
-        self.endpoint_family().is_some_and(|family| family != "agent")
+        self.first_segment_after_v1().is_some_and(|family| family != "agent")
             && !PATHS_IGNORING_DC.contains(&self.path)
     }
 
-    fn endpoint_family(&self) -> Option<&'static str> {
+    fn first_segment_after_v1(&self) -> Option<&'static str> {
         self.path.split('/').nth(2)
     }
 }
@@ -161,9 +161,9 @@ impl HttpService for Router {
                 Box::pin(redirect(request, StatusCode::MOVED_PERMANENTLY, location))
             }
             None if caller.agent.is_none() && page::is_ui_path(&self.api, path) => {
-                Box::pin(page::serve(self.api.clone(), request, caller.client.to_canonical()))
+                Box::pin(page::serve_web_ui(self.api.clone(), request, caller.client.to_canonical()))
             }
-            None => Box::pin(not_found(request)),
+            None => Box::pin(handle_unknown_path(request)),
         };
         match log {
             Some(log) => Box::pin(log.record_status(future)),
@@ -234,7 +234,7 @@ impl MethodRouter {
 
     /// Responds to `OPTIONS` or an unsupported method with an `Allow` header that lists the methods
     /// in Consul's order.
-    pub(crate) fn allow_response(&self, method: &Method) -> Response {
+    pub(crate) fn allowed_methods_response(&self, method: &Method) -> Response {
         let methods = self.0.iter().map(|(registered, _)| registered.as_str());
         let allow = std::iter::once("OPTIONS").chain(methods).collect::<Vec<_>>().join(",");
         if method == Method::OPTIONS {

@@ -41,14 +41,14 @@ pub trait Accept {
     /// Identifies the remote end of a connection.
     type Peer;
     /// Waits for the next incoming connection.
-    fn accept(&self) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
+    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
 }
 
 impl Accept for TcpListener {
     type Stream = TcpStream;
     type Peer = SocketAddr;
 
-    fn accept(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         TcpListener::accept(self)
     }
 }
@@ -66,12 +66,12 @@ pub async fn accept_until_stopped<L: Accept>(
 ) {
     let mut supervisor = TaskSupervisor::new(protocol, stop);
     while supervisor
-        .should_restart_after(accept(listener, protocol, connections, stop, &mut on_connection))
+        .should_restart_after(run_accept_loop(listener, protocol, connections, stop, &mut on_connection))
         .await
     {}
 }
 
-async fn accept<L: Accept>(
+async fn run_accept_loop<L: Accept>(
     listener: &L,
     protocol: &str,
     connections: &mut JoinSet<()>,
@@ -86,7 +86,7 @@ async fn accept<L: Accept>(
             biased;
             () = stop.cancelled() => return,
             Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
+            accepted = listener.run_accept_loop() => accepted,
         };
         match accepted {
             Ok((stream, peer)) => on_connection(connections, stream, peer),

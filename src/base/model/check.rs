@@ -121,7 +121,7 @@ pub const SERF_HEALTH: &str = "serfHealth";
 /// Returns the `serfHealth` output for a node that was restored from a snapshot and whose agent has
 /// not joined yet.
 #[must_use]
-pub fn awaiting_agent_output(until: Now) -> String {
+pub fn format_awaiting_agent_output(until: Now) -> String {
     format!("{AWAITING_AGENT_PREFIX} until {until} to join")
 }
 
@@ -146,7 +146,7 @@ const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a defau
 /// Returns the first non-blank line of a check's output, with credentials redacted and truncated
 /// for logs and tables.
 #[must_use]
-pub fn output_headline(output: &str) -> String {
+pub fn redacted_first_line(output: &str) -> String {
     let line = output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let line = redact(line);
     match line.char_indices().nth(HEADLINE_CHARS_MAX) {

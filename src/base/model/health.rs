@@ -67,7 +67,7 @@ impl HealthSeverity {
     /// Returns `Maintenance` if `id` names a maintenance check that is not passing, and `self`
     /// otherwise.
     #[must_use]
-    pub fn for_check(self, id: &str) -> Self {
+    pub fn adjust_for_maintenance(self, id: &str) -> Self {
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
         if is_maintenance && self != Self::Passing { Self::Maintenance } else { self }
     }

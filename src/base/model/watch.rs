@@ -117,7 +117,7 @@ pub struct WatchProgress {
 impl WatchProgress {
     /// Processes a response, in which `null` represents a 404. Returns the handler's input, or
     /// `None` if nothing changed.
-    pub fn advance(&mut self, query: &WatchQuery, index: u64, response: Value) -> Option<Value> {
+    pub fn process_response(&mut self, query: &WatchQuery, index: u64, response: Value) -> Option<Value> {
         // A decreasing index means that a snapshot was restored. Event indexes are exempt because
         // they are not monotonic.
         let has_index_reset =
@@ -132,14 +132,14 @@ impl WatchProgress {
             }
             (_, value) => value,
         };
-        let new = changed_value(query.shape, self.previous.as_ref(), &value)?;
+        let new = extract_new_data(query.shape, self.previous.as_ref(), &value)?;
         self.previous = Some(value);
         Some(new)
     }
 }
 
 /// Returns the data to pass to the handler, or `None` if `value` contains nothing new.
-fn changed_value(
+fn extract_new_data(
     shape: WatchResponseShape,
     previous: Option<&Value>,
     value: &Value,

@@ -112,7 +112,7 @@ impl UpdateReceipt {
 
     /// Returns a lower bound for the time at which the client signed the update.
     #[must_use]
-    pub fn signed_after(self) -> Now {
+    pub fn earliest_signing_time(self) -> Now {
         let seconds = u64::from(TSIG_FUDGE_SECONDS) + CLOCK_SKEW_SECONDS;
         Now(self.until.0.saturating_sub(seconds * 1_000))
     }

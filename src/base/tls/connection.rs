@@ -61,7 +61,7 @@ impl AgentTls {
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let names = contexts.names.as_ref().filter(|_| contexts.verifies_incoming);
-        let server_only = names.and_then(|names| non_server_reason(names, certificate));
+        let server_only = names.and_then(|names| find_server_identity_error(names, certificate));
         let stream = AgentConnection::Encrypted(Box::new(TlsStream::Server(stream)));
         Ok((stream, PeerRestriction { all: None, server_only }))
     }
@@ -126,7 +126,7 @@ fn require_config(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerCo
 }
 
 /// Returns an error message unless `certificate` identifies a server of the local datacenter.
-fn non_server_reason(
+fn find_server_identity_error(
     names: &ServerCertNames,
     certificate: Option<&CertificateDer<'_>>,
 ) -> Option<String> {

@@ -53,7 +53,7 @@ impl CertificateExpiry {
         self.not_after.timestamp().saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
     }
 
-    fn warning(&self, now: Now) -> Option<String> {
+    fn expiry_warning(&self, now: Now) -> Option<String> {
         let seconds = self.seconds_until_expiry(now);
         if EXPIRY_WARNING_SECS <= seconds {
             return None;
@@ -77,7 +77,7 @@ impl AgentTls {
     /// Returns a warning for each file whose certificate has expired or expires within 30 days.
     #[must_use]
     pub fn expiry_warnings(&self, now: Now) -> Vec<String> {
-        self.0.contexts.load().expiries.iter().filter_map(|expiry| expiry.warning(now)).collect()
+        self.0.contexts.load().expiries.iter().filter_map(|expiry| expiry.expiry_warning(now)).collect()
     }
 
     /// Returns the time until the first of the agent's own certificates expires, which is negative

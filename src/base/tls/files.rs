@@ -54,7 +54,7 @@ pub(in crate::tls) fn load_identity(files: &TlsFiles) -> Result<Option<TlsIdenti
 /// Returns an error that names the unreadable or invalid file.
 pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsError> {
     let certificates = read_certificates(certificate)?;
-    if let Some(reason) = certificates.first().and_then(unsupported_reason) {
+    if let Some(reason) = certificates.first().and_then(explain_unsupported_certificate) {
         return Err(TlsError::invalid_content(certificate, reason));
     }
     Ok((certificates, read_key(key)?))
@@ -62,7 +62,7 @@ pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsE
 
 /// Explains why a certificate is unsupported, if it is. OpenSSL can create certificates that lictor
 /// cannot use.
-fn unsupported_reason(certificate: &CertificateDer<'_>) -> Option<String> {
+fn explain_unsupported_certificate(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let hint = "`lictor tls cert create` makes one that works";
     if parsed.version() != X509Version::V3 {

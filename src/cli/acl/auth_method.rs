@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_auth_method, format_auth_methods};
-use crate::cli::acl::{AclOutputFlags, base_for_update, put_object, read_argument, set_field};
+use crate::cli::acl::{AclOutputFlags, initial_fields_for_update, save_acl_object, read_file_or_literal, set_field};
 use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::operator::validate_duration;
@@ -91,7 +91,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             require_flag(flags.kind.as_ref(), "type")?;
             let name = require_flag(flags.name.as_ref(), "name")?;
             let client = flags.listing.open_client(output)?;
-            flags.apply_and_put(
+            flags.save_with_changes(
                 &client,
                 "Failed to create new auth method",
                 name,
@@ -120,15 +120,15 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
         AuthMethodCommand::Update(flags) => {
             let name = require_name(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
-            let existing = base_for_update(read_auth_method(&client, name)?, flags.no_merge);
-            flags.apply_and_put(&client, "Error updating auth method", name, existing, output)
+            let existing = initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
+            flags.save_with_changes(&client, "Error updating auth method", name, existing, output)
         }
     }
 }
 
 impl AuthMethodFlags {
     /// Applies the flags to `method`, stores it, and prints the result.
-    fn apply_and_put(
+    fn save_with_changes(
         &self,
         client: &AgentClient,
         context: &str,
@@ -143,7 +143,7 @@ impl AuthMethodFlags {
         set_field(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
         set_field(&mut method, "TokenLocality", self.token_locality.clone());
         if let Some(config) = &self.config {
-            let config: Value = serde_json::from_str(&read_argument(config)?)
+            let config: Value = serde_json::from_str(&read_file_or_literal(config)?)
                 .map_err(|error| CliError::Message(format!("Error parsing JSON: {error}")))?;
             set_field(&mut method, "Config", Some(config));
         }
@@ -154,10 +154,10 @@ impl AuthMethodFlags {
             ("ServiceAccountJWT", &self.kubernetes_service_account_jwt),
         ] {
             if let (Some(config), Some(value)) = (config.as_object_mut(), value) {
-                config.insert(key.to_owned(), read_argument(value)?.trim().into());
+                config.insert(key.to_owned(), read_file_or_literal(value)?.trim().into());
             }
         }
-        let stored = put_object(client, context, &auth_method_path(name), method)?;
+        let stored = save_acl_object(client, context, &auth_method_path(name), method)?;
         self.listing.print(&stored, output, format_auth_method)
     }
 }

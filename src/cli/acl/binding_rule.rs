@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::cli::acl::auth_method::require_flag;
 use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
 use crate::cli::acl::token::AclIdFlags;
-use crate::cli::acl::{AclOutputFlags, base_for_update, put_object, resolve_id_prefix, set_field};
+use crate::cli::acl::{AclOutputFlags, initial_fields_for_update, save_acl_object, resolve_id_prefix, set_field};
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -84,7 +84,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
             let client = flags.listing.open_client(output)?;
             let context = "Failed to create new binding rule";
             let service = Map::from_iter([("BindType".to_owned(), "service".into())]);
-            flags.apply_and_put(&client, context, "/v1/acl/binding-rule", service, output)
+            flags.save_with_changes(&client, context, "/v1/acl/binding-rule", service, output)
         }
         BindingRuleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -95,7 +95,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
         }
         BindingRuleCommand::List(flags) => {
             let client = flags.listing.open_client(output)?;
-            let mut request = list_request();
+            let mut request = list_rules_request();
             if flags.method.is_some() {
                 request = request.with_param("authmethod", flags.method.clone());
             }
@@ -109,8 +109,8 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
         BindingRuleCommand::Update(flags) => {
             let client = flags.listing.open_client(output)?;
             let id = resolve_rule_id(&client, flags.id.as_ref())?;
-            let existing = base_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
-            flags.apply_and_put(
+            let existing = initial_fields_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
+            flags.save_with_changes(
                 &client,
                 "Error updating binding rule",
                 &binding_rule_path(&id),
@@ -123,7 +123,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
 
 impl BindingRuleFlags {
     /// Applies the flags to `rule`, stores it, and prints the result.
-    fn apply_and_put(
+    fn save_with_changes(
         &self,
         client: &AgentClient,
         context: &str,
@@ -136,7 +136,7 @@ impl BindingRuleFlags {
         set_field(&mut rule, "BindName", self.bind_name.clone());
         set_field(&mut rule, "Selector", self.selector.clone());
         set_field(&mut rule, "Description", self.description.clone());
-        self.listing.print(&put_object(client, context, path, rule)?, output, format_binding_rule)
+        self.listing.print(&save_acl_object(client, context, path, rule)?, output, format_binding_rule)
     }
 }
 
@@ -148,13 +148,13 @@ fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Value, CliError> 
 }
 
 fn resolve_rule_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {
-    resolve_id_prefix(client, "binding rule", &list_request(), id)
+    resolve_id_prefix(client, "binding rule", &list_rules_request(), id)
 }
 
 fn binding_rule_path(id: &str) -> String {
     format!("/v1/acl/binding-rule/{id}")
 }
 
-fn list_request() -> ApiRequest<'static> {
+fn list_rules_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the binding rule list", "/v1/acl/binding-rules")
 }

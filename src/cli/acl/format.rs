@@ -42,9 +42,9 @@ fn format_token_entry(token: &Value, is_listed: bool) -> String {
         let is_legacy = token.get("Legacy").and_then(Value::as_bool).unwrap_or(false);
         let _ = writeln!(text, "{:<18}{is_legacy}", "Legacy:");
     }
-    write_meta(&mut text, token, "", 18);
-    write_links(&mut text, "Policies", token, "");
-    write_links(&mut text, "Roles", token, "");
+    write_hash_and_indexes(&mut text, token, "", 18);
+    write_references(&mut text, "Policies", token, "");
+    write_references(&mut text, "Roles", token, "");
     write_identities(&mut text, token, "");
     text.trim_end().to_owned()
 }
@@ -55,7 +55,7 @@ pub(super) fn format_policy(policy: &Value) -> String {
         + &line("Name", string_field(policy, "Name"))
         + &line("Description", string_field(policy, "Description"))
         + &line("Datacenters", &format_datacenters(policy));
-    write_meta(&mut text, policy, "", 14);
+    write_hash_and_indexes(&mut text, policy, "", 14);
     text + "Rules:\n" + string_field(policy, "Rules")
 }
 
@@ -68,7 +68,7 @@ pub(super) fn format_policies(policies: &Value) -> String {
             string_field(policy, "Description"),
             format_datacenters(policy)
         );
-        write_meta(&mut text, policy, "   ", 14);
+        write_hash_and_indexes(&mut text, policy, "   ", 14);
         text.strip_suffix('\n').unwrap_or_default().to_owned()
     })
 }
@@ -80,8 +80,8 @@ pub(super) fn format_role(role: &Value) -> String {
         string_field(role, "Name"),
         string_field(role, "Description")
     );
-    write_meta(&mut text, role, "", 14);
-    write_links(&mut text, "Policies", role, "");
+    write_hash_and_indexes(&mut text, role, "", 14);
+    write_references(&mut text, "Policies", role, "");
     write_identities(&mut text, role, "");
     text.trim_end().to_owned()
 }
@@ -94,8 +94,8 @@ pub(super) fn format_roles(roles: &Value) -> String {
             string_field(role, "ID"),
             string_field(role, "Description")
         );
-        write_meta(&mut text, role, "   ", 14);
-        write_links(&mut text, "Policies", role, "   ");
+        write_hash_and_indexes(&mut text, role, "   ", 14);
+        write_references(&mut text, "Policies", role, "   ");
         write_identities(&mut text, role, "   ");
         text.trim_end().to_owned()
     })
@@ -127,7 +127,7 @@ pub(super) fn format_auth_method(method: &Value) -> String {
             let _ = writeln!(text, "{:<15}{value}", format!("{name}:"));
         }
     }
-    write_meta(&mut text, method, "", 15);
+    write_hash_and_indexes(&mut text, method, "", 15);
     let config = method.get("Config").cloned().unwrap_or_default();
     text + "Config:\n" + &format!("{config:#}")
 }
@@ -141,7 +141,7 @@ pub(super) fn format_auth_methods(methods: &Value) -> String {
                 let _ = writeln!(text, "   {:<14}{value}", format!("{key}:"));
             }
         }
-        write_meta(&mut text, method, "   ", 14);
+        write_hash_and_indexes(&mut text, method, "   ", 14);
         text.strip_suffix('\n').unwrap_or_default().to_owned()
     })
 }
@@ -164,11 +164,11 @@ fn write_binding_fields(text: &mut String, rule: &Value, indent: &str) {
     for key in ["AuthMethod", "Description", "BindType", "BindName", "Selector"] {
         let _ = writeln!(text, "{indent}{:<14}{}", format!("{key}:"), string_field(rule, key));
     }
-    write_meta(text, rule, indent, 14);
+    write_hash_and_indexes(text, rule, indent, 14);
 }
 
 /// Writes the hash and the indexes, if present. The hash is in hexadecimal, as in Consul's CLI.
-fn write_meta(text: &mut String, object: &Value, indent: &str, width: usize) {
+fn write_hash_and_indexes(text: &mut String, object: &Value, indent: &str, width: usize) {
     let hash = BASE64_STANDARD.decode(string_field(object, "Hash")).unwrap_or_default();
     if !hash.is_empty() {
         let hash = HEXLOWER.encode(&hash);
@@ -203,7 +203,7 @@ fn format_datacenters(policy: &Value) -> String {
     list.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }
 
-fn write_links(text: &mut String, key: &str, object: &Value, indent: &str) {
+fn write_references(text: &mut String, key: &str, object: &Value, indent: &str) {
     let list = object.get(key).and_then(Value::as_array).filter(|list| !list.is_empty());
     let Some(list) = list else { return };
     let _ = writeln!(text, "{indent}{key}:");

@@ -22,7 +22,7 @@ pub(in crate::cli) struct Flags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let client = flags.listing.open_client_strict(output)?;
+    let client = flags.listing.open_client_rejecting_args(output)?;
     let mut missing: AclMissingRules =
         client.fetch_json(&ApiRequest::get("Error listing missing rules", "/v1/acl/missing"))?;
     if !missing.enabled {

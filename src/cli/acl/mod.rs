@@ -170,15 +170,15 @@ impl AclOutputFlags {
         output: &mut Output,
         pretty: impl FnOnce(&Value) -> String,
     ) -> Result<(), CliError> {
-        let trim = |object: &Value| if self.meta { object.clone() } else { without_meta(object) };
+        let trim = |object: &Value| if self.meta { object.clone() } else { without_hash_and_indexes(object) };
         self.listing.print(object, output, |object| pretty(&trim(object)))
     }
 }
 
 /// Removes the hash and index fields from an object, or from each object of a list.
-fn without_meta(object: &Value) -> Value {
+fn without_hash_and_indexes(object: &Value) -> Value {
     match object {
-        Value::Array(list) => list.iter().map(without_meta).collect(),
+        Value::Array(list) => list.iter().map(without_hash_and_indexes).collect(),
         Value::Object(fields) => {
             let retained =
                 fields.iter().filter(|(key, _)| !format::META_KEYS.contains(&key.as_str()));
@@ -230,7 +230,7 @@ fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), C
             hint: "for example `lictor acl set-agent-token agent TOKEN`".to_owned(),
         });
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let context = format!("Failed to set ACL token {kind:?}");
     let path = if kind == "recovery" { "agent_recovery" } else { kind.as_str() };
     let body = json!({ "Token": token }).to_string().into_bytes();
@@ -242,18 +242,18 @@ fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), Cl
     let [rules] = flags.rules.as_slice() else {
         return Err(too_many_args_error("1", flags.rules.len()));
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let mut request = ApiRequest::put(
         "Error translating the rules",
         "/v1/acl/rules/translate",
-        read_argument(rules)?.into_bytes(),
+        read_file_or_literal(rules)?.into_bytes(),
     );
     request.method = reqwest::Method::POST;
     output.print_bytes(&client.fetch(&request)?)
 }
 
 /// Writes an ACL object and returns the version that the server stored.
-fn put_object(
+fn save_acl_object(
     client: &AgentClient,
     context: &str,
     path: &str,
@@ -268,7 +268,7 @@ fn put_object(
 
 /// Returns the fields that an update starts from: the existing ones, or none if the object is being
 /// replaced.
-fn base_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
+fn initial_fields_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
     match existing {
         Value::Object(fields) if !is_replaced => fields,
         _ => Map::new(),
@@ -317,7 +317,7 @@ fn delete_object(
 
 /// Returns the contents of the file for `@FILE`, standard input for `-`, and otherwise the argument
 /// itself.
-fn read_argument(text: &str) -> Result<String, CliError> {
+fn read_file_or_literal(text: &str) -> Result<String, CliError> {
     match text.strip_prefix('@') {
         Some(path) => file::read_text(OsStr::new(path)),
         None if text == "-" => file::read_text(OsStr::new(text)),
@@ -326,7 +326,7 @@ fn read_argument(text: &str) -> Result<String, CliError> {
 }
 
 /// Builds the JSON references to policies or roles from their IDs and names.
-fn build_links(ids: &[String], names: &[String]) -> Vec<Value> {
+fn build_references(ids: &[String], names: &[String]) -> Vec<Value> {
     let ids = ids.iter().map(|id| json!({ "ID": id }));
     ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
 }

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 
 use crate::cli::acl::format::{format_policies, format_policy, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, base_for_update, delete_object, put_object,
-    read_argument, set_field,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, initial_fields_for_update, delete_object, save_acl_object,
+    read_file_or_literal, set_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest};
 use crate::cli::error::CliError;
@@ -69,7 +69,7 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
         }
         PolicyCommand::List(flags) => {
             let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_request())?, output, format_policies)
+            flags.print(&client.fetch_json(&list_policies_request())?, output, format_policies)
         }
         PolicyCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -86,7 +86,7 @@ fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let mut policy = Map::new();
     flags.apply_to(&mut policy)?;
-    let stored = put_object(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
+    let stored = save_acl_object(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
 
@@ -94,9 +94,9 @@ fn update(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let existing = read_policy(&client, &flags.policy)?;
     let path = format!("/v1/acl/policy/{}", string_field(&existing, "ID"));
-    let mut policy = base_for_update(existing, flags.no_merge);
+    let mut policy = initial_fields_for_update(existing, flags.no_merge);
     flags.apply_to(&mut policy)?;
-    let stored = put_object(&client, "Error updating policy", &path, policy)?;
+    let stored = save_acl_object(&client, "Error updating policy", &path, policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
 
@@ -105,7 +105,7 @@ impl PolicyFlags {
     fn apply_to(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
         set_field(policy, "Name", self.policy.name.clone());
         set_field(policy, "Description", self.description.clone());
-        set_field(policy, "Rules", self.rules.as_deref().map(read_argument).transpose()?);
+        set_field(policy, "Rules", self.rules.as_deref().map(read_file_or_literal).transpose()?);
         let datacenters =
             (!self.valid_datacenter.is_empty()).then(|| self.valid_datacenter.clone());
         set_field(policy, "Datacenters", datacenters);
@@ -114,10 +114,10 @@ impl PolicyFlags {
 }
 
 fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Value, CliError> {
-    let (path, _) = policy.resolve_path(client, "policy", &list_request())?;
+    let (path, _) = policy.resolve_path(client, "policy", &list_policies_request())?;
     client.fetch_json(&ApiRequest::get("Error reading policy", path))
 }
 
-fn list_request() -> ApiRequest<'static> {
+fn list_policies_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the policy list", "/v1/acl/policies")
 }

@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_role, format_roles, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, base_for_update, build_links, delete_object,
-    parse_node_identity, parse_service_identity, put_object, set_field, set_list_field,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, initial_fields_for_update, build_references, delete_object,
+    parse_node_identity, parse_service_identity, save_acl_object, set_field, set_list_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
@@ -81,7 +81,7 @@ pub(super) struct GrantFlags {
 impl GrantFlags {
     /// Sets the fields of `object` for which a flag was given.
     pub(super) fn apply_to(&self, object: &mut Map<String, Value>) {
-        set_list_field(object, "Policies", build_links(&self.policy_id, &self.policy_name));
+        set_list_field(object, "Policies", build_references(&self.policy_id, &self.policy_name));
         let services =
             self.service_identity.iter().map(|text| parse_service_identity(text)).collect();
         set_list_field(object, "ServiceIdentities", services);
@@ -105,7 +105,7 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
     match command {
         RoleCommand::Create(flags) => {
             let client = flags.listing.open_client(output)?;
-            put_role(
+            save_role(
                 &client,
                 "Failed to create new role",
                 "/v1/acl/role",
@@ -121,7 +121,7 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
         }
         RoleCommand::List(flags) => {
             let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_request())?, output, format_roles)
+            flags.print(&client.fetch_json(&list_roles_request())?, output, format_roles)
         }
         RoleCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -131,13 +131,13 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
             let client = flags.listing.open_client(output)?;
             let role = read_role(&client, &flags.role)?;
             let path = format!("/v1/acl/role/{}", string_field(&role, "ID"));
-            let role = base_for_update(role, flags.no_merge);
-            put_role(&client, "Error updating role", &path, role, flags, output)
+            let role = initial_fields_for_update(role, flags.no_merge);
+            save_role(&client, "Error updating role", &path, role, flags, output)
         }
     }
 }
 
-fn put_role(
+fn save_role(
     client: &AgentClient,
     context: &str,
     path: &str,
@@ -152,7 +152,7 @@ fn put_role(
     for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
         merge_list_field(&existing, &mut role, key);
     }
-    flags.listing.print(&put_object(client, context, path, role)?, output, format_role)
+    flags.listing.print(&save_acl_object(client, context, path, role)?, output, format_role)
 }
 
 /// Prepends the entries of the list `existing[key]` to `object[key]`, skipping duplicates.
@@ -178,13 +178,13 @@ pub(super) fn merge_list_field(
 }
 
 fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliError> {
-    let (path, id_or_name) = role.resolve_path(client, "role", &list_request())?;
+    let (path, id_or_name) = role.resolve_path(client, "role", &list_roles_request())?;
     let context = "Error reading role";
     let found = client.fetch_optional(&ApiRequest::get(context, path))?;
     let found = found.ok_or_else(|| CliError::Message(format!("Role not found: {id_or_name}")))?;
     decode_json(context, &found)
 }
 
-fn list_request() -> ApiRequest<'static> {
+fn list_roles_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the role list", "/v1/acl/roles")
 }

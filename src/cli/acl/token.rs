@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::cli::acl::format::{format_token, format_tokens};
 use crate::cli::acl::role::{GrantFlags, merge_list_field};
 use crate::cli::acl::{
-    AclOutputFlags, build_links, delete_object, put_object, resolve_id_prefix, set_field,
+    AclOutputFlags, build_references, delete_object, save_acl_object, resolve_id_prefix, set_field,
     set_list_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest, endpoint};
@@ -62,7 +62,7 @@ impl TokenFlags {
     /// Sets the fields of `token` for which a flag was given.
     fn apply_to(&self, token: &mut Map<String, Value>) {
         set_field(token, "Description", self.description.clone());
-        set_list_field(token, "Roles", build_links(&self.role_id, &self.role_name));
+        set_list_field(token, "Roles", build_references(&self.role_id, &self.role_name));
         self.grants.apply_to(token);
     }
 }
@@ -159,7 +159,7 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
         }
         TokenCommand::List(flags) => {
             let client = flags.open_client(output)?;
-            flags.print(&client.fetch_json(&list_request())?, output, format_tokens)
+            flags.print(&client.fetch_json(&list_tokens_request())?, output, format_tokens)
         }
         TokenCommand::Read(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -182,7 +182,7 @@ fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError>
     set_field(&mut token, "SecretID", flags.secret.clone());
     set_field(&mut token, "Local", flags.local.then_some(true));
     set_field(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
-    let stored = put_object(&client, "Failed to create new token", "/v1/acl/token", token)?;
+    let stored = save_acl_object(&client, "Failed to create new token", "/v1/acl/token", token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
@@ -202,7 +202,7 @@ fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError>
         merge_list_field(&existing, &mut token, key);
     }
     let context = format!("Failed to update token {accessor}");
-    let stored = put_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
+    let stored = save_acl_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
@@ -212,7 +212,7 @@ fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliEr
     let mut token = Map::new();
     set_field(&mut token, "Description", flags.description.clone());
     let path = format!("/v1/acl/token/{accessor}/clone");
-    let stored = put_object(&client, "Error cloning token", &path, token)?;
+    let stored = save_acl_object(&client, "Error cloning token", &path, token)?;
     flags.listing.print(&stored, output, format_token)
 }
 
@@ -221,7 +221,7 @@ fn read_token(client: &AgentClient, accessor: &str) -> Result<Value, CliError> {
     client.fetch_json(&ApiRequest::get("Error reading token", path))
 }
 
-fn list_request() -> ApiRequest<'static> {
+fn list_tokens_request() -> ApiRequest<'static> {
     ApiRequest::get("Failed to retrieve the token list", "/v1/acl/tokens")
 }
 
@@ -230,7 +230,7 @@ fn resolve_accessor_id(client: &AgentClient, id: Option<&String>) -> Result<Stri
     if id.is_some_and(|id| id == "anonymous") {
         return Ok(ANONYMOUS_ACCESSOR.to_owned());
     }
-    resolve_id_prefix(client, "token", &list_request(), id)
+    resolve_id_prefix(client, "token", &list_tokens_request(), id)
 }
 
 /// Accessor ID of the anonymous token, which applies to requests without a token. Consul's guides

@@ -33,7 +33,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             hint: "write `service:write web`, `key:read app/config` or `operator:read`".to_owned(),
         });
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get("Error looking for the rule", "/v1/acl/explain")
         .with_param("resource", Some(resource.to_owned()))
         .with_param("access", Some(access.to_owned()))

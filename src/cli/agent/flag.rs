@@ -38,31 +38,31 @@ pub(super) enum FlagEffect {
 
 /// All flags, in the order in which the help lists them.
 pub(super) const FLAGS: &[AgentFlag] = &[
-    flag(
+    define_flag(
         "dev",
         FlagValueKind::Bool,
         FlagEffect::Dev,
         "Runs a single server that stores nothing on disk",
     ),
-    flag(
+    define_flag(
         "config-file",
         FlagValueKind::Path("FILE"),
         FlagEffect::ConfigPath,
         "JSON or HCL file; repeatable",
     ),
-    flag(
+    define_flag(
         "config-dir",
         FlagValueKind::Path("DIR"),
         FlagEffect::ConfigPath,
         "Directory of JSON or HCL files; repeatable",
     ),
-    flag(
+    define_flag(
         "config-format",
         TEXT,
         FlagEffect::ConfigFormat,
         "`json` or `hcl`, regardless of file extensions",
     ),
-    flag("hcl", TEXT, FlagEffect::Fragment, "Inline HCL configuration; repeatable"),
+    define_flag("hcl", TEXT, FlagEffect::Fragment, "Inline HCL configuration; repeatable"),
     config_flag(
         "server",
         FlagValueKind::Bool,
@@ -89,7 +89,7 @@ pub(super) const FLAGS: &[AgentFlag] = &[
     ),
     config_flag("node", TEXT, "node_name", "Name of this node; the hostname by default"),
     config_flag("node-id", TEXT, "node_id", "ID of this node"),
-    flag(
+    define_flag(
         "node-meta",
         TEXT,
         FlagEffect::MapEntry("node_meta"),
@@ -292,7 +292,7 @@ const NUMBER: FlagValueKind = FlagValueKind::Text("NUMBER");
 
 const ADDRESS: FlagValueKind = FlagValueKind::Text("ADDRESS");
 
-const fn flag(
+const fn define_flag(
     name: &'static str,
     value: FlagValueKind,
     effect: FlagEffect,
@@ -312,5 +312,5 @@ const fn config_flag(
     key: &'static str,
     help: &'static str,
 ) -> AgentFlag {
-    flag(name, value, FlagEffect::Key(key), help)
+    define_flag(name, value, FlagEffect::Key(key), help)
 }

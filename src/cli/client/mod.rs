@@ -134,27 +134,27 @@ pub(super) struct AgentClient {
 
 impl AgentClient {
     /// Creates a client with the default read timeout. It does not connect yet.
-    pub(super) fn open(flags: &ClientFlags, output: &mut Output) -> Result<Self, CliError> {
-        Self::open_with(flags, output, |builder| builder.read_timeout(READ_TIMEOUT))
+    pub(super) fn new(flags: &ClientFlags, output: &mut Output) -> Result<Self, CliError> {
+        Self::new_with_timeout(flags, output, |builder| builder.read_timeout(READ_TIMEOUT))
     }
 
     /// Creates a client without a read timeout, for streams that can be idle indefinitely.
-    pub(super) fn open_without_timeout(
+    pub(super) fn new_without_timeout(
         flags: &ClientFlags,
         output: &mut Output,
     ) -> Result<Self, CliError> {
-        Self::open_with(flags, output, |builder| builder)
+        Self::new_with_timeout(flags, output, |builder| builder)
     }
 
     /// Creates a client whose read timeout is long enough for blocking queries.
-    pub(super) fn open_for_blocking_queries(
+    pub(super) fn for_blocking_queries(
         flags: &ClientFlags,
         output: &mut Output,
     ) -> Result<Self, CliError> {
-        Self::open_with(flags, output, |builder| builder.read_timeout(WAIT_MAX + READ_TIMEOUT))
+        Self::new_with_timeout(flags, output, |builder| builder.read_timeout(WAIT_MAX + READ_TIMEOUT))
     }
 
-    fn open_with(
+    fn new_with_timeout(
         flags: &ClientFlags,
         output: &mut Output,
         set_timeout: impl FnOnce(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
@@ -260,7 +260,7 @@ impl AgentClient {
     ) -> Result<Vec<u8>, CliError> {
         let body = tokio::fs::File::from_std(file);
         let http = self.build_request_with_body(request, body.into());
-        self.block_on(self.send_and_collect(request, http))?.into_body(request.context)
+        self.block_on(self.send_and_read_body(request, http))?.into_body(request.context)
     }
 
     fn build_request(&self, request: &ApiRequest<'_>) -> reqwest::RequestBuilder {
@@ -298,10 +298,10 @@ impl AgentClient {
     /// Sends a request and returns the response, regardless of its status. For use inside
     /// [`AgentClient::block_on`].
     pub(super) async fn send(&self, request: &ApiRequest<'_>) -> Result<HttpResponse, CliError> {
-        self.send_and_collect(request, self.build_request(request)).await
+        self.send_and_read_body(request, self.build_request(request)).await
     }
 
-    async fn send_and_collect(
+    async fn send_and_read_body(
         &self,
         request: &ApiRequest<'_>,
         http: reqwest::RequestBuilder,

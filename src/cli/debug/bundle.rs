@@ -32,7 +32,7 @@ impl DebugBundle {
         }
         let staging = tempfile::Builder::new()
             .permissions(Permissions::from_mode(0o700))
-            .tempdir_in(parent(dir));
+            .tempdir_in(parent_dir(dir));
         Ok(Self { staging: staging.map_err(write_error)?, dir: dir.to_owned(), archive })
     }
 
@@ -57,7 +57,7 @@ impl DebugBundle {
     }
 
     fn write_archive(&self, archive: &Path) -> io::Result<()> {
-        let file = NamedTempFile::new_in(parent(archive))?;
+        let file = NamedTempFile::new_in(parent_dir(archive))?;
         let mut tar = tar::Builder::new(GzEncoder::new(file.as_file(), Compression::default()));
         tar.append_dir_all(self.dir.file_name().unwrap_or_default(), self.staging.path())?;
         tar.into_inner()?.finish()?.sync_all()?;
@@ -66,7 +66,7 @@ impl DebugBundle {
     }
 }
 
-fn parent(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
 }
 

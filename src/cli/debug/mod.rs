@@ -48,7 +48,7 @@ pub(super) struct Flags {
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     reject_extra_args(&flags.operands)?;
-    let client = AgentClient::open_without_timeout(&flags.client, output)?;
+    let client = AgentClient::new_without_timeout(&flags.client, output)?;
     let path = flags
         .output
         .clone()
@@ -85,11 +85,11 @@ impl DebugCapture<'_> {
             biased;
             _ = signals.recv_terminating() => Ok(()),
             Err(error) = self.record_log() => Err(error),
-            ended = self.record_snapshots() => ended,
+            ended = self.record_state_and_metrics() => ended,
         }
     }
 
-    async fn record_snapshots(&self) -> Result<(), CliError> {
+    async fn record_state_and_metrics(&self) -> Result<(), CliError> {
         for (part, endpoint) in
             [("agent", "self"), ("host", "host"), ("members", "members"), ("history", "history")]
         {

@@ -56,7 +56,7 @@ impl ClusterDir {
     /// Prepares the directory and returns the agents' addresses.
     ///
     /// An existing cluster keeps its stored addresses, because its agents know each other by them.
-    pub(super) fn prepare(
+    pub(super) fn prepare_and_assign_addresses(
         &self,
         requested: &RequestedSize,
     ) -> Result<Vec<ListenAddresses>, CliError> {
@@ -74,7 +74,7 @@ impl ClusterDir {
             self.check_size_matches(requested, ClusterSize::from_agents(&agents))?;
             return Ok(agents);
         }
-        let size = requested.resolve()?;
+        let size = requested.to_validated_size()?;
         let context = "find free ports";
         let agents = addresses::allocate_addresses(size)
             .map_err(|source| CliError::System { context, source })?;
@@ -158,7 +158,7 @@ pub(super) struct RequestedSize {
 }
 
 impl RequestedSize {
-    fn resolve(self) -> Result<ClusterSize, CliError> {
+    fn to_validated_size(self) -> Result<ClusterSize, CliError> {
         let within = |flag: &str, requested: usize, min: usize, max: usize| {
             let text = || format!("-{flag} is {requested}: expected {min} to {max}");
             (min..=max)

@@ -37,14 +37,14 @@ pub(super) fn send_request(
         let hint = "`lictor dev` starts one; `-dir DIR` selects another directory".to_owned();
         return Err(CliError::WithHint { message, hint });
     };
-    let response = exchange(&stream, request).map_err(|source| {
+    let response = write_request_read_response(&stream, request).map_err(|source| {
         let context = "reach the process of `lictor dev`";
         CliError::System { context, source }
     })?;
     response.map_err(CliError::Message)
 }
 
-fn exchange(
+fn write_request_read_response(
     mut stream: &UnixStream,
     request: &ControlRequest,
 ) -> io::Result<Result<Vec<ServerReport>, String>> {

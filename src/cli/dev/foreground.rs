@@ -30,7 +30,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     ensure_not_running(&cluster_dir)?;
     let port_lock = ClusterDir::lock_port_allocation()?;
     let Flags { datacenters, servers, clients, .. } = *flags;
-    let agents = cluster_dir.prepare(&RequestedSize { datacenters, servers, clients })?;
+    let agents = cluster_dir.prepare_and_assign_addresses(&RequestedSize { datacenters, servers, clients })?;
     let security = if flags.secure {
         Some(ClusterSecurity::load_or_create(&cluster_dir, &agents)?)
     } else {
@@ -142,7 +142,7 @@ async fn run_control_loop(
                 }
             }
             _ = ticks.tick() => {
-                let report = servers.report().await;
+                let report = servers.query_agent_states().await;
                 reporter.print_changes(report, servers.was_controlled())?;
             }
         }
@@ -165,16 +165,16 @@ async fn handle_control_connection(
     let done = match &request {
         ControlRequest::Status => Ok(()),
         ControlRequest::Start(names) if names.is_empty() => {
-            servers.apply_action(&servers.names(), ProcessAction::Start).await
+            servers.apply_action(&servers.agent_names(), ProcessAction::Start).await
         }
         ControlRequest::Start(names) => servers.apply_action(names, ProcessAction::Start).await,
         ControlRequest::Stop { servers: names, kill } => {
             let action = if *kill { ProcessAction::Kill } else { ProcessAction::Stop };
             if names.is_empty() {
-                let _ = servers.apply_action(&servers.names(), action).await;
+                let _ = servers.apply_action(&servers.agent_names(), action).await;
                 // If shutdown was already requested, this second client gets no response.
                 let _ = end
-                    .try_send(StopRequest { connection: stream, report: servers.report().await });
+                    .try_send(StopRequest { connection: stream, report: servers.query_agent_states().await });
                 return Ok(());
             }
             servers.apply_action(names, action).await

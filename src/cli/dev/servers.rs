@@ -113,7 +113,7 @@ impl DevCluster {
     }
 
     /// Returns the state of every agent, in the order of their names.
-    pub(super) async fn report(&self) -> Vec<ServerReport> {
+    pub(super) async fn query_agent_states(&self) -> Vec<ServerReport> {
         join_all(self.agents.iter().map(|server| async {
             let state = server.state.borrow().clone();
             let (pid, role) = match state {
@@ -144,7 +144,7 @@ impl DevCluster {
         names: &[String],
         action: ProcessAction,
     ) -> Result<(), String> {
-        let report = self.report().await;
+        let report = self.query_agent_states().await;
         let mut chosen = Vec::new();
         for name in names {
             let candidates = self.agents.iter().zip(&report);
@@ -160,7 +160,7 @@ impl DevCluster {
         }
         self.was_controlled.store(true, Ordering::Relaxed);
         for server in chosen {
-            apply_and_wait(server, action).await;
+            apply_action_and_wait(server, action).await;
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl DevCluster {
     /// running.
     pub(super) async fn stop_clients(&self) {
         let clients = self.agents.iter().filter(|agent| agent.addresses.is_client);
-        join_all(clients.map(|client| apply_and_wait(client, ProcessAction::Stop))).await;
+        join_all(clients.map(|client| apply_action_and_wait(client, ProcessAction::Stop))).await;
     }
 
     /// Returns whether a control request has started or stopped an agent, which shows that the
@@ -178,7 +178,7 @@ impl DevCluster {
         self.was_controlled.load(Ordering::Relaxed)
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(super) fn agent_names(&self) -> Vec<String> {
         self.agents.iter().map(|server| server.addresses.name.clone()).collect()
     }
 
@@ -187,7 +187,7 @@ impl DevCluster {
     pub(super) async fn wait_until_settled(&self) -> Vec<ServerReport> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let report = self.report().await;
+            let report = self.query_agent_states().await;
             let servers = report.iter().filter(|agent| !agent.is_client);
             let running = servers.clone().filter(|server| server.pid.is_some()).count();
             let has_quorum = servers.count() < running * 2;
@@ -238,7 +238,7 @@ impl DevCluster {
 }
 
 /// Applies an action to one agent, and waits until its process has started or exited.
-async fn apply_and_wait(server: &DevAgent, action: ProcessAction) {
+async fn apply_action_and_wait(server: &DevAgent, action: ProcessAction) {
     // Sending fails if the supervisor could not start the process; the supervisor's error then ends
     // the command.
     let _ = server.actions.send(action).await;

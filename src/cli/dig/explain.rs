@@ -3,7 +3,7 @@
 
 use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::transport::DnsTransport;
-use lictor_dns::responder::explain::render;
+use lictor_dns::responder::explain::render_explanation;
 use serde_json::Value;
 
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
@@ -24,7 +24,7 @@ pub(super) fn run(
             hint: "select the agent with `-http-addr` or CONSUL_HTTP_ADDR".to_owned(),
         });
     }
-    let client = AgentClient::open(&flags.http, output)?;
+    let client = AgentClient::new(&flags.http, output)?;
     let transport = if flags.tcp { DnsTransport::Tcp } else { DnsTransport::Udp };
     let size = if flags.noedns { 0 } else { flags.bufsize };
     let mut request = ApiRequest::get(ERROR_CONTEXT, "/v1/dns/explain")
@@ -46,7 +46,7 @@ pub(super) fn run(
     let explanation: DnsExplanation = serde_json::from_value(found).map_err(|error| {
         CliError::InvalidResponse { context: ERROR_CONTEXT.to_owned(), reason: error.to_string() }
     })?;
-    output.print_pretty(&explanation, render)
+    output.print_pretty(&explanation, render_explanation)
 }
 
 /// Prefix of error messages.

@@ -9,15 +9,15 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 pub(super) fn find_dns_server(flags: &Flags, output: &mut Output) -> Result<SocketAddr, CliError> {
-    match (configured_address(flags.dns_addr.as_deref()), flags.p) {
+    match (configured_dns_address(flags.dns_addr.as_deref()), flags.p) {
         (Some(text), port) => resolve_address(&text, port.unwrap_or(DNS_PORT)),
         (None, Some(port)) => Ok(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)),
-        (None, None) => agent_dns_address(&AgentClient::open(&flags.http, output)?),
+        (None, None) => agent_dns_address(&AgentClient::new(&flags.http, output)?),
     }
 }
 
 /// Returns the address from `-dns-addr`, or else from LICTOR_DNS_ADDR.
-pub(in crate::cli) fn configured_address(flag: Option<&str>) -> Option<String> {
+pub(in crate::cli) fn configured_dns_address(flag: Option<&str>) -> Option<String> {
     let text = flag.map(str::to_owned).or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
     text.filter(|text| !text.is_empty())
 }

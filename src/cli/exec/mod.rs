@@ -70,7 +70,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         .map_err(|error| CliError::Message(error.to_string()))?;
     // Stale reads could miss updates from the agents.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
-    let client = AgentClient::open_for_blocking_queries(&client, output)?;
+    let client = AgentClient::for_blocking_queries(&client, output)?;
     if let Some(datacenter) = &flags.client.datacenter {
         ensure_local_datacenter(datacenter, &client)?;
     }

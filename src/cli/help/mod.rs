@@ -52,12 +52,12 @@ pub(super) fn resolve_command<'a>(
 
 /// Renders the help of a command. The command tree must already be built.
 pub(super) fn render(command: &clap::Command) -> String {
-    without_shared_flags(command).render_help().to_string()
+    without_connection_flags(command).render_help().to_string()
 }
 
 /// Returns a copy of the command with the connection flags hidden. All commands share them, so the
 /// help refers to their manual page instead.
-pub(super) fn without_shared_flags(command: &clap::Command) -> clap::Command {
+pub(super) fn without_connection_flags(command: &clap::Command) -> clap::Command {
     let mut command = command.clone();
     // Render the usage before hiding the flags, so that it still shows `[OPTIONS]`.
     let usage = command.render_usage().to_string().trim_start_matches("Usage: ").to_owned();

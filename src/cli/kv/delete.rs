@@ -39,7 +39,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (true, _, true) => return refused("Cannot specify both -cas and -recurse!"),
         (true, _, false) | (false, 0, _) => {}
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let context = if flags.recurse {
         format!("Error! Did not delete prefix {key}")
     } else {

@@ -45,7 +45,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if key.is_empty() && !flags.keys && !flags.recurse {
         return Err(missing_key_error());
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?);
     if flags.keys {
         let separator = Some(flags.separator.clone());

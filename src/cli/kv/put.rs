@@ -76,7 +76,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             "Error! Missing -session (required with -acquire and -release)".to_owned(),
         ));
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let mut request = ApiRequest::put(ERROR_CONTEXT, key_url_path(key)?, value);
     if let Some(number) = flags.number {
         request = request.with_param("flags", Some(number.to_string()));

@@ -61,7 +61,7 @@ struct ExportedEntry {
 /// Prints all entries under a prefix as JSON.
 pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
     let prefix = parse_key_or_prefix(&flags.operands)?;
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let context = "Error querying agent";
     let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
     let entries: Vec<KvPair> = match client.fetch_optional(&request)? {
@@ -104,7 +104,7 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         })?;
         decoded.push((key, entry.flags, value));
     }
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     for (key, entry_flags, value) in decoded {
         let context = format!("Error! Failed writing data for key {key}");
         let mut request = ApiRequest::put(&context, key_url_path(&key)?, value);

@@ -88,7 +88,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     };
     // A stale read cannot show who holds a lock now.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
-    let client = AgentClient::open_for_blocking_queries(&client, output)?;
+    let client = AgentClient::for_blocking_queries(&client, output)?;
     let prefix = &clean_path(&prefix);
     client.block_on(async {
         // Install the signal handlers before acquiring anything that needs cleanup.
@@ -110,7 +110,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let lock = PrefixLock { context: "Lock release failed", ..lock };
         let released = tokio::time::timeout(RELEASE_TIMEOUT, async {
             let released = lock.release().await;
-            let cleaned = lock.clean_up().await;
+            let cleaned = lock.delete_unused_lock_key().await;
             session.destroy().await;
             released.and(cleaned)
         });
@@ -181,7 +181,7 @@ async fn acquire_and_run(
         // Signals, the timeout and session expiry take priority over acquiring the lock.
         biased;
         _ = job.signals.recv_terminating() => return refused(INTERRUPTED_MESSAGE),
-        () = sleep_or_pend(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
+        () = wait_for_optional_timeout(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
         () = &mut expired => return refused("Lock acquisition failed: the session expired"),
         taken = lock.acquire() => taken?,
     }
@@ -245,7 +245,7 @@ fn report_lock_lost(job: &mut LockedJob<'_>) {
 }
 
 /// Sleeps for `timeout`, or forever if it is zero.
-async fn sleep_or_pend(timeout: Duration) {
+async fn wait_for_optional_timeout(timeout: Duration) {
     if timeout.is_zero() {
         return std::future::pending().await;
     }

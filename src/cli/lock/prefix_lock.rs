@@ -79,7 +79,7 @@ impl PrefixLock<'_> {
     }
 
     /// Deletes the lock key, unless another session uses it. Returns whether the key is gone.
-    pub(super) async fn clean_up(&self) -> Result<bool, CliError> {
+    pub(super) async fn delete_unused_lock_key(&self) -> Result<bool, CliError> {
         let found = self.read_entries(0, BLOCKING_WAIT).await?;
         let state = if self.limit == 1 {
             mutex::lock_key_state(&found.entries)

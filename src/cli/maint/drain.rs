@@ -43,7 +43,7 @@ pub(super) fn confirm_last_instance(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let names: Vec<String> =
-        fetch_report(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
+        fetch_drain_report(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
     if names.is_empty() || flags.force {
         return Ok(());
     }
@@ -66,14 +66,14 @@ pub(super) fn wait_until_drained(
     output: &mut Output,
 ) -> Result<(), CliError> {
     for _ in 0..POLLS_MAX {
-        let report = fetch_report(client, id)?;
+        let report = fetch_drain_report(client, id)?;
         if report.is_out {
             let ttl = Duration::from_secs(report.ttl.into());
             let [total, ttl] = [ttl + flags.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
             output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
             sleep(total.0);
             // The maintenance may have been disabled in the meantime.
-            if fetch_report(client, id)?.is_out {
+            if fetch_drain_report(client, id)?.is_out {
                 return output.print_line("Drained: the process may be stopped now");
             }
             break;
@@ -86,7 +86,7 @@ pub(super) fn wait_until_drained(
     })
 }
 
-fn fetch_report(client: &AgentClient, id: &str) -> Result<DrainReport, CliError> {
+fn fetch_drain_report(client: &AgentClient, id: &str) -> Result<DrainReport, CliError> {
     client.fetch_json(
         &ApiRequest::get("Error draining", "/v1/dns/drain")
             .with_param("service", Some(id.to_owned())),

@@ -62,10 +62,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
-        (false, false) => return print_status(&AgentClient::open(&flags.client, output)?, output),
+        (false, false) => return print_status(&AgentClient::new(&flags.client, output)?, output),
         (is_enabled, _) => is_enabled,
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let (doing, done) =
         if is_enabled { ("enabling", "enabled") } else { ("disabling", "disabled") };
     let (doing, path, done) = if flags.service.is_empty() {

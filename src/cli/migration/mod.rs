@@ -63,18 +63,18 @@ fn fetch_alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
 
 /// Returns an error unless the token can read all resources of these kinds, because Consul would
 /// silently filter its responses.
-async fn check_can_read_all(
+async fn ensure_token_reads_all(
     client: &AgentClient,
     context: &str,
     kinds: &[&str],
 ) -> Result<(), CliError> {
     let resources: Vec<_> = kinds.iter().map(|kind| (*kind, String::new())).collect();
-    check_can_read(client, context, &resources).await
+    ensure_token_reads_resources(client, context, &resources).await
 }
 
 /// Returns an error unless the token can read each `(kind, name)` resource. Takes at most
 /// [`AUTHORIZE_BATCH_MAX`] resources.
-async fn check_can_read(
+async fn ensure_token_reads_resources(
     client: &AgentClient,
     context: &str,
     resources: &[(&str, String)],

@@ -113,7 +113,7 @@ fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliErro
 /// in the meantime.
 fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get("Error querying Autopilot configuration", CONFIGURATION_PATH);
     let mut settings: Map<String, Value> = client.fetch_json(&request)?;
     let overrides = [

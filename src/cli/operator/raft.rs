@@ -102,7 +102,7 @@ fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliEr
         (Some(address), None) => ("address", address),
         (None, Some(id)) => ("id", id),
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::delete(context, "/v1/operator/raft/peer");
     client.fetch(&request.with_param(kind, Some(peer.clone())))?;
     output.print_text(&format!("Removed peer with {kind} {peer:?}"))
@@ -110,7 +110,7 @@ fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliEr
 
 fn transfer_leader(flags: &TransferLeaderFlags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     let path = "/v1/operator/raft/transfer-leader";
     let mut request = ApiRequest::put("Error transferring leadership", path, vec![]);
     if flags.id.is_some() {

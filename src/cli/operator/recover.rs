@@ -32,7 +32,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             servers.push(read.map_err(|error| CliError::Agent(ServerError::Raft(error)))?);
         }
     }
-    let survivor = choose_survivor(&servers, flags.keep.as_deref())?;
+    let survivor = choose_server_to_keep(&servers, flags.keep.as_deref())?;
     let member = survivor.local_peer().ok_or_else(|| {
         let text =
             format!("the server of `{}` belongs to no cluster", survivor.data_dir().display());
@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 }
 
 /// Selects the server to recover from: the one given with `-keep`, or else the most up-to-date one.
-fn choose_survivor<'a>(
+fn choose_server_to_keep<'a>(
     servers: &'a [StoppedServer],
     keep: Option<&Path>,
 ) -> Result<&'a StoppedServer, CliError> {
@@ -126,7 +126,7 @@ fn format_lost_entry(entry: &LostEntry) -> String {
     let time = if at.0 == 0 {
         String::new()
     } else {
-        let (date, time) = at.date_and_time();
+        let (date, time) = at.format_date_and_time();
         format!("{date} {time} UTC  ")
     };
     format!("  {} (term {})  {time}{description}", position.index, position.term)

@@ -36,7 +36,7 @@ pub(super) fn run(
             });
         }
     };
-    let hops = trace.check_hops();
+    let hops = trace.check_resolution_steps();
     let rows: Vec<_> = hops.iter().map(ResolutionHop::to_row).collect();
     output.print_text(&table::render_rows(&rows))?;
     for hop in &hops {
@@ -120,7 +120,7 @@ impl<'a> ResolutionTrace<'a> {
         Self::new(agent, format!("0a000001.addr.{}", agent.domain))
     }
 
-    fn check_hops(&self) -> Vec<ResolutionHop> {
+    fn check_resolution_steps(&self) -> Vec<ResolutionHop> {
         let agent = self.check_agent();
         if agent.is_broken() {
             // Without the agent's answer, there is nothing to compare the other hops with.
@@ -136,7 +136,7 @@ impl<'a> ResolutionTrace<'a> {
         let found = lookup::getent(None, &self.name);
         let state = if let AddressLookupResult::Failed(kind) = found {
             return ResolutionHop::warning("getent", format!("cannot be run: {kind}"));
-        } else if self.is_from_agent(&found) {
+        } else if self.matches_agent_answer(&found) {
             HopState::Passed
         } else if later.iter().any(ResolutionHop::is_broken) {
             HopState::Blocked
@@ -190,7 +190,7 @@ impl<'a> ResolutionTrace<'a> {
         let used = answers.iter().position(|(_, found)| found.is_final()).unwrap_or(0);
         let (server, found) = answers.remove(used);
         let (working, failing): (Vec<_>, Vec<_>) =
-            answers.into_iter().partition(|(_, found)| self.is_from_agent(found));
+            answers.into_iter().partition(|(_, found)| self.matches_agent_answer(found));
         warnings.extend(
             failing
                 .iter()
@@ -204,9 +204,9 @@ impl<'a> ResolutionTrace<'a> {
         let unlisted = unused.into_iter().chain([RESOLVED_STUB, LOCALHOST]).chain(direct);
         let unlisted = unlisted.filter(|other| !servers.contains(other));
         let mut others = working.into_iter().map(|(other, _)| other).chain(unlisted);
-        if !self.is_from_agent(&found)
+        if !self.matches_agent_answer(&found)
             && let Some(better) = others
-                .find(|&other| self.is_from_agent(&lookup::query_addresses(other, &self.name)))
+                .find(|&other| self.matches_agent_answer(&lookup::query_addresses(other, &self.name)))
         {
             let remedy = format!(
                 "# Replace the `nameserver` lines of /etc/resolv.conf:\nnameserver {}\n\
@@ -237,15 +237,15 @@ impl<'a> ResolutionTrace<'a> {
         }
         let kind = lookup::identify_resolver(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
-        if self.is_from_agent(found) {
+        if self.matches_agent_answer(found) {
             return ResolutionHop::passed(name, text);
         }
         // A resolver on another machine cannot reach this machine's loopback address.
-        let can_forward = !self.agent.address.ip().is_loopback() || is_local(server);
+        let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
         let Some(kind) = kind.filter(|_| can_forward) else {
             return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned());
         };
-        if self.is_from_agent(&lookup::query_unvalidated(server, &self.name)) {
+        if self.matches_agent_answer(&lookup::query_without_dnssec_validation(server, &self.name)) {
             return ResolutionHop::broken(
                 name,
                 format!("{text}: DNSSEC validation fails"),
@@ -285,7 +285,7 @@ impl<'a> ResolutionTrace<'a> {
     ///
     /// The agent may answer with a random subset, so it is queried until no new address has
     /// appeared for a while.
-    fn is_from_agent(&self, found: &AddressLookupResult) -> bool {
+    fn matches_agent_answer(&self, found: &AddressLookupResult) -> bool {
         let (AddressLookupResult::Found(found), AddressLookupResult::Found(expected)) =
             (found, &self.expected)
         else {
@@ -307,7 +307,7 @@ impl<'a> ResolutionTrace<'a> {
 }
 
 /// Returns whether a server runs on this machine, by trying to bind its address.
-fn is_local(server: SocketAddr) -> bool {
+fn is_local_address(server: SocketAddr) -> bool {
     UdpSocket::bind((server.ip(), 0)).is_ok()
 }
 

@@ -62,7 +62,7 @@ pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupRe
 }
 
 /// Queries a server like [`query_addresses`], with DNSSEC validation disabled (RFC 4035 §3.2.2).
-pub(super) fn query_unvalidated(server: SocketAddr, name: &str) -> AddressLookupResult {
+pub(super) fn query_without_dnssec_validation(server: SocketAddr, name: &str) -> AddressLookupResult {
     // systemd-resolved honors the CD bit only if DO is also set.
     let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
     query_with_options(
@@ -94,7 +94,7 @@ pub(super) fn identify_resolver(server: SocketAddr) -> Option<ResolverKind> {
         return Some(ResolverKind::SystemdResolved);
     }
     let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
-    let answer = exchange(server, "version.bind", "TXT", &options).ok()?;
+    let answer = send_dns_query(server, "version.bind", "TXT", &options).ok()?;
     match answer.answers.first()?.data.to_string().split([' ', '-', '.']).next()? {
         "dnsmasq" => Some(ResolverKind::Dnsmasq),
         "unbound" => Some(ResolverKind::Unbound),
@@ -109,7 +109,7 @@ fn query_with_options(
     name: &str,
     options: &QueryOptions,
 ) -> AddressLookupResult {
-    let query_type = |rtype| match exchange(server, name, rtype, options) {
+    let query_type = |rtype| match send_dns_query(server, name, rtype, options) {
         Ok(answer) => {
             let addresses = answer.answers.iter().filter_map(|record| record.data.ip_addr());
             AddressLookupResult::from_answer(addresses.collect(), answer.metadata.response_code)
@@ -122,7 +122,7 @@ fn query_with_options(
     }
 }
 
-fn exchange(
+fn send_dns_query(
     server: SocketAddr,
     name: &str,
     rtype: &str,

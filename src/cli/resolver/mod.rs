@@ -94,13 +94,13 @@ impl AgentDns {
     /// Takes each value from the flags, or else from the agent. If the agent cannot be queried,
     /// warns and uses the defaults.
     fn discover(flags: &AgentDnsFlags, output: &mut Output) -> Result<Self, CliError> {
-        let explicit = server::configured_address(flags.dns_addr.as_deref());
+        let explicit = server::configured_dns_address(flags.dns_addr.as_deref());
         let explicit =
             explicit.map(|text| server::resolve_address(&text, server::DNS_PORT)).transpose()?;
         if let (Some(address), Some(domain)) = (explicit, flags.domain.clone()) {
             return Ok(Self { address, domain });
         }
-        let client = AgentClient::open(&flags.http, output)?;
+        let client = AgentClient::new(&flags.http, output)?;
         let address = explicit.map_or_else(|| server::agent_dns_address(&client), Ok)?;
         let settings = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
         let configured = settings.as_ref().ok().and_then(|settings| {

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use lictor_dns::forward::name_servers;
+use lictor_dns::forward::parse_name_servers;
 use nix::net::if_::if_nametoindex;
 
 use crate::cli::resolver::lookup::LOCALHOST;
@@ -24,7 +24,7 @@ impl ResolvConf {
             let trimmed = line.trim_start_matches(['\u{feff}', ' ', '\t']);
             let Some(rest) = trimmed.strip_prefix("nameserver") else { continue };
             let word = rest.split([' ', '\t']).find(|word| !word.is_empty()).unwrap_or_default();
-            let server = name_servers(trimmed, |interface| if_nametoindex(interface).ok());
+            let server = parse_name_servers(trimmed, |interface| if_nametoindex(interface).ok());
             let reason = if server.is_empty() {
                 "it needs an IP address, without a port"
             } else if trimmed != line {

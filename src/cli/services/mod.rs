@@ -103,7 +103,7 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
             .map(|service| (service.name.as_str().to_owned(), json::service_to_json(service)))
             .collect(),
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     for (name, body) in bodies {
         let context = format!("Error registering service \"{name}\"");
         let body = body.to_string().into_bytes();
@@ -135,7 +135,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
             load_definitions(files)?.iter().map(|service| service.id.as_str().to_owned()).collect()
         }
     };
-    let client = AgentClient::open(&flags.client, output)?;
+    let client = AgentClient::new(&flags.client, output)?;
     for id in ids {
         let context = format!("Error deregistering service \"{id}\"");
         let path = format!("/v1/agent/service/deregister/{}", endpoint::percent_encode(&id));

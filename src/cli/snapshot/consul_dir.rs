@@ -38,7 +38,7 @@ pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::f
         meta.index
     ));
     let mut file = tempfile::tempfile()?;
-    archive::write_with_state(open_state, meta, Now(0), &mut file)?;
+    archive::write_with_state_file(open_state, meta, Now(0), &mut file)?;
     file.rewind()?;
     Ok(file)
 }

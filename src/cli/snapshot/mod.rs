@@ -94,7 +94,7 @@ pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), 
 /// Downloads a snapshot to a temporary name, and renames it only after it has been verified.
 fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.operands)?;
-    let client = AgentClient::open_without_timeout(&flags.client, output)?;
+    let client = AgentClient::new_without_timeout(&flags.client, output)?;
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
     let saved = download_and_verify(&client, &unverified).and_then(|archive| {
         fs_err::rename(&unverified, file)
@@ -129,7 +129,7 @@ fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, Cli
 
 fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.transfer.operands)?;
-    let client = AgentClient::open_without_timeout(&flags.transfer.client, output)?;
+    let client = AgentClient::new_without_timeout(&flags.transfer.client, output)?;
     upload_snapshot(&client, open_snapshot(Path::new(file), output)?, &flags.options, output)
 }
 

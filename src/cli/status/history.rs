@@ -25,7 +25,7 @@ pub(super) fn run(
         return output.print_json(&client.fetch_json(&request)?);
     }
     let history: AgentHistory = client.fetch_json(&request)?;
-    client.warn_if_filtered(output);
+    client.warn_if_acl_filtered(output);
     if !history.unanswered.is_empty() {
         output.print_diagnostic(&format!("note: no answer from {}", history.unanswered.join(", ")));
     }

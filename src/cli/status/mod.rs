@@ -50,11 +50,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     reject_extra_args(&flags.operands)?;
     // Use stale reads: they are the only ones that work without a leader, when this command is
     // needed most.
-    let client = AgentClient::open(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
+    let client = AgentClient::new(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
     if let Some(span) = flags.since {
         return history::run(&client, span, flags, output);
     }
-    let notices = client.block_on(fetch_notices(&client))?;
+    let notices = client.block_on(fetch_operator_notices(&client))?;
     let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -65,7 +65,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             return Err(error);
         }
     };
-    client.warn_if_filtered(output);
+    client.warn_if_acl_filtered(output);
     match flags.format {
         OutputFormat::Json => output.print_json(&serde_json::json!(report)),
         OutputFormat::Pretty => output.print_pretty(&report.with_summarized_checks(), |report| {
@@ -78,19 +78,19 @@ async fn fetch_status_data(
     client: &AgentClient,
     notices: Vec<String>,
 ) -> Result<StatusData, CliError> {
-    let leader = get_or_default(client, "/v1/status/leader").await?;
+    let leader = fetch_json_or_default(client, "/v1/status/leader").await?;
     // Fetch all nodes, because `-format json` lists every instance and the web UI's overview has
     // only failures.
-    let nodes = get_or_default(client, "/v1/internal/ui/nodes").await?;
+    let nodes = fetch_json_or_default(client, "/v1/internal/ui/nodes").await?;
     let servers = fetch_server_health(client).await?;
     Ok(StatusData { leader, servers, nodes, notices })
 }
 
 /// Fetches the agent's notices about itself. The list is empty if the token lacks `agent:read`.
-async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
+async fn fetch_operator_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {
-        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_notices()),
+        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_operator_notices()),
         _ => Ok(Vec::new()),
     }
 }
@@ -107,7 +107,7 @@ async fn fetch_server_health(client: &AgentClient) -> Result<Vec<OperatorServerH
 }
 
 /// Fetches and decodes a JSON response, treating `null` as the default value.
-async fn get_or_default<T: DeserializeOwned + Default>(
+async fn fetch_json_or_default<T: DeserializeOwned + Default>(
     client: &AgentClient,
     path: &str,
 ) -> Result<T, CliError> {

@@ -98,7 +98,7 @@ impl StatusReport {
         // Group by lowercase service name, as the catalog does.
         let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
         for NodeInfo { node, address: node_address, services, checks } in data.nodes {
-            let mut failing = failing_by_instance(checks.unwrap_or_default());
+            let mut failing = group_failing_checks(checks.unwrap_or_default());
             let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
             for AgentService { id, service, address, port, .. } in services.unwrap_or_default() {
                 let instance_checks = failing.remove(&id).unwrap_or_default();
@@ -153,10 +153,10 @@ impl StatusReport {
 }
 
 /// Groups a node's failing checks by service ID. Node-level checks use the empty ID.
-fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
+fn group_failing_checks(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
-        check.status = check.status.for_check(&check.id);
+        check.status = check.status.adjust_for_maintenance(&check.id);
         failing.entry(check.service_id.clone()).or_default().push(check);
     }
     failing

@@ -210,7 +210,7 @@ impl PoolDriver {
         }
         let datagram = match self.keyring.decrypt_datagram(datagram) {
             Ok(datagram) => datagram,
-            Err(error) => return self.log.log_rejected(source.ip(), &error, self.clock.now()),
+            Err(error) => return self.log.log_rejected_message(source.ip(), &error, self.clock.now()),
         };
         if let Some(tracker) = &mut self.coordinate_tracker
             && tracker.on_receive(&datagram, self.clock.elapsed())
@@ -227,7 +227,7 @@ impl PoolDriver {
                 DatagramError::Version(WireFormatError::UnsupportedVersion(_)) => {
                     tracing::debug!(%source, reason = %error, "ignored a datagram");
                 }
-                error => self.log.log_rejected(source.ip(), &error, self.clock.now()),
+                error => self.log.log_rejected_message(source.ip(), &error, self.clock.now()),
             }
         }
     }
@@ -237,7 +237,7 @@ impl PoolDriver {
     fn execute_actions(&mut self) {
         // Publish before sending, so that the local member list never lags behind what peers
         // receive from this agent.
-        if let Some(members) = self.membership.take_members() {
+        if let Some(members) = self.membership.members_if_changed() {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
                 tracker.retain_members(&members);
@@ -293,7 +293,7 @@ impl PoolDriver {
         let FinishedExchange { to, origin, result } = finished;
         let now = self.clock.now();
         let result = match result {
-            Ok((sender, records)) => match self.membership.merge(records, now) {
+            Ok((sender, records)) => match self.membership.merge_records(records, now) {
                 Ok(()) => Ok(sender.name),
                 Err(error) => Err(ExchangeError::Refused(error.to_string())),
             },
@@ -342,7 +342,7 @@ impl PoolDriver {
                 let _ = reply.send(self.handle_frame(frame, source));
             }
             PoolRequest::LogRejected { source, reason } => {
-                self.log.log_rejected(source, &reason, now);
+                self.log.log_rejected_message(source, &reason, now);
             }
             // Handled in `run`.
             PoolRequest::Leave(_) => {}
@@ -353,7 +353,7 @@ impl PoolDriver {
     pub(in crate::gossip) async fn flush_member_file(&mut self) {
         let (members, has_left) = (self.membership.members_to_save(), self.membership.has_left());
         if let Some(file) = &mut self.file {
-            file.finish(members, has_left).await;
+            file.write_on_shutdown(members, has_left).await;
         }
     }
 

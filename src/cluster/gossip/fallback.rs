@@ -47,10 +47,10 @@ impl PoolDriver {
         // Versions without the TCP fallback treat this frame as a query for one member, which is
         // cheap to answer.
         let filter = MemberFilter::One(self.membership.identity().name.clone());
-        let request = StreamFrame { filter, ..self.wrap_datagrams(vec![datagram]) };
+        let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
         let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
         self.fallback.running.spawn(in_current_process(async move {
-            let reply = send_fallback_request(to, &request, &*dialer, &keyring);
+            let reply = exchange_datagrams_over_tcp(to, &request, &*dialer, &keyring);
             (to, supervise::catch_panic_async(reply).await.unwrap_or(FallbackReply::Failed))
         }));
     }
@@ -65,11 +65,11 @@ impl PoolDriver {
         let now = self.clock.now();
         let replies = datagrams.first().map(|datagram| {
             self.membership.receive_over_tcp(sender, datagram, now).unwrap_or_else(|error| {
-                self.log.log_rejected(source, &error, now);
+                self.log.log_rejected_message(source, &error, now);
                 Vec::new()
             })
         });
-        self.wrap_datagrams(replies.unwrap_or_default())
+        self.build_datagram_frame(replies.unwrap_or_default())
     }
 
     /// Publishes and logs the members to which UDP is blocked.
@@ -86,7 +86,7 @@ impl PoolDriver {
         }
     }
 
-    fn wrap_datagrams(&self, datagrams: Vec<Vec<u8>>) -> StreamFrame {
+    fn build_datagram_frame(&self, datagrams: Vec<Vec<u8>>) -> StreamFrame {
         let datagrams = Some(datagrams.into_iter().map(Bytes::from).collect());
         let local = self.membership.identity().clone();
         StreamFrame { datagrams, ..StreamFrame::new(local, self.datacenter.clone()) }
@@ -106,7 +106,7 @@ impl fmt::Display for BlockedUdp {
 }
 
 /// Sends one frame on a new connection, and reads the response.
-async fn send_fallback_request(
+async fn exchange_datagrams_over_tcp(
     to: SocketAddr,
     request: &StreamFrame,
     dialer: &dyn StreamDialer,

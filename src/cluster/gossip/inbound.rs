@@ -102,7 +102,7 @@ async fn process_frames(
     loop {
         let frame = wire::read_frame(stream, keyring).await?;
         if let Some(operation) = &frame.keyring_operation {
-            let key_report = Some(keyring.execute(operation));
+            let key_report = Some(keyring.execute_operation(operation));
             let reply =
                 StreamFrame { key_report, ..StreamFrame::new(frame.sender, frame.datacenter) };
             return wire::write_frame(stream, &reply, keyring).await;
@@ -141,7 +141,7 @@ impl PoolDriver {
         let now = self.clock.now();
         let reason = if frame.datacenter == self.datacenter {
             let response = if frame.continues {
-                self.membership.merge_partial(frame.records, now).map(|()| FrameResponse::Continue)
+                self.membership.merge_record_chunk(frame.records, now).map(|()| FrameResponse::Continue)
             } else {
                 let reply = self.membership.answer_exchange(
                     &frame.sender,
@@ -162,7 +162,7 @@ impl PoolDriver {
                 (describe_pool(&frame.datacenter), describe_pool(&self.datacenter));
             format!("it belongs to {local_pool}, and `{}` to {remote_pool}", frame.sender.name)
         };
-        self.log.log_rejected(source, &reason, now);
+        self.log.log_rejected_message(source, &reason, now);
         let frame = StreamFrame::new(self.membership.identity().clone(), self.datacenter.clone());
         FrameResponse::Refused(StreamFrame { refusal: Some(reason), ..frame })
     }

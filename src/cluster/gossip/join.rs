@@ -16,7 +16,7 @@ impl PoolDriver {
         reply: JoinReplySender,
         is_resumed: bool,
     ) {
-        let records = self.membership.join_records();
+        let records = self.membership.records_for_join_request();
         let is_last = is_resumed || !records.is_empty();
         let message = self.build_state_message(MemberFilter::All, records);
         self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);
@@ -29,7 +29,7 @@ impl PoolDriver {
             return;
         }
         for (to, reply) in std::mem::take(&mut self.exchanges.deferred_joins) {
-            match self.membership.rival() {
+            match self.membership.conflicting_agent() {
                 Some(Claimant { name, address }) => {
                     let _ = reply.send(Err(GossipError::IdentityConflict { name, address }));
                 }

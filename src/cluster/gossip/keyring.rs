@@ -89,7 +89,7 @@ impl Keyring {
     }
 
     /// Lists or changes the keys. The error messages match Consul's.
-    pub(in crate::gossip) fn execute(&self, operation: &KeyringOperation) -> KeyringReport {
+    pub(in crate::gossip) fn execute_operation(&self, operation: &KeyringOperation) -> KeyringReport {
         let Some(encryption) = &self.0 else {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
             return KeyringReport { keys: Vec::new(), refusal };
@@ -252,7 +252,7 @@ mod tests {
         ];
         for (operation, count) in operations.iter().zip([2, 2, 1]) {
             for agent in [&one, &persisted, &other] {
-                let report = agent.execute(operation);
+                let report = agent.execute_operation(operation);
                 assert_eq!((report.keys.len(), report.refusal), (count, None), "{operation:?}");
                 // Agents that have applied the operation can still communicate with those that have
                 // not.
@@ -265,10 +265,10 @@ mod tests {
                 }
             }
         }
-        let refused = persisted.execute(&KeyringOperation::Remove(key(2)));
+        let refused = persisted.execute_operation(&KeyringOperation::Remove(key(2)));
         assert_eq!(refused.refusal.as_deref(), Some("Removing the primary key is not allowed"));
         let restarted = Keyring::with_file(&key(1), false, false, Some(file));
-        assert_eq!(restarted.execute(&KeyringOperation::List).keys, [key(2)]);
+        assert_eq!(restarted.execute_operation(&KeyringOperation::List).keys, [key(2)]);
     }
 
     #[test]

@@ -24,7 +24,7 @@ enum GossipLogSubject {
 
 impl GossipLogger {
     /// Logs that a message from `source` was rejected.
-    pub(in crate::gossip) fn log_rejected(
+    pub(in crate::gossip) fn log_rejected_message(
         &mut self,
         source: IpAddr,
         reason: &dyn Display,

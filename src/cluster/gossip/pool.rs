@@ -60,7 +60,7 @@ pub struct GossipPool {
     requests: mpsc::Sender<PoolRequest>,
     members: watch::Receiver<Arc<Vec<Member>>>,
     coordinates: watch::Receiver<PoolCoordinates>,
-    blocked_udp: watch::Receiver<Option<BlockedUdp>>,
+    watch_blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
@@ -98,7 +98,7 @@ impl GossipPool {
             writer
         });
         let local = (membership.identity().clone(), options.datacenter.clone());
-        let members = membership.take_members().unwrap_or_default();
+        let members = membership.members_if_changed().unwrap_or_default();
         let (members_sender, members) = watch::channel(Arc::new(members));
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let (events_sender, events) = mpsc::channel(EVENTS_WAITING_MAX);
@@ -142,7 +142,7 @@ impl GossipPool {
             requests,
             members,
             coordinates,
-            blocked_udp,
+            watch_blocked_udp: blocked_udp,
             events,
             keyring,
             dialer,
@@ -159,8 +159,8 @@ impl GossipPool {
 
     /// Returns a watch on the members to which UDP is blocked, if any.
     #[must_use]
-    pub fn blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
-        self.blocked_udp.clone()
+    pub fn watch_blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
+        self.watch_blocked_udp.clone()
     }
 
     /// Returns this agent's current network coordinate.
@@ -261,7 +261,7 @@ impl GossipPool {
     pub fn execute_local_keyring_op(&self, operation: &KeyringOperation) -> MemberKeyringReport {
         MemberKeyringReport {
             node: self.local.0.name.clone(),
-            report: self.keyring.execute(operation),
+            report: self.keyring.execute_operation(operation),
         }
     }
 

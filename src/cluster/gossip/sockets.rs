@@ -68,13 +68,13 @@ impl PoolSockets {
     /// Wraps a UDP socket and a TCP listener that are bound to the same port.
     #[must_use]
     pub fn new(udp: UdpSocket, tcp: TcpListener) -> Self {
-        Self::per_family(vec![udp], TcpListeners::new(vec![tcp]))
+        Self::from_dual_stack_sockets(vec![udp], TcpListeners::new(vec![tcp]))
     }
 
     /// Wraps system sockets bound to the same port, at most one UDP socket and one TCP listener per
     /// address family.
     #[must_use]
-    pub fn per_family(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
+    pub fn from_dual_stack_sockets(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
         let (udp, port) =
@@ -149,7 +149,7 @@ impl DatagramSocket for DualStackSocket {
 impl StreamListener for TcpListeners {
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
-            let (stream, source) = Accept::accept(self).await?;
+            let (stream, source) = Accept::run_accept_loop(self).await?;
             Ok((Box::new(stream) as GossipStream, source))
         })
     }
@@ -162,7 +162,7 @@ impl Accept for IncomingStreams {
     type Stream = GossipStream;
     type Peer = SocketAddr;
 
-    fn accept(&self) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
+    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
         self.0.accept()
     }
 }

@@ -31,11 +31,11 @@ use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{create_initial_management_token, delete_expired_tokens};
 pub use self::autopilot::init_autopilot_config;
-pub use self::reconcile::{mark_stale_copies, reap_orphaned_nodes, reconcile};
-pub use self::replication::{release_global_tokens, replicate_acls};
+pub use self::reconcile::{mark_imported_nodes_stale, reap_orphaned_nodes, reconcile};
+pub use self::replication::{delete_or_localize_global_tokens, replicate_acls};
 pub use self::servers::{
     AutopilotPlanner, BootstrapReadiness, ClusterBinding, ClusterTag, MissingCluster, RAFT_ID_TAG,
-    alive_servers, bootstrap_readiness,
+    alive_servers, check_bootstrap_readiness,
 };
 pub use self::sessions::SessionTimers;
 pub use self::staging::StagedRestoreReaper;

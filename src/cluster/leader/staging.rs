@@ -63,7 +63,7 @@ mod tests {
         assert!(!poll(&catalog, 150), "a new part resets the idle timeout");
         assert!(!poll(&catalog, 269));
         assert!(poll(&catalog, 270));
-        catalog = catalog.without_staged();
+        catalog = catalog.without_pending_restore();
         assert!(!poll(&catalog, 300));
     }
 }

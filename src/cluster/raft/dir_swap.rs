@@ -11,7 +11,7 @@ use fs_err::{self as fs, File};
 
 /// Returns the path at which to write a replacement for `path`, after removing any leftover from an
 /// earlier attempt.
-pub(in crate::raft) fn prepare(path: &Path) -> io::Result<PathBuf> {
+pub(in crate::raft) fn prepare_replacement(path: &Path) -> io::Result<PathBuf> {
     let new = sibling_path(path, "new");
     remove_dir_if_exists(&new)?;
     Ok(new)
@@ -19,7 +19,7 @@ pub(in crate::raft) fn prepare(path: &Path) -> io::Result<PathBuf> {
 
 /// Durably moves the replacement to `path`. The replacement must be fully synced, and no file in
 /// either directory may be open.
-pub(in crate::raft) fn commit(path: &Path) -> io::Result<()> {
+pub(in crate::raft) fn commit_replacement(path: &Path) -> io::Result<()> {
     let old = sibling_path(path, "old");
     remove_dir_if_exists(&old)?;
     if path.exists() {
@@ -34,7 +34,7 @@ pub(in crate::raft) fn commit(path: &Path) -> io::Result<()> {
 
 /// Completes or rolls back a replacement that a crash interrupted. Must be called before the
 /// directory is opened.
-pub(in crate::raft) fn recover(path: &Path) -> io::Result<()> {
+pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {
     let (new, old) = (sibling_path(path, "new"), sibling_path(path, "old"));
     if !path.exists() && old.exists() {
         fs::rename(if new.exists() { &new } else { &old }, path)?;
@@ -70,7 +70,7 @@ mod tests {
             fs::create_dir(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name).join("content"), name).unwrap();
         }
-        recover(&dir.path().join("state")).unwrap();
+        recover_interrupted_swap(&dir.path().join("state")).unwrap();
         let mut remaining: Vec<_> = fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| entry.unwrap().path())
@@ -102,10 +102,10 @@ mod tests {
         let path = dir.path().join("state");
         fs::create_dir(&path).unwrap();
         fs::write(path.join("old"), "").unwrap();
-        let new = prepare(&path).unwrap();
+        let new = prepare_replacement(&path).unwrap();
         fs::create_dir(&new).unwrap();
         fs::write(new.join("new"), "").unwrap();
-        commit(&path).unwrap();
+        commit_replacement(&path).unwrap();
         assert!(path.join("new").exists() && !path.join("old").exists());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }

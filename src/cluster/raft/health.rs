@@ -143,7 +143,7 @@ impl DiskHealth {
     }
 
     /// Returns whether the disk has failed or is stalled.
-    pub(in crate::raft) fn is_impaired(&self) -> bool {
+    pub(in crate::raft) fn is_failed_or_stalled(&self) -> bool {
         self.has_failed() || self.stalls.longest_stall().is_some()
     }
 
@@ -157,13 +157,13 @@ impl DiskHealth {
     }
 
     /// Returns the condition for resuming writes, or `None` if the disk has not failed.
-    pub(in crate::raft) fn recovery(&self) -> Option<DiskRecovery> {
+    pub(in crate::raft) fn required_recovery(&self) -> Option<DiskRecovery> {
         self.failure.borrow().as_ref().map(|failure| failure.recovery)
     }
 
     /// Returns whether writes are being rejected for lack of disk space.
     pub(in crate::raft) fn is_disk_full(&self) -> bool {
-        self.recovery() == Some(DiskRecovery::FreeSpace) || !self.has_free_space(0)
+        self.required_recovery() == Some(DiskRecovery::FreeSpace) || !self.has_free_space(0)
     }
 
     /// Waits until a full disk has enough space to restart openraft. A follower needs less free
@@ -360,7 +360,7 @@ mod tests {
     fn recovery_after(health: &DiskHealth, error: fjall::Error) -> Option<DiskRecovery> {
         health.clear_failure();
         health.record_io_error("a write", &to_io_error(error));
-        health.recovery()
+        health.required_recovery()
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::raft::error::CorruptionError;
 ///
 /// # Errors
 /// Returns an error if the value is unreadable or corrupt.
-pub(in crate::raft) fn get<T: DeserializeOwned>(
+pub(in crate::raft) fn read_value<T: DeserializeOwned>(
     meta: &Keyspace,
     key: &'static str,
 ) -> Result<Option<T>, CorruptionError> {

@@ -24,7 +24,7 @@ struct StallGuard<'a> {
 
 impl StallTracker {
     /// Awaits a disk operation, and reports a stall if it takes longer than `limit`.
-    pub(in crate::raft) async fn track<T>(
+    pub(in crate::raft) async fn await_with_stall_detection<T>(
         &self,
         operation: impl Future<Output = T>,
         limit: Duration,
@@ -32,13 +32,13 @@ impl StallTracker {
         let (started, mut operation) = (Instant::now(), pin!(operation));
         match timeout(limit, operation.as_mut()).await {
             Ok(result) => result,
-            Err(_elapsed) => self.finish_overdue(operation, started).await,
+            Err(_elapsed) => self.await_stalled_operation(operation, started).await,
         }
     }
 
     /// Awaits a large write, and reports a stall if it takes longer than [`with_disk_timeout`]
     /// allows for `bytes`.
-    pub(in crate::raft) async fn track_bulk<T>(
+    pub(in crate::raft) async fn await_large_write<T>(
         &self,
         operation: impl Future<Output = T>,
         bytes: impl FnOnce() -> u64,
@@ -46,11 +46,11 @@ impl StallTracker {
         let (started, mut operation) = (Instant::now(), pin!(operation));
         match with_disk_timeout(operation.as_mut(), bytes).await {
             Ok(result) => result,
-            Err(_elapsed) => self.finish_overdue(operation, started).await,
+            Err(_elapsed) => self.await_stalled_operation(operation, started).await,
         }
     }
 
-    async fn finish_overdue<T>(&self, operation: impl Future<Output = T>, started: Instant) -> T {
+    async fn await_stalled_operation<T>(&self, operation: impl Future<Output = T>, started: Instant) -> T {
         tracing::warn!(seconds = started.elapsed().as_secs(), "the disk is not responding");
         self.0.send_modify(|overdue| overdue.push(started));
         let _guard = StallGuard { stalls: self, started };

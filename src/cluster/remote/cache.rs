@@ -115,7 +115,7 @@ impl CatalogCache {
             route.set_servers(&servers);
         }
         let (publisher, reader) = view_channel();
-        publisher.replace(excerpts.view());
+        publisher.publish_and_wake_all(excerpts.view());
         let contact = ServerContact::disconnected(age);
         let (prefetcher, unwritten) = (Prefetcher::new(prefetched), UnwrittenChanges::default());
         let state = CatalogCacheState {
@@ -174,9 +174,9 @@ impl CatalogCache {
 
     /// Sets which services are prefetched. Until the first call, the copy restored from the cache
     /// file is left unchanged.
-    pub fn set_prefetch_scope(&self, scope: PrefetchScope) {
+    pub fn configure_prefetch(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);
-        if let Some(change) = state.prefetcher.set_scope(scope) {
+        if let Some(change) = state.prefetcher.configure(scope) {
             state.record_prefetch_change(change, &self.shared);
             self.shared.resubscribe.notify_one();
         }
@@ -232,7 +232,7 @@ impl CatalogCache {
             ExcerptKey::Node(_) | ExcerptKey::Token(_) => None,
         };
         let mut fetching = pin!(self.refresh(key, at_least.unwrap_or_default()));
-        let fallback_after = self.shared.route.effective_timeout(PREFETCH_FALLBACK_AFTER);
+        let fallback_after = self.shared.route.timeout_adjusted_for_outage(PREFETCH_FALLBACK_AFTER);
         let early = timeout(fallback_after, &mut fetching).await;
         if let Ok(Ok(outcome)) = early {
             return Ok(outcome);
@@ -383,7 +383,7 @@ impl CatalogCache {
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
             // Reject data from a lagging server, which may still list instances that this agent
             // knows are gone.
-            if known == Revision(0) && state.excerpts.has_newer_than(&excerpt, answer.revision) {
+            if known == Revision(0) && state.excerpts.has_newer_node_data(&excerpt, answer.revision) {
                 return None;
             }
             last = Some(state.apply_excerpt(&key, known, excerpt, now, &self.shared)?);

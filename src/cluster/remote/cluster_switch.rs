@@ -38,20 +38,20 @@ impl CatalogCache {
         );
         state.is_switching = true;
         state.contact.record_disconnect();
-        state.excerpts.make_provisional();
+        state.excerpts.mark_all_unconfirmed();
         // The result can be ignored, because `needs_rewrite` is already set.
-        state.prefetcher.restart();
+        state.prefetcher.refetch_all_services();
         state.publisher.publish(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();
     }
 
     /// Returns whether the cache still has the replaced cluster's data, with updates suspended.
-    pub(super) fn is_switching(&self) -> bool {
+    pub(super) fn is_switching_cluster(&self) -> bool {
         lock(&self.shared.state).is_switching
     }
 
     /// Waits until the new cluster has a leader and the other agents have had time to register.
-    pub(super) async fn finish_switch(&self) {
+    pub(super) async fn finish_cluster_switch(&self) {
         let request = SubscribeRequest::default();
         while !self.fetch_changes(&request).await.is_ok_and(|it| !it.is_behind && it.age.is_none())
         {

@@ -101,7 +101,7 @@ impl RemoteProposer {
             Ok(())
         };
         let response = retry_until_final(attempt, backoff).await?;
-        if !self.cache.is_switching()
+        if !self.cache.is_switching_cluster()
             && let Err(error) = self.cache.refresh(&self.node, response.revision).await
         {
             // The write itself succeeded, so only log the failed refresh.
@@ -197,7 +197,7 @@ impl Proposer for RemoteProposer {
     }
 
     fn is_view_obsolete(&self) -> bool {
-        self.cache.is_switching()
+        self.cache.is_switching_cluster()
     }
 }
 

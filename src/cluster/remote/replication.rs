@@ -74,7 +74,7 @@ impl ReplicationClient {
     ///
     /// # Errors
     /// Returns an error if the primary datacenter is unreachable or has no leader.
-    pub async fn fetch(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
+    pub async fn fetch_acls(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
         let (mut rows, mut loading) = (Vec::new(), None);
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
@@ -216,14 +216,14 @@ mod tests {
             apply::apply(&mut catalog, Revision(number), Now(0), &command);
         }
         let (publisher, reader) = view_channel();
-        publisher.replace(View::new(catalog));
+        publisher.publish_and_wake_all(View::new(catalog));
         for (is_old, expected) in [(false, Some(6)), (true, None)] {
             let route = ServerRoute::new(0);
             route.set_servers(&[([192, 0, 2, 1], 8300).into()]);
             let primary = FakePrimary { reader: reader.clone(), is_old };
             let mut client = ReplicationClient::new(Arc::new(primary), route);
             for _ in 0..2 {
-                let acls = client.fetch(Duration::from_secs(1)).await.unwrap();
+                let acls = client.fetch_acls(Duration::from_secs(1)).await.unwrap();
                 assert_eq!(acls.map(|acls| acls.rows.len()), expected);
             }
         }

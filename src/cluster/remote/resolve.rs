@@ -63,12 +63,12 @@ impl CatalogCache {
     ///
     /// # Errors
     /// Returns an error if no server responds within `timeout`.
-    pub async fn resolve(
+    pub async fn forward_dns_query(
         &self,
         request: &ResolveRequest,
         timeout: Duration,
     ) -> Result<Bytes, RemoteQueryError> {
-        self.shared.route.resolve(&*self.shared.transport, request, timeout).await
+        self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await
     }
 }
 
@@ -77,7 +77,7 @@ impl ServerRoute {
     ///
     /// # Errors
     /// Returns an error if no server responds within `timeout`.
-    pub async fn resolve(
+    pub async fn forward_dns_query(
         &self,
         transport: &dyn RpcTransport,
         request: &ResolveRequest,

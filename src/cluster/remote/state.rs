@@ -75,8 +75,8 @@ impl CatalogCacheState {
             return Some(SubscribeOutcome::Absent);
         }
         let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
-        let was_provisional = self.excerpts.is_provisional(key);
-        let changes = self.excerpts.put(key, known, excerpt, now)?;
+        let was_provisional = self.excerpts.is_unconfirmed(key);
+        let changes = self.excerpts.apply_update(key, known, excerpt, now)?;
         self.record_change(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_provisional && pinned.contains(key) {
@@ -109,7 +109,7 @@ impl CatalogCacheState {
         let (view, store) = (self.excerpts.view(), &self.prefetcher.store);
         let excerpt = match key {
             ExcerptKey::Service(name) => {
-                let excerpt = store.service_excerpt(name)?;
+                let excerpt = store.decode_service(name)?;
                 let is_superseded = |it: &NodeExcerpt| {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
@@ -126,7 +126,7 @@ impl CatalogCacheState {
             // that the node's empty service list overrides no other excerpt.
             ExcerptKey::Node(name) => {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
-                let node = node.or_else(|| Some(store.node_excerpt(name)?.node))?;
+                let node = node.or_else(|| Some(store.decode_node(name)?.node))?;
                 let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks: Vec::new() }];
                 Excerpt { revision: Revision(1), nodes, ..Excerpt::default() }
             }
@@ -173,7 +173,7 @@ impl CatalogCacheState {
     }
 
     /// Takes the pending changes, as a full snapshot if one is needed and as a log entry otherwise.
-    pub(super) fn take_unwritten(
+    pub(super) fn take_pending_file_write(
         &mut self,
         needs_snapshot: bool,
         now: Now,
@@ -210,7 +210,7 @@ pub(super) fn restore_cache(
         snapshot;
     let mut excerpts = ExcerptStore::default();
     for (key, excerpt) in stored {
-        excerpts.put(&key, Revision(0), excerpt, now);
+        excerpts.apply_update(&key, Revision(0), excerpt, now);
     }
     for log in log {
         (confirmed, servers) = (log.confirmed, log.servers);
@@ -220,7 +220,7 @@ pub(super) fn restore_cache(
         }
         for ExcerptChange { key, known, excerpt } in log.changes {
             match excerpt {
-                Some(excerpt) => drop(excerpts.put(&key, known, excerpt, now)),
+                Some(excerpt) => drop(excerpts.apply_update(&key, known, excerpt, now)),
                 None => drop(excerpts.remove(&key)),
             }
         }

@@ -147,12 +147,12 @@ fn collect_changes(
             continue;
         }
         let excerpt = match subscriber {
-            SubscriberKind::LocalDc => local_dc_excerpt(view, key, *known),
-            SubscriberKind::RemoteDc => remote_dc_excerpt(view, key),
+            SubscriberKind::LocalDc => entry_data_for_local_dc(view, key, *known),
+            SubscriberKind::RemoteDc => entry_data_for_remote_dc(view, key),
         };
         let mut excerpt = encode_message(&excerpt);
         if EXCERPTS_BYTES_MAX < excerpt.len() {
-            excerpt = encode_message(&too_large_excerpt(view, key));
+            excerpt = encode_message(&build_too_large_placeholder(view, key));
         }
         if EXCERPTS_BYTES_MAX < bytes + excerpt.len() {
             break;
@@ -163,18 +163,18 @@ fn collect_changes(
     response
 }
 
-fn local_dc_excerpt(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
+fn entry_data_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
     if let ExcerptKey::Service(name) = key
         && let Some(service) = view.service(name.folded())
         && EXCERPT_INSTANCES_MAX < service.instances.len()
     {
-        return too_large_excerpt(view, key);
+        return build_too_large_placeholder(view, key);
     }
     view.excerpt(key, known)
 }
 
 /// Returns the excerpt for another datacenter. It is empty unless `key` is a global token.
-fn remote_dc_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+fn entry_data_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.excerpt_revision(key);
     let ExcerptKey::Token(secret) = key else {
         return Excerpt { revision, ..Excerpt::default() };
@@ -185,7 +185,7 @@ fn remote_dc_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
     Excerpt { revision, grants, ..Excerpt::default() }
 }
 
-fn too_large_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.excerpt_revision(key);
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }

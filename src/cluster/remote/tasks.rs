@@ -29,8 +29,8 @@ impl CatalogCache {
         let mut delay = POLL_DELAY_MIN;
         let mut is_resubscribing = false;
         loop {
-            if self.is_switching() {
-                self.finish_switch().await;
+            if self.is_switching_cluster() {
+                self.finish_cluster_switch().await;
                 behind = 0;
             }
             if SERVERS_BEHIND_MAX <= behind {
@@ -64,7 +64,7 @@ impl CatalogCache {
             };
             match result {
                 // Discard the response, because the request used the replaced cluster's revisions.
-                _ if self.is_switching() => {}
+                _ if self.is_switching_cluster() => {}
                 Ok(response) if response.is_behind => behind += 1,
                 Ok(response) => {
                     // Servers without a leader respond immediately, so poll them at the slowest
@@ -108,7 +108,7 @@ impl CatalogCache {
 
     fn restart_prefetch(&self) {
         let mut state = lock(&self.shared.state);
-        let change = state.prefetcher.restart();
+        let change = state.prefetcher.refetch_all_services();
         state.record_prefetch_change(change, &self.shared);
     }
 
@@ -160,7 +160,7 @@ impl CatalogCache {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
         let needs_snapshot = lock(&file).needs_snapshot();
         let (now, servers) = (self.now(), self.shared.route.servers());
-        let unwritten = lock(&self.shared.state).take_unwritten(needs_snapshot, now, servers);
+        let unwritten = lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
         let written = tokio::task::spawn_blocking(move || lock(&file).write(&unwritten)).await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }

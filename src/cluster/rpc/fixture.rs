@@ -221,7 +221,7 @@ impl Accept for MemoryListener {
     type Stream = DuplexStream;
     type Peer = SocketAddr;
 
-    async fn accept(&self) -> io::Result<(DuplexStream, SocketAddr)> {
+    async fn run_accept_loop(&self) -> io::Result<(DuplexStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(stream) => Ok((stream, SocketAddr::from(([10, 0, 0, 100], 40_000)))),
             None => std::future::pending().await,

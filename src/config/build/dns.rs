@@ -25,8 +25,8 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     let Some(configured) = root.get("dns_config") else { return dns };
     set_if_some(&mut dns.node_ttl, read_ttl(diagnostics, configured, "node_ttl"));
     dns.service_ttl =
-        read_per_service(configured, "service_ttl", |map, name| read_ttl(diagnostics, map, name));
-    dns.answers = read_per_service(configured, "answers", |map, name| {
+        read_per_service_map(configured, "service_ttl", |map, name| read_ttl(diagnostics, map, name));
+    dns.answers = read_per_service_map(configured, "answers", |map, name| {
         u16::try_from(read::get_integer_in_range(
             diagnostics,
             map,
@@ -170,7 +170,7 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
 }
 
 /// Reads a map keyed by service name. `read_value` is called with the map and each key.
-fn read_per_service<T: Copy + Default>(
+fn read_per_service_map<T: Copy + Default>(
     configured: &ConfigValue,
     key: &str,
     mut read_value: impl FnMut(&ConfigValue, &str) -> Option<T>,

@@ -212,7 +212,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
                 previous.as_ref(),
                 &item.location,
             );
-            check_script_allowed(diagnostics, config, check, &item.location);
+            report_if_script_disabled(diagnostics, config, check, &item.location);
         }
         config.services.push(definition);
     }
@@ -228,7 +228,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
             previous.as_ref(),
             &item.location,
         );
-        check_script_allowed(diagnostics, config, &definition, &item.location);
+        report_if_script_disabled(diagnostics, config, &definition, &item.location);
         if let Some(id) = &definition.service_id
             && !service_locations.contains_key(id.folded())
         {
@@ -246,7 +246,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
 
 /// Records a script check that is defined while scripts are disabled. The file is still valid,
 /// since an agent flag may enable them.
-fn check_script_allowed(
+fn report_if_script_disabled(
     diagnostics: &mut Diagnostics,
     config: &Config,
     check: &CheckDefinition,

@@ -50,7 +50,7 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TemplateChunk>, String> {
         if let Some(tokens) = tokens {
             chunks.push(TemplateChunk::Action(tokens));
         }
-        (rest, is_trimmed) = lexer.after_action()?;
+        (rest, is_trimmed) = lexer.input_after_action()?;
     }
     Ok(chunks)
 }
@@ -72,7 +72,7 @@ impl<'a> TemplateLexer<'a> {
             return Ok(None);
         }
         let mut tokens = Vec::new();
-        while !self.is_at_end() {
+        while !self.is_at_action_end() {
             let token = self.scan_token()?;
             tokens.push(token);
             self.skip_spaces();
@@ -82,13 +82,13 @@ impl<'a> TemplateLexer<'a> {
 
     /// Returns the input after the closing `}}`, and whether its leading whitespace must be
     /// trimmed.
-    fn after_action(&self) -> Result<(&'a str, bool), String> {
+    fn input_after_action(&self) -> Result<(&'a str, bool), String> {
         let trims = self.rest.strip_prefix("-}}");
         let plain = self.rest.strip_prefix("}}").map(|rest| (rest, false));
         trims.map(|rest| (rest, true)).or(plain).ok_or_else(unclosed_action_error)
     }
 
-    fn is_at_end(&self) -> bool {
+    fn is_at_action_end(&self) -> bool {
         self.rest.starts_with("}}") || (self.follows_space && self.rest.starts_with("-}}"))
     }
 

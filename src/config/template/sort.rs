@@ -30,13 +30,13 @@ pub(super) fn sort_addresses(
     // Go 1.15, which Consul 1.8.7 is built with, starts with a Shell sort pass with a gap of 6.
     if list.len() <= GO_INSERTION_MAX {
         for index in GO_GAP..list.len() {
-            swap_if(&mut list, index - GO_GAP, index, comes_before);
+            swap_if_out_of_order(&mut list, index - GO_GAP, index, comes_before);
         }
     }
     for end in 1..list.len() {
         for index in (1..=end).rev() {
             budget.spend(keys.len())?;
-            if !swap_if(&mut list, index - 1, index, comes_before) {
+            if !swap_if_out_of_order(&mut list, index - 1, index, comes_before) {
                 break;
             }
         }
@@ -45,7 +45,7 @@ pub(super) fn sort_addresses(
 }
 
 /// Swaps two items if they are out of order, and returns whether it did.
-fn swap_if<T>(
+fn swap_if_out_of_order<T>(
     list: &mut [T],
     earlier: usize,
     later: usize,

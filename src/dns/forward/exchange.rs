@@ -22,7 +22,7 @@ use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_
 ///
 /// # Errors
 /// Returns an error if the recursor is unreachable or does not reply within `time_limit`.
-pub(in crate::forward) async fn exchange(
+pub(in crate::forward) async fn exchange_with_recursor(
     recursor: SocketAddr,
     sent_query: &EncodedQuery,
     transport: QueryTransport,

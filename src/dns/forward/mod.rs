@@ -73,7 +73,7 @@ mod error;
 #[cfg(test)]
 mod scripted;
 
-pub use self::address::name_servers;
+pub use self::address::parse_name_servers;
 pub use self::error::ForwardError;
 pub use self::forwarder::{Forwarder, ForwarderStats};
 pub use self::selector::RecursorStatus;

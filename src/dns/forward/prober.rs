@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
 use tokio::time::{sleep, timeout};
 
-use crate::forward::exchange::exchange;
+use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::probe::{self, ProbeStatus};
 use crate::forward::selector::{ForwardingPath, INITIAL_FORMAT};
@@ -22,26 +22,26 @@ use crate::forward::wire::{self, CaseEcho, ReplyVerdict};
 pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
     let mut pause = PAUSE_MIN;
     loop {
-        probe_all(Arc::clone(&shared)).await;
+        probe_all_recursors(Arc::clone(&shared)).await;
         sleep(pause).await;
         let is_any_unhealthy = shared.upstreams.load().is_any_unhealthy();
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
         // Wait for a trigger or for the interval to elapse, whichever comes first.
         let is_triggered = timeout(interval, shared.probe_trigger.notified()).await.is_ok();
-        pause = next_pause(pause, is_triggered);
+        pause = next_probe_delay(pause, is_triggered);
         shared.refresh_hosts().await;
     }
 }
 
 /// Returns the minimum delay before the next probe. It doubles while probes keep being triggered,
 /// since a recursor that stays silent is probably gone.
-fn next_pause(pause: Duration, is_triggered: bool) -> Duration {
+fn next_probe_delay(pause: Duration, is_triggered: bool) -> Duration {
     if is_triggered { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN }
 }
 
 /// Probes all recursors once, concurrently.
-pub(in crate::forward) async fn probe_all(shared: Arc<ForwarderInner>) {
+pub(in crate::forward) async fn probe_all_recursors(shared: Arc<ForwarderInner>) {
     let upstreams = shared.upstreams.load_full();
     join_all(
         upstreams.addresses().iter().map(|recursor| probe_recursor(&shared, &upstreams, *recursor)),
@@ -53,12 +53,12 @@ pub(in crate::forward) async fn probe_all(shared: Arc<ForwarderInner>) {
 /// `Forwarder::intercept_loop_probe` handles a probe that does loop back.
 async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor: SocketAddr) {
     let nonce = rand::random();
-    let sent_query = probe::probe_query(nonce)
+    let sent_query = probe::build_probe_query(nonce)
         .and_then(|query| wire::encode_query(&query, INITIAL_FORMAT, random_entropy()));
     let Ok(sent_query) = sent_query else { return };
     lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
     let result =
-        exchange(recursor, &sent_query, INITIAL_FORMAT.transport, upstreams.config.timeout).await;
+        exchange_with_recursor(recursor, &sent_query, INITIAL_FORMAT.transport, upstreams.config.timeout).await;
     let verdict = result.ok().filter(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)));
     let Some(verdict) = verdict else {
         lock(&upstreams.selector).record_missed_probe(recursor);
@@ -72,7 +72,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         upstreams.cache.record_recovery(shared.clock.now());
         tracing::info!(%recursor, "the recursor is responding again");
     }
-    if lock(&upstreams.selector).set_path(recursor, ForwardingPath::Onward) {
+    if lock(&upstreams.selector).set_forwarding_path(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
 }
@@ -95,7 +95,7 @@ mod tests {
         let mut pause = PAUSE_MIN;
         let mut seconds = Vec::new();
         for is_triggered in [true, true, true, true, true, false, true] {
-            pause = next_pause(pause, is_triggered);
+            pause = next_probe_delay(pause, is_triggered);
             seconds.push(pause.as_secs());
         }
         assert_eq!(seconds, [2, 4, 8, 10, 10, 1, 2]);

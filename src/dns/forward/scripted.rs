@@ -127,7 +127,7 @@ impl ScriptedRecursor {
     }
 
     /// Returns the transport of each received query, separated by spaces.
-    pub(in crate::forward) fn transport_log(&self) -> String {
+    pub(in crate::forward) fn format_received_transports(&self) -> String {
         let names: Vec<_> = lock(&self.received)
             .iter()
             .map(|received| transport_name(received.transport))
@@ -248,7 +248,7 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
         }
         ScriptedAction::NxDomain => {
             message.metadata.response_code = ResponseCode::NXDomain;
-            message.add_authority(soa());
+            message.add_authority(example_soa_record());
         }
         ScriptedAction::Code(code) => message.metadata.response_code = code,
         ScriptedAction::PlainCode(code) => {
@@ -281,7 +281,7 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
 }
 
 /// Returns the SOA of `example.`, with a negative TTL of one minute.
-pub(in crate::forward) fn soa() -> Record {
+pub(in crate::forward) fn example_soa_record() -> Record {
     let name = |text| Name::from_ascii(text).unwrap();
     let soa = SOA::new(name("ns.example."), name("root.example."), 1, 3600, 600, 86_400, 60);
     Record::from_rdata(name("example."), 300, RData::SOA(soa))

@@ -27,7 +27,7 @@ pub(in crate::forward) fn recursor_addresses(
 ) -> Result<Vec<SocketAddr>, ForwardError> {
     let wants_system = config.recursors.contains(&Recursor::System);
     let system = match wants_system.then(|| read_resolv_conf(resolv_conf)) {
-        Some(Ok(text)) => address::name_servers(&text, |name| if_nametoindex(name).ok()),
+        Some(Ok(text)) => address::parse_name_servers(&text, |name| if_nametoindex(name).ok()),
         Some(Err(error)) => {
             // The file may appear later, and the other configured recursors still work without it.
             tracing::warn!(%error, "the system's name servers cannot be read");

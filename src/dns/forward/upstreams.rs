@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::forward::cache::{CacheLookup, ForwardCache, clamp_ttls, shorten_ttls};
-use crate::forward::exchange::exchange;
+use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::hosts::HostAddresses;
 use crate::forward::selector::{RecursorCandidate, RecursorSelector};
@@ -84,7 +84,7 @@ impl Upstreams {
 
 impl PendingFetch {
     /// Waits for the result of the fetch.
-    pub(in crate::forward) async fn completion(mut self) -> UpstreamResult {
+    pub(in crate::forward) async fn wait_for_result(mut self) -> UpstreamResult {
         let completed = self.0.wait_for(Option::is_some).await;
         // The sender is dropped without a result only during shutdown.
         let fetched = completed.ok().and_then(|fetched| fetched.clone());
@@ -161,15 +161,15 @@ async fn query_upstreams(
 ) -> Result<UpstreamAnswer, UpstreamError> {
     let deadline = Instant::now() + FORWARD_TIME_MAX;
     let now = || shared.clock.now();
-    let candidates = lock(&upstreams.selector).candidates(now(), &mut lock(&shared.rng));
+    let candidates = lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
     let mut failure = UpstreamError::Unreachable;
     for candidate in candidates {
         if deadline <= Instant::now() {
             break;
         }
         match query_recursor(shared, upstreams, candidate, query, deadline).await {
-            Ok(answer) if candidate.is_fallback && is_negative(&answer) => {
-                return handle_fallback_negative(upstreams, query, answer, now());
+            Ok(answer) if candidate.is_fallback && is_negative_answer(&answer) => {
+                return handle_negative_from_fallback(upstreams, query, answer, now());
             }
             Ok(answer) => return Ok(answer),
             // Prefer reporting an error response, which is more informative than a timeout.
@@ -177,16 +177,16 @@ async fn query_upstreams(
             Err(other) => failure = other,
         }
     }
-    if lock(&upstreams.selector).is_all_looping() { Err(UpstreamError::Loop) } else { Err(failure) }
+    if lock(&upstreams.selector).are_all_recursors_looping() { Err(UpstreamError::Loop) } else { Err(failure) }
 }
 
-fn is_negative(answer: &UpstreamAnswer) -> bool {
+fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
     answer.answers.is_empty()
 }
 
 /// Handles a negative answer from a fallback recursor. The preferred recursor may know the name and
 /// recover soon, so a stale cached answer wins. Otherwise the negative answer gets a short TTL.
-fn handle_fallback_negative(
+fn handle_negative_from_fallback(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
     negative: UpstreamAnswer,
@@ -261,7 +261,7 @@ async fn exchange_with_fallback(
             upstreams.config.timeout.min(deadline.saturating_duration_since(Instant::now()));
         telemetry::count_sent_query(format.transport);
         let verdict =
-            exchange(candidate.address, &sent_query, format.transport, time_limit).await?;
+            exchange_with_recursor(candidate.address, &sent_query, format.transport, time_limit).await?;
         if verdict == ReplyVerdict::OtherCase {
             telemetry::count_case_mismatch();
         }

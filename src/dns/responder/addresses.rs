@@ -39,7 +39,7 @@ impl DualStackAddress {
     }
 
     /// Fills in each missing address family from `fallback`.
-    pub(super) fn or(self, fallback: Self) -> Self {
+    pub(super) fn fill_missing_from(self, fallback: Self) -> Self {
         Self { v4: self.v4.or(fallback.v4), v6: self.v6.or(fallback.v6) }
     }
 

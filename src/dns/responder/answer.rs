@@ -94,7 +94,7 @@ impl Answer {
 
     /// Applies the shuffle and `answers_max` now, so that other records can be added to the answer
     /// section.
-    pub(super) fn fix_order(&mut self, rng: &mut fastrand::Rng) {
+    pub(super) fn finalize_record_order(&mut self, rng: &mut fastrand::Rng) {
         let weights = std::mem::take(&mut self.weights);
         match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
             AnswerOrder::Shuffled if weights.is_empty() => rng.shuffle(&mut self.answers),

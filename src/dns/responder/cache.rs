@@ -103,7 +103,7 @@ impl AnswerCache {
         let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, context.config)
                 && zones.as_ptr() == Arc::as_ptr(context.zones)
-                && acl.is_same(context.acl)
+                && acl.is_same_instance(context.acl)
         });
         if !is_current {
             self.answers.clear();
@@ -111,7 +111,7 @@ impl AnswerCache {
             let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
             self.inputs = Some((config, zones, context.acl.clone()));
         }
-        if !view.is_ready() || context.is_too_old() {
+        if !view.is_ready() || context.is_catalog_too_stale() {
             return None;
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
@@ -128,7 +128,7 @@ impl AnswerCache {
     }
 
     /// Returns the cached NXDOMAIN answer for `key`, with `reason` as its extended error.
-    pub(super) fn get_denial(
+    pub(super) fn get_nxdomain(
         &mut self,
         key: DenialKey,
         reason: NxDomainReason,
@@ -146,7 +146,7 @@ impl AnswerCache {
     }
 
     /// Caches an NXDOMAIN answer for all names with the same key.
-    pub(super) fn insert_denial(&mut self, key: DenialKey, encoded: EncodedAnswer) {
+    pub(super) fn insert_nxdomain(&mut self, key: DenialKey, encoded: EncodedAnswer) {
         if self.denials.len() <= key.domain_at {
             self.denials.resize_with(key.domain_at + 1, SmallVec::new);
         }

@@ -30,8 +30,8 @@ pub(super) fn resolve_chain(
 ) -> (Answer, Option<CacheDependency>) {
     let section = &question.section;
     let target = target::classify_name(section, context);
-    let outcome = resolve::resolve(section, &target, DnsClient::from_question(question), context);
-    resolve_chain_from(
+    let outcome = resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+    resolve_chain_from_outcome(
         &AnswerContext { question: section, target: &target, context },
         &outcome,
         question,
@@ -41,7 +41,7 @@ pub(super) fn resolve_chain(
 }
 
 /// Like `resolve_chain`, for a question whose first name has already been looked up.
-pub(super) fn resolve_chain_from(
+pub(super) fn resolve_chain_from_outcome(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     question: &Question<'_>,
@@ -49,7 +49,7 @@ pub(super) fn resolve_chain_from(
     observer: &mut impl LookupObserver,
 ) -> (Answer, Option<CacheDependency>) {
     let (client, context) = (DnsClient::from_question(question), answer_context.context);
-    let (mut answer, mut dependency) = answer_name(answer_context, outcome, rng, observer);
+    let (mut answer, mut dependency) = build_answer_for_name(answer_context, outcome, rng, observer);
     if answer.cname_target.is_some() {
         if should_hide_cname(answer_context, client) {
             return (answer_context.negative_answer(ResponseCode::NoError, Ttl(0)), None);
@@ -103,8 +103,8 @@ fn resolve_name(
     observer: &mut impl LookupObserver,
 ) -> (Answer, Option<CacheDependency>) {
     let target = target::classify_name(section, context);
-    let outcome = resolve::resolve(section, &target, client, context);
-    answer_name(
+    let outcome = resolve::resolve_target(section, &target, client, context);
+    build_answer_for_name(
         &AnswerContext { question: section, target: &target, context },
         &outcome,
         rng,
@@ -113,7 +113,7 @@ fn resolve_name(
 }
 
 /// Builds the answer for one looked-up name, and its cache dependency if it is cacheable.
-fn answer_name(
+fn build_answer_for_name(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     rng: &mut fastrand::Rng,
@@ -125,7 +125,7 @@ fn answer_name(
         (outcome, answer_context.target.zone),
         (LookupOutcome::FromServer(_), MatchedZone::Domain(_))
     ) {
-        glue::relink(&mut answer);
+        glue::link_srv_additionals(&mut answer);
     }
     let dependency = CacheDependency::for_answer(
         outcome,
@@ -170,7 +170,7 @@ fn pick_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
     if answer.order == AnswerOrder::Fixed {
         return;
     }
-    answer.fix_order(rng);
+    answer.finalize_record_order(rng);
     if let Some(name) = answer.answers.first().and_then(|record| record.record.data.cname_target())
     {
         answer.cname_target = Some(name.clone());
@@ -184,13 +184,13 @@ fn append_cname_target(
     name: &WireName,
     rng: &mut fastrand::Rng,
 ) {
-    next.fix_order(rng);
+    next.finalize_record_order(rng);
     let offset = answer.additional_sets.len();
     for set in &mut next.additional_sets {
-        qualify_owner(&mut set.owner, name);
+        make_owner_explicit(&mut set.owner, name);
     }
     let rebase = |mut record: AnswerRecord| {
-        qualify_owner(&mut record.record.owner, name);
+        make_owner_explicit(&mut record.record.owner, name);
         let shift = |glue: Glue| Glue { set_index: glue.set_index + offset, ..glue };
         AnswerRecord {
             address_glue: record.address_glue.map(shift),
@@ -215,7 +215,7 @@ fn append_cname_target(
 
 /// Makes a question-relative owner absolute using `name`, so that the record can be used in the
 /// response to a different question.
-fn qualify_owner(owner: &mut OwnerName, name: &WireName) {
+fn make_owner_explicit(owner: &mut OwnerName, name: &WireName) {
     match owner {
         OwnerName::Question => *owner = OwnerName::Named(name.clone()),
         OwnerName::Suffix(labels) => *owner = OwnerName::Named(name.suffix(*labels)),
@@ -313,7 +313,7 @@ fn resolve_host(
 fn add_host_glue(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<AnswerRecord>>) {
     for records in lookups {
         for mut record in records.into_iter().take(DNS_GLUE_HOSTS_MAX) {
-            qualify_owner(&mut record.record.owner, host);
+            make_owner_explicit(&mut record.record.owner, host);
             let set = AdditionalSet::from(record.record);
             // The A and AAAA lookups, or several hosts, may share CNAMEs. Compare without the TTL,
             // which differs if the copies were cached at different times.

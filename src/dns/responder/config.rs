@@ -81,7 +81,7 @@ impl ResponderConfig {
     pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
         let mut domains = self.domains().filter_map(|domain| QName::parse(domain.apex.bytes()));
         domains.any(|domain| domain.ends_with(name.folded()))
-            || !self.dynamic_zones.is_empty() && self.dynamic_index.has_at_or_below(&name.to_name())
+            || !self.dynamic_zones.is_empty() && self.dynamic_index.has_apex_at_or_below(&name.to_name())
     }
 
     fn domains(&self) -> impl Iterator<Item = &CatalogDomain> {

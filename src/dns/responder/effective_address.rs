@@ -43,14 +43,14 @@ impl<'a> EffectiveAddress<'a> {
             Some(address) => Self::new(address, own_ips),
             None => {
                 let node = Self::for_node(&instance.node, scope);
-                Self { ips: own_ips.or(node.ips), is_node_address: own_ips.is_empty(), ..node }
+                Self { ips: own_ips.fill_missing_from(node.ips), is_node_address: own_ips.is_empty(), ..node }
             }
         }
     }
 
     fn new(address: &'a Address, tagged: DualStackAddress) -> Self {
         let own_ips = address.ip().map(DualStackAddress::from).unwrap_or_default();
-        Self { address, ips: tagged.or(own_ips), is_node_address: false }
+        Self { address, ips: tagged.fill_missing_from(own_ips), is_node_address: false }
     }
 
     /// Returns the host name to use as a CNAME target, or `None` if there is an IP address.
@@ -91,7 +91,7 @@ impl NetworkScope {
         };
         match self {
             Self::Lan => parse_tags("lan_ipv4", "lan_ipv6"),
-            Self::Wan => parse_tags("wan_ipv4", "wan_ipv6").or(parse_tags("wan", "wan")),
+            Self::Wan => parse_tags("wan_ipv4", "wan_ipv6").fill_missing_from(parse_tags("wan", "wan")),
         }
     }
 }

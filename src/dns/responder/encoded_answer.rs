@@ -27,7 +27,7 @@ pub(super) struct EncodedAnswer {
     pub(super) is_from_catalog: bool,
     /// The number of answer records after which `udp_answer_limit` starts to count; `None` if it
     /// does not apply.
-    pub(super) limit_offset: Option<u8>,
+    pub(super) udp_limit_exempt_count: Option<u8>,
     /// Whether name compression is enabled.
     pub(super) is_compressed: bool,
     /// Whether the answer depends on the client's address.
@@ -135,7 +135,7 @@ pub(super) fn encode_answer(
                 None => encode_span(&mut encoder, |encoder| encoder.write_owner(&set.owner))?,
             };
             let body =
-                encode_span(&mut encoder, |encoder| encoder.write_body(*ttl, data).map(drop))?;
+                encode_span(&mut encoder, |encoder| encoder.write_record_after_owner(*ttl, data).map(drop))?;
             set_records.push(EncodedAdditional { owner, body });
         }
         sets.push((start, to_offset(set_records.len())?));
@@ -154,7 +154,7 @@ pub(super) fn encode_answer(
         rcode: answer.rcode,
         is_authoritative: answer.is_authoritative,
         is_from_catalog: answer.is_from_catalog,
-        limit_offset: limit_offset(answer, question),
+        udp_limit_exempt_count: udp_limit_exempt_count(answer, question),
         is_compressed,
         is_client_specific: answer.is_client_specific,
         order: answer.order,
@@ -172,7 +172,7 @@ pub(super) fn encode_answer(
 ///
 /// The limit applies to catalog instances. It does not count the CNAME chain that leads to them,
 /// and it does not apply to DNS-SD, whose clients need either all instances or the TC flag.
-fn limit_offset(answer: &Answer, question: Option<&QuestionSection<'_>>) -> Option<u8> {
+fn udp_limit_exempt_count(answer: &Answer, question: Option<&QuestionSection<'_>>) -> Option<u8> {
     if !answer.is_from_catalog || question.is_some_and(|question| question.qtype == RecordType::PTR)
     {
         return None;
@@ -260,7 +260,7 @@ impl EncodedAnswer {
 
     /// Returns the bytes of the answer record at index `number` and, unless the section is uniform,
     /// its glue information.
-    pub(super) fn answer(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
+    pub(super) fn answer_record(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
         match &self.answers {
             AnswerSection::Uniform { length, .. } => {
                 let start = number * length;

@@ -62,7 +62,7 @@ impl<'a> RecordEncoder<'a> {
     pub(super) fn write_record(&mut self, record: &ResourceRecord) -> Result<u16, ProtoError> {
         let start = self.bytes.len();
         self.write_owner(&record.owner)?;
-        let target_at = self.write_body(record.ttl, &record.data)?;
+        let target_at = self.write_record_after_owner(record.ttl, &record.data)?;
         Ok(target_at.map_or(0, |at| u16::try_from(at - start).unwrap_or_default()))
     }
 
@@ -99,7 +99,7 @@ impl<'a> RecordEncoder<'a> {
 
     /// Writes the type, class, TTL and RDATA of a record. Returns the buffer offset of the target
     /// name, if any.
-    pub(super) fn write_body(
+    pub(super) fn write_record_after_owner(
         &mut self,
         ttl: Ttl,
         data: &RecordData,
@@ -220,7 +220,7 @@ impl<'a> RecordEncoder<'a> {
         for label in name.labels() {
             if let Some(pointer) = self.find_name_offset(folded.get(written..).unwrap_or_default())
             {
-                self.remember_suffixes(&folded, written, at);
+                self.add_compression_targets(&folded, written, at);
                 self.write_pointer(pointer);
                 return at;
             }
@@ -228,7 +228,7 @@ impl<'a> RecordEncoder<'a> {
             self.bytes.extend_from_slice(label);
             written += 1 + label.len();
         }
-        self.remember_suffixes(&folded, written, at);
+        self.add_compression_targets(&folded, written, at);
         self.bytes.push(0);
         at
     }
@@ -253,7 +253,7 @@ impl<'a> RecordEncoder<'a> {
 
     /// Records each suffix that starts in the first `written` bytes of the name as a compression
     /// target.
-    fn remember_suffixes(&mut self, folded: &[u8], written: usize, at: usize) {
+    fn add_compression_targets(&mut self, folded: &[u8], written: usize, at: usize) {
         let mut skipped = 0;
         while self.should_remember_names
             && skipped < written

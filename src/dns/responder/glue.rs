@@ -50,7 +50,7 @@ pub(super) fn add_target_addresses(
 
 /// Restores the glue links in an SRV answer from a server, so that it is truncated like an answer
 /// from the local catalog. Other answers are left unchanged.
-pub(super) fn relink(answer: &mut Answer) {
+pub(super) fn link_srv_additionals(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
     };

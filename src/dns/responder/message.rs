@@ -41,7 +41,7 @@ impl ResponseEnvelope<'_> {
         rcode: ResponseCode,
     ) -> Option<ExtendedErrorKind> {
         let age = self.context.age;
-        (is_from_catalog && self.context.is_stale()).then(|| ExtendedErrorKind::stale(age, rcode))
+        (is_from_catalog && self.context.is_catalog_stale()).then(|| ExtendedErrorKind::stale(age, rcode))
     }
 
     /// Returns the statistics for a response, with `is_cached` set to `false`.
@@ -96,7 +96,7 @@ pub(super) fn write_message(
     rng: &mut fastrand::Rng,
     out: &mut Vec<u8>,
 ) -> bool {
-    let budget = MessageBudget::new(envelope, encoded.limit_offset);
+    let budget = MessageBudget::new(envelope, encoded.udp_limit_exempt_count);
     scratch.opt.clear();
     opt::write_opt(envelope, encoded, &mut scratch.opt);
     let bytes_max = budget.bytes.saturating_sub(scratch.opt.len());
@@ -167,7 +167,7 @@ pub(super) struct MessageBudget {
 
 impl MessageBudget {
     /// Computes the limits for a query's transport. `limit_offset` is
-    /// [`EncodedAnswer::limit_offset`].
+    /// [`EncodedAnswer::udp_limit_exempt_count`].
     pub(super) fn new(envelope: &ResponseEnvelope<'_>, limit_offset: Option<u8>) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.context.config.settings;
@@ -234,7 +234,7 @@ impl MessageWriter<'_> {
             } else {
                 index
             };
-            let Some((bytes, record)) = encoded.answer(chosen) else { return index };
+            let Some((bytes, record)) = encoded.answer_record(chosen) else { return index };
             let Some(at) = self.push(bytes) else { return index };
             if let Some(record) = record {
                 scratch.written.push((*record, at));

@@ -157,12 +157,12 @@ pub struct QueryContext<'a> {
 
 impl QueryContext<'_> {
     /// Returns whether the catalog is too stale to answer from.
-    fn is_too_old(&self) -> bool {
+    fn is_catalog_too_stale(&self) -> bool {
         self.config.settings.stale_age_max < self.age
     }
 
     /// Returns whether answers from the catalog are marked as stale (RFC 8914 §4.4).
-    fn is_stale(&self) -> bool {
+    fn is_catalog_stale(&self) -> bool {
         // Only a client agent has an incomplete view, and its age is zero while it is connected to
         // a server.
         STALE_AGE_MIN <= self.age
@@ -230,7 +230,7 @@ pub fn respond(
 ) -> QueryDisposition {
     let is_primary = !context.config.primary.is_empty();
     let question = match question::parse_query(incoming, is_primary) {
-        Ok(question) if is_primary && question.is_for_primary() => {
+        Ok(question) if is_primary && question.needs_primary_server() => {
             return QueryDisposition::ForPrimary;
         }
         // A client agent has no TSIG keys, so it forwards signed updates to a server.
@@ -243,7 +243,7 @@ pub fn respond(
             let (header, section, edns) =
                 (query.header, query.question.as_ref(), query.edns.as_ref());
             let envelope = ResponseEnvelope { header, question: section, edns, incoming, context };
-            return QueryDisposition::Reply(write_uncached(
+            return QueryDisposition::Reply(write_uncached_answer(
                 &envelope,
                 &Answer::empty(query.rcode),
                 worker,
@@ -255,7 +255,7 @@ pub fn respond(
     let envelope =
         ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
     if let Some(answer) = answer_without_catalog(&question, context, incoming) {
-        return QueryDisposition::Reply(write_uncached(&envelope, &answer, worker, out));
+        return QueryDisposition::Reply(write_uncached_answer(&envelope, &answer, worker, out));
     }
     respond_with_lookup(&envelope, &question, worker, out)
 }
@@ -266,7 +266,7 @@ fn answer_without_catalog(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Option<Answer> {
-    if !context.config.access.allows(incoming.source.ip()) && !context.upstream.is_client_admitted()
+    if !context.config.access.allows(incoming.source.ip()) && !context.upstream.is_client_already_checked()
     {
         let ede = Some(ExtendedErrorKind::Prohibited);
         return Some(Answer { ede, ..Answer::empty(ResponseCode::Refused) });
@@ -292,17 +292,17 @@ fn respond_with_lookup(
         return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
     }
     let target = target::classify_name(section, context);
-    let outcome = resolve::resolve(section, &target, DnsClient::from_question(question), context);
-    let denial = denial_key(&target, &outcome, section, context);
+    let outcome = resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+    let denial = nxdomain_cache_key(&target, &outcome, section, context);
     if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denial)
-        && let Some(encoded) = cache.get_denial(key, reason, context.view)
+        && let Some(encoded) = cache.get_nxdomain(key, reason, context.view)
     {
         let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
     let answer_context = AnswerContext { question: section, target: &target, context };
     let (answer, dependency) =
-        chain::resolve_chain_from(&answer_context, &outcome, question, rng, &mut NoObserver);
+        chain::resolve_chain_from_outcome(&answer_context, &outcome, question, rng, &mut NoObserver);
     if !answer.pending.is_empty() {
         return QueryDisposition::Fetch(answer.pending);
     }
@@ -314,7 +314,7 @@ fn respond_with_lookup(
     let stats = envelope.stats(&encoded, is_truncated);
     match (cache, dependency, denial) {
         (Some(cache), Some(dependency), _) => cache.insert(section, encoded, dependency, context),
-        (Some(cache), None, Some((key, _))) => cache.insert_denial(key, encoded),
+        (Some(cache), None, Some((key, _))) => cache.insert_nxdomain(key, encoded),
         (Some(_), None, None) | (None, _, _) => {}
     }
     QueryDisposition::Reply(stats)
@@ -322,7 +322,7 @@ fn respond_with_lookup(
 
 /// Returns the cache key and the reason of an NXDOMAIN answer, if other names in the domain can
 /// share the answer.
-fn denial_key(
+fn nxdomain_cache_key(
     target: &Target<'_>,
     outcome: &LookupOutcome<'_>,
     section: &QuestionSection<'_>,
@@ -348,7 +348,7 @@ fn denial_key(
 }
 
 /// Encodes and writes an answer, bypassing the cache.
-fn write_uncached(
+fn write_uncached_answer(
     envelope: &ResponseEnvelope<'_>,
     answer: &Answer,
     worker: &mut DnsWorker,

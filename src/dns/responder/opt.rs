@@ -45,7 +45,7 @@ pub(super) fn write_opt(
     if let Some(client_cookie) = options.cookie {
         let (context, source) = (envelope.context, envelope.incoming.source.ip());
         let server_cookie =
-            cookie::generate(client_cookie, source, context.now, context.cookie_secret);
+            cookie::generate_cookie(client_cookie, source, context.now, context.cookie_secret);
         write_option(out, OPTION_COOKIE, |out| out.extend_from_slice(&server_cookie));
     }
     if options.wants_keepalive

@@ -101,7 +101,7 @@ pub(super) enum QueryParseError<'q> {
 }
 
 impl Question<'_> {
-    pub(super) fn is_for_primary(&self) -> bool {
+    pub(super) fn needs_primary_server(&self) -> bool {
         self.signature_at.is_some()
             || self.header.opcode == OpCode::Update
             || self.section.is_transfer()

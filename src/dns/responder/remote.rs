@@ -49,8 +49,8 @@ pub(super) fn resolve_uncached<'k>(
         return None;
     }
     // An invalid name cannot be registered, so the local NXDOMAIN is correct.
-    let key = excerpt_key(target)?;
-    match context.upstream.excerpt_miss(&key) {
+    let key = catalog_cache_key(target)?;
+    match context.upstream.cache_fetch_failure(&key) {
         None => Some(LookupOutcome::Pending(PendingLookup::Excerpt(key))),
         Some(ExcerptMiss::NotFound) => None,
         Some(ExcerptMiss::TooLarge) => Some(query_server(question, client, context)),
@@ -60,7 +60,7 @@ pub(super) fn resolve_uncached<'k>(
 
 /// Returns the key of the catalog excerpt needed to answer for `target`, or `None` if the name is
 /// invalid.
-fn excerpt_key(target: &Target<'_>) -> Option<ExcerptKey> {
+fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
     match &target.kind {
         NameKind::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
         NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {

@@ -155,7 +155,7 @@ fn check(view: &View, name: &str, qtype: &str, expected: &Expect) {
 
 #[test]
 fn unready_view_returns_servfail_not_nxdomain() {
-    let view = View::unready();
+    let view = View::not_ready();
     let failed = expect![[r"
         status SERVFAIL, flags qr rd, 93 bytes
         edns version 0, udp 1232, flags none
@@ -391,8 +391,8 @@ fn normalize_sorts_sections_and_hides_serials() {
         authority consul. 0 IN SOA a. b. 17 1 2 3 4\nadditional y\nadditional x\n";
     let expected = "status NOERROR\nquestion b\nanswer a\nanswer z\n\
         authority consul. 0 IN SOA a. b. SERIAL 1 2 3 4\nadditional x\nadditional y\n";
-    assert_eq!(text::normalize(formatted), expected);
-    assert_eq!(text::normalize(expected), expected);
+    assert_eq!(text::normalize_for_comparison(formatted), expected);
+    assert_eq!(text::normalize_for_comparison(expected), expected);
 }
 
 /// Counts the allocations for answering the same question twice, and returns both counts.

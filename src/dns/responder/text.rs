@@ -46,7 +46,7 @@ pub fn format_message(message: &[u8]) -> String {
 /// Each section is sorted, except that CNAME and DNAME records come first, in their original order.
 /// SOA serials, which count catalog changes, are replaced with `SERIAL`.
 #[must_use]
-pub fn normalize(formatted: &str) -> String {
+pub fn normalize_for_comparison(formatted: &str) -> String {
     let mut lines: Vec<String> = formatted.lines().map(hide_serial).collect();
     lines.sort_by(|left, right| {
         let (left_section, right_section) = (line_section(left), line_section(right));
@@ -116,7 +116,7 @@ fn format_parsed(flags: u16, message: &Message, bytes: usize) -> String {
     ];
     let set = named.iter().filter(|(bit, _)| flags & bit != 0).map(|(_, mnemonic)| *mnemonic);
     let _ =
-        writeln!(text, ", flags {}, {bytes} bytes", or_none(&set.collect::<Vec<_>>().join(" ")));
+        writeln!(text, ", flags {}, {bytes} bytes", none_if_empty(&set.collect::<Vec<_>>().join(" ")));
     if let Some(edns) = &message.edns {
         format_edns(&mut text, edns);
     }
@@ -136,7 +136,7 @@ fn format_parsed(flags: u16, message: &Message, bytes: usize) -> String {
     text
 }
 
-fn or_none(words: &str) -> &str {
+fn none_if_empty(words: &str) -> &str {
     if words.is_empty() { "none" } else { words }
 }
 
@@ -151,7 +151,7 @@ fn format_edns(text: &mut String, edns: &Edns) {
     }
     let (version, size) = (edns.version(), edns.max_payload());
     let _ =
-        writeln!(text, "edns version {version}, udp {size}, flags {}", or_none(&words.join(" ")));
+        writeln!(text, "edns version {version}, udp {size}, flags {}", none_if_empty(&words.join(" ")));
     for (code, option) in edns.options().as_ref() {
         let _ = match option {
             EdnsOption::Unknown(OPTION_EXTENDED_ERROR, data) => {
@@ -161,7 +161,7 @@ fn format_edns(text: &mut String, edns: &Edns) {
                 let mut data = Vec::new();
                 // Encoding cannot fail, since the option was parsed from a message.
                 let _ = other.emit(&mut BinEncoder::new(&mut data));
-                writeln!(text, "option {} {}", u16::from(*code), or_none(&to_hex(&data)))
+                writeln!(text, "option {} {}", u16::from(*code), none_if_empty(&to_hex(&data)))
             }
         };
     }
@@ -175,10 +175,10 @@ fn format_question(query: &Query) -> String {
 /// Formats an Extended DNS Error option (RFC 8914 §2) as its code, name and text.
 fn format_ede(data: &[u8]) -> String {
     let Some((code, words)) = data.split_first_chunk::<2>() else {
-        return format!("option {OPTION_EXTENDED_ERROR} {}", or_none(&to_hex(data)));
+        return format!("option {OPTION_EXTENDED_ERROR} {}", none_if_empty(&to_hex(data)));
     };
     let code = u16::from_be_bytes(*code);
-    let words = escape(words);
+    let words = escape_zone_text(words);
     let colon = if words.is_empty() { "" } else { ": " };
     format!("ede {code} {}{colon}{words}", ede_name(code))
 }
@@ -200,12 +200,12 @@ pub(super) fn format_rdata(data: &RData) -> String {
         Ok(()) => zone::format_rdata(data.record_type().into(), &wire),
         // RDATA that was parsed from a message can always be encoded again, so this is only a
         // fallback.
-        Err(_) => escape(data.to_string().as_bytes()),
+        Err(_) => escape_zone_text(data.to_string().as_bytes()),
     }
 }
 
 /// Escapes bytes as in a zone file: `\"`, `\\`, and `\DDD` for unprintable bytes (RFC 1035 §5.1).
-fn escape(bytes: &[u8]) -> String {
+fn escape_zone_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {
         match byte {
@@ -227,7 +227,7 @@ fn to_hex(bytes: &[u8]) -> String {
 }
 
 fn format_hex_dump(message: &[u8], reason: &str) -> String {
-    let reason = escape(reason.as_bytes());
+    let reason = escape_zone_text(reason.as_bytes());
     let mut text = format!("unreadable, {} bytes: {reason}\n", message.len());
     for line in message.chunks(HEX_LINE_BYTES) {
         let _ = writeln!(text, "hex {}", to_hex(line));

@@ -55,7 +55,7 @@ pub trait UpstreamSource {
 
     /// Returns why a [`PendingLookup::Excerpt`] did not add the excerpt to the view, or `None` if
     /// the lookup has yet to be performed.
-    fn excerpt_miss(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn cache_fetch_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
         None
     }
 
@@ -88,7 +88,7 @@ pub trait UpstreamSource {
 
     /// Returns whether the query comes from another agent, which has already checked the client
     /// against its own access lists.
-    fn is_client_admitted(&self) -> bool {
+    fn is_client_already_checked(&self) -> bool {
         false
     }
 }

@@ -178,7 +178,7 @@ impl ZoneDiagnostics {
             for (mark, name) in &marks.examples {
                 diagnostics.add(Diagnostic::new(*mark, name.clone()));
             }
-            let examples = sources.resolve(&diagnostics);
+            let examples = sources.locate_diagnostics(&diagnostics);
             (*anomaly, AnomalySummary { record_count: marks.record_count, zone_count: 1, examples })
         });
         AnomalyReport(summary.collect())

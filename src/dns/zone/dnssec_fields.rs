@@ -10,11 +10,11 @@ use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, rare_fields, token};
 
 /// Parses a record type mnemonic and appends its 16-bit code.
-pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_record_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let invalid = || {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` is not a record type", token::abbreviate(token.raw)),
+            format!("`{}` is not a record type", token::abbreviate_token(token.raw)),
         )
     };
     wire.extend(layout::parse_type_code(token.raw).ok_or_else(invalid)?.to_be_bytes());
@@ -22,7 +22,7 @@ pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
 }
 
 /// Appends the remaining tokens as a type bitmap, in windows of 256 types (RFC 4034 §4.1.2).
-pub(super) fn put_type_bitmap(
+pub(super) fn encode_type_bitmap(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
@@ -31,7 +31,7 @@ pub(super) fn put_type_bitmap(
         let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
             ZoneSyntaxError::new(
                 token.offset,
-                format!("`{}` is not a record type", token::abbreviate(token.raw)),
+                format!("`{}` is not a record type", token::abbreviate_token(token.raw)),
             )
         })?;
         let [window, low] = type_code.to_be_bytes();
@@ -39,15 +39,15 @@ pub(super) fn put_type_bitmap(
     }
     for (window, types) in windows {
         let mut bits = Vec::new();
-        rare_fields::put_bitmap(&types, &mut bits);
+        rare_fields::append_bitmap(&types, &mut bits);
         wire.push(window);
-        put_length_prefixed(&bits, wire);
+        append_length_prefixed(&bits, wire);
     }
     Ok(())
 }
 
 /// Parses and appends a timestamp, given as `YYYYMMDDHHmmSS` or as seconds since 1970.
-pub(super) fn put_timestamp(
+pub(super) fn encode_timestamp(
     token: ZoneToken<'_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
@@ -56,7 +56,7 @@ pub(super) fn put_timestamp(
         _ => token.raw.parse::<u32>().ok().filter(|_| !token.raw.starts_with('+')),
     };
     let seconds = seconds.ok_or_else(|| {
-        let text = format!("`{}` is not a valid timestamp", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid timestamp", token::abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write `YYYYMMDDHHmmSS`")
     })?;
     wire.extend(seconds.to_be_bytes());
@@ -88,7 +88,7 @@ pub(super) fn format_timestamp(seconds: u32) -> String {
 }
 
 /// Parses a hexadecimal NSEC3 salt and appends it with a length prefix. `-` means an empty salt.
-pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let salt = match token.raw {
         "-" => Some(Vec::new()),
         digits => presentation::decode_hex(digits.as_bytes()),
@@ -96,10 +96,10 @@ pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), Z
     let invalid = || {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` is not a valid salt", token::abbreviate(token.raw)),
+            format!("`{}` is not a valid salt", token::abbreviate_token(token.raw)),
         )
     };
-    put_length_prefixed(
+    append_length_prefixed(
         &salt.filter(|salt| !token.raw.is_empty() && salt.len() < 256).ok_or_else(invalid)?,
         wire,
     );
@@ -113,15 +113,15 @@ pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses a base32 hash and appends it with a length prefix.
-pub(super) fn put_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
     let invalid = || {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` is not a valid hash", token::abbreviate(token.raw)),
+            format!("`{}` is not a valid hash", token::abbreviate_token(token.raw)),
         )
     };
-    put_length_prefixed(
+    append_length_prefixed(
         &hash.filter(|hash| (1..256).contains(&hash.len())).ok_or_else(invalid)?,
         wire,
     );
@@ -133,7 +133,7 @@ pub(super) fn format_hash(wire: &[u8]) -> Option<String> {
     wire.split_first().map(|(_, hash)| BASE32_DNSSEC.encode(hash))
 }
 
-fn put_length_prefixed(bytes: &[u8], wire: &mut Vec<u8>) {
+fn append_length_prefixed(bytes: &[u8], wire: &mut Vec<u8>) {
     wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     wire.extend(bytes);
 }

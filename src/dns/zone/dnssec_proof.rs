@@ -54,7 +54,7 @@ impl StaticZone {
             ZoneOutcome::Data(set) => builder.prove_rrset(name, set.record_type()),
             ZoneOutcome::NoData => {
                 builder.add_soa_signatures();
-                match self.locate(name) {
+                match self.locate_name(name) {
                     NameMatch::Wildcard(_) => builder.prove_nxdomain(name),
                     NameMatch::Exact(_)
                     | NameMatch::Delegated(_)
@@ -99,7 +99,7 @@ impl<'z> ProofBuilder<'z, '_> {
             }
             return;
         }
-        let (sets, is_expanded) = match self.zone.locate(owner) {
+        let (sets, is_expanded) = match self.zone.locate_name(owner) {
             NameMatch::Exact(node) => (&node.value, false),
             NameMatch::Wildcard(node) => (&node.value, true),
             NameMatch::Delegated(cut) => (&cut.node.value, false),
@@ -127,7 +127,7 @@ impl<'z> ProofBuilder<'z, '_> {
     fn prove_delegation(&mut self, cut: &Name, ds: &'z Rrset) {
         let record = |data| ProofRecord { owner: cut.clone(), ttl: ds.ttl(), data };
         self.proof.authorities.extend(ds.data().iter().map(record));
-        if let NameMatch::Delegated(at) = self.zone.locate(cut) {
+        if let NameMatch::Delegated(at) = self.zone.locate_name(cut) {
             let signatures = signatures(&at.node.value, RecordType::DS, cut, ds.ttl());
             self.proof.authorities.extend(signatures);
         }

@@ -25,7 +25,7 @@ pub(super) struct DraftRrset {
 
 impl DraftRrset {
     /// Returns the source position of the first record.
-    pub(super) fn mark(&self) -> SourceMark {
+    pub(super) fn source_position(&self) -> SourceMark {
         self.data.first().map_or(SourceMark { source: 0, offset: 0 }, |(_, mark)| *mark)
     }
 }
@@ -72,7 +72,7 @@ impl ZoneDraft {
         if record.type_code == SOA && self.register_soa(owner, record.mark, diagnostics) {
             return;
         }
-        let sets = if is_denial(&record) {
+        let sets = if is_nsec_or_its_signature(&record) {
             self.nsec_records.entry(owner.clone()).or_default()
         } else {
             &mut self.root.get_or_insert(labels_from_root(owner)).value
@@ -112,7 +112,7 @@ impl ZoneDraft {
     }
 
     /// Returns whether the record limit was exceeded, in which case parsing can stop.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_over_record_limit(&self) -> bool {
         ZONE_RECORDS_MAX < self.record_count
     }
 
@@ -138,7 +138,7 @@ impl ZoneDraft {
 }
 
 /// Returns whether `record` is an NSEC or NSEC3 record, or an RRSIG that covers one.
-fn is_denial(record: &DraftRecord) -> bool {
+fn is_nsec_or_its_signature(record: &DraftRecord) -> bool {
     let is_denial = |type_code| matches!(type_code, NSEC | NSEC3);
     is_denial(record.type_code)
         || record.type_code == RRSIG && field::type_covered(&record.data).is_some_and(is_denial)

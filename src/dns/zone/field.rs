@@ -33,7 +33,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
     }
 
     /// Returns the next token, or an error that names the missing field.
-    pub(super) fn require(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
+    pub(super) fn next_required(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let end = self.end;
         self.next().ok_or_else(|| {
             ZoneSyntaxError::new(end, format!("expected {field_name}, found the end of the record"))
@@ -55,7 +55,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
             None => Ok(()),
             Some(token) => {
                 let text =
-                    format!("unexpected `{}` after the last field", token::abbreviate(token.raw));
+                    format!("unexpected `{}` after the last field", token::abbreviate_token(token.raw));
                 let error = ZoneSyntaxError::new(token.offset, text);
                 Err(error.hint("a comment begins with `;`, and a string with spaces needs quotes"))
             }
@@ -70,12 +70,12 @@ pub(super) fn parse_rdata(
     origin: Option<&Name>,
 ) -> Result<RData, ZoneSyntaxError> {
     let offset = tokens.offset();
-    let layout = layout::by_code(type_code);
+    let layout = layout::find_by_type_code(type_code);
     let is_generic = tokens.peek().is_some_and(|token| !token.is_quoted && token.raw == "\\#");
     let mut wire = Vec::new();
     if is_generic {
         tokens.next();
-        put_generic_rdata(tokens, &mut wire)?;
+        encode_generic_rdata(tokens, &mut wire)?;
         // Validate generic data only for the types that lictor interprets. BIND, NSD and Knot
         // disagree about the others.
         let is_interpreted = matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33 | DNAME);
@@ -90,7 +90,7 @@ pub(super) fn parse_rdata(
         }
     } else if let Some(layout) = layout {
         for field in layout.fields {
-            put_field(*field, tokens, origin, &mut wire)?;
+            encode_field(*field, tokens, origin, &mut wire)?;
         }
     } else {
         let text = format!(
@@ -153,14 +153,14 @@ pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Optio
 }
 
 /// Parses generic record data, `\# LENGTH HEX…`. The caller has consumed the `\#`.
-fn put_generic_rdata(
+fn encode_generic_rdata(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let length = tokens.require("a number of bytes")?;
+    let length = tokens.next_required("a number of bytes")?;
     let bytes = token::parse_number(length, "length", u32::from(u16::MAX))?;
     if tokens.peek().is_some() {
-        put_hex(tokens, wire)?;
+        encode_hex_field(tokens, wire)?;
     }
     if usize::try_from(bytes).is_ok_and(|bytes| bytes == wire.len()) {
         return Ok(());
@@ -170,47 +170,47 @@ fn put_generic_rdata(
 }
 
 /// Parses one field and appends it to `wire`.
-fn put_field(
+fn encode_field(
     field: RdataField,
     tokens: &mut TokenCursor<'_, '_>,
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     match field {
-        RdataField::Name => wire.extend(token::encode_name(tokens.require("a name")?, origin)?),
+        RdataField::Name => wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?),
         RdataField::Ipv4 => {
             let address: Ipv4Addr =
-                parse_token(tokens.require("an IPv4 address")?, "IPv4 address")?;
+                parse_token(tokens.next_required("an IPv4 address")?, "IPv4 address")?;
             wire.extend(address.octets());
         }
         RdataField::Ipv6 => {
             let address: Ipv6Addr =
-                parse_token(tokens.require("an IPv6 address")?, "IPv6 address")?;
+                parse_token(tokens.next_required("an IPv6 address")?, "IPv6 address")?;
             wire.extend(address.octets());
         }
-        RdataField::U8(field_name) => put_u8(tokens.require(field_name)?, field_name, wire)?,
+        RdataField::U8(field_name) => encode_u8(tokens.next_required(field_name)?, field_name, wire)?,
         RdataField::U16(field_name) => {
             let number =
-                token::parse_number(tokens.require(field_name)?, field_name, u32::from(u16::MAX))?;
+                token::parse_number(tokens.next_required(field_name)?, field_name, u32::from(u16::MAX))?;
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
         RdataField::U32(field_name) => {
             wire.extend(
-                token::parse_number(tokens.require(field_name)?, field_name, u32::MAX)?
+                token::parse_number(tokens.next_required(field_name)?, field_name, u32::MAX)?
                     .to_be_bytes(),
             );
         }
         RdataField::Seconds(field_name) => {
             wire.extend(
-                token::parse_seconds(tokens.require(field_name)?, field_name, u32::MAX)?
+                token::parse_seconds(tokens.next_required(field_name)?, field_name, u32::MAX)?
                     .to_be_bytes(),
             );
         }
         RdataField::Algorithm => {
-            put_u8_or_mnemonic(tokens.require("an algorithm")?, "algorithm", ALGORITHMS, wire)?;
+            encode_u8_or_mnemonic(tokens.next_required("an algorithm")?, "algorithm", ALGORITHMS, wire)?;
         }
         RdataField::CertType => {
-            let token = tokens.require("a certificate type")?;
+            let token = tokens.next_required("a certificate type")?;
             let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
             let number = match entry {
                 Some((_, number)) => u32::from(*number),
@@ -218,40 +218,40 @@ fn put_field(
             };
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
-        RdataField::String => put_string(tokens.require("a string")?, wire)?,
+        RdataField::String => encode_character_string(tokens.next_required("a string")?, wire)?,
         RdataField::Strings => {
-            put_txt_token(tokens.require("a string")?, wire)?;
+            encode_txt_token(tokens.next_required("a string")?, wire)?;
             while let Some(token) = tokens.next() {
-                put_txt_token(token, wire)?;
+                encode_txt_token(token, wire)?;
             }
         }
-        RdataField::CaaTag => put_caa_tag(tokens.require("a tag")?, wire)?,
+        RdataField::CaaTag => encode_caa_tag(tokens.next_required("a tag")?, wire)?,
         RdataField::Text => {
-            wire.extend(token::parse_string(tokens.require("a string")?, usize::from(u16::MAX))?);
+            wire.extend(token::parse_string(tokens.next_required("a string")?, usize::from(u16::MAX))?);
         }
         RdataField::Hex => {
             tokens
                 .peek()
-                .map_or_else(|| tokens.require("hexadecimal data").map(|_| ()), |_| Ok(()))?;
-            put_hex(tokens, wire)?;
+                .map_or_else(|| tokens.next_required("hexadecimal data").map(|_| ()), |_| Ok(()))?;
+            encode_hex_field(tokens, wire)?;
         }
-        RdataField::Base64 => put_base64(tokens, wire)?,
-        RdataField::Eui(bytes) => put_eui(tokens.require("an EUI")?, bytes, wire)?,
-        RdataField::TypeBitmap => dnssec_fields::put_type_bitmap(tokens, wire)?,
-        RdataField::Location => loc::put_loc(tokens, wire)?,
-        RdataField::SvcParams => svc_params::put_svc_params(tokens, wire)?,
-        RdataField::AplPrefixes => rare_fields::put_apl_prefixes(tokens, wire)?,
-        RdataField::IpsecGateway => rare_fields::put_ipsec_gateway(tokens, origin, wire)?,
-        RdataField::Locator => rare_fields::put_locator(tokens.require("a locator")?, wire)?,
-        RdataField::Nsap => rare_fields::put_nsap(tokens.require("an OSI address")?, wire)?,
-        RdataField::WksServices => rare_fields::put_wks_services(tokens, wire)?,
-        RdataField::NxtBitmap => rare_fields::put_nxt_bitmap(tokens, wire)?,
-        RdataField::Type => dnssec_fields::put_type(tokens.require("a type")?, wire)?,
+        RdataField::Base64 => encode_base64_field(tokens, wire)?,
+        RdataField::Eui(bytes) => encode_eui(tokens.next_required("an EUI")?, bytes, wire)?,
+        RdataField::TypeBitmap => dnssec_fields::encode_type_bitmap(tokens, wire)?,
+        RdataField::Location => loc::encode_loc(tokens, wire)?,
+        RdataField::SvcParams => svc_params::encode_svc_params(tokens, wire)?,
+        RdataField::AplPrefixes => rare_fields::encode_apl_prefixes(tokens, wire)?,
+        RdataField::IpsecGateway => rare_fields::encode_ipsec_gateway(tokens, origin, wire)?,
+        RdataField::Locator => rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?,
+        RdataField::Nsap => rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?,
+        RdataField::WksServices => rare_fields::encode_wks_services(tokens, wire)?,
+        RdataField::NxtBitmap => rare_fields::encode_nxt_bitmap(tokens, wire)?,
+        RdataField::Type => dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?,
         RdataField::Timestamp => {
-            dnssec_fields::put_timestamp(tokens.require("a timestamp")?, wire)?;
+            dnssec_fields::encode_timestamp(tokens.next_required("a timestamp")?, wire)?;
         }
-        RdataField::Salt => dnssec_fields::put_salt(tokens.require("a salt")?, wire)?,
-        RdataField::Hash => dnssec_fields::put_hash(tokens.require("a hash")?, wire)?,
+        RdataField::Salt => dnssec_fields::encode_salt(tokens.next_required("a salt")?, wire)?,
+        RdataField::Hash => dnssec_fields::encode_hash(tokens.next_required("a hash")?, wire)?,
     }
     Ok(())
 }
@@ -263,13 +263,13 @@ fn parse_token<T: std::str::FromStr>(
     let invalid = |_| {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` is not a valid {field_name}", token::abbreviate(token.raw)),
+            format!("`{}` is not a valid {field_name}", token::abbreviate_token(token.raw)),
         )
     };
     token.raw.parse().map_err(invalid)
 }
 
-fn put_u8(
+fn encode_u8(
     token: ZoneToken<'_>,
     field_name: &str,
     wire: &mut Vec<u8>,
@@ -280,7 +280,7 @@ fn put_u8(
 }
 
 /// Appends an 8-bit value that is given as a number or a mnemonic.
-fn put_u8_or_mnemonic(
+fn encode_u8_or_mnemonic(
     token: ZoneToken<'_>,
     field_name: &str,
     mnemonics: &[(&str, u8)],
@@ -288,13 +288,13 @@ fn put_u8_or_mnemonic(
 ) -> Result<(), ZoneSyntaxError> {
     match mnemonics.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw)) {
         Some((_, number)) => wire.push(*number),
-        None => put_u8(token, field_name, wire)?,
+        None => encode_u8(token, field_name, wire)?,
     }
     Ok(())
 }
 
 /// Appends a length-prefixed character string.
-pub(super) fn put_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_character_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let bytes = token::parse_string(token, usize::from(u8::MAX))?;
     wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     wire.extend(bytes);
@@ -302,37 +302,37 @@ pub(super) fn put_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(),
 }
 
 /// Appends a TXT token. `a="b c"` becomes the two strings `a=` and `b c`, as in BIND and NSD.
-fn put_txt_token(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_txt_token(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let pair = token.raw.strip_suffix('"').and_then(|raw| raw.split_once("=\""));
     let Some((before, quoted)) = pair.filter(|_| !token.is_quoted) else {
-        return put_string(token, wire);
+        return encode_character_string(token, wire);
     };
-    put_string(
+    encode_character_string(
         ZoneToken { raw: token.raw.get(..=before.len()).unwrap_or_default(), ..token },
         wire,
     )?;
-    put_string(ZoneToken { raw: quoted, is_quoted: true, ..token }, wire)
+    encode_character_string(ZoneToken { raw: quoted, is_quoted: true, ..token }, wire)
 }
 
-fn put_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let is_tag =
         !token.raw.is_empty() && token.raw.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if is_tag {
-        return put_string(token, wire);
+        return encode_character_string(token, wire);
     }
-    let text = format!("tag `{}` must consist of letters and digits", token::abbreviate(token.raw));
+    let text = format!("tag `{}` must consist of letters and digits", token::abbreviate_token(token.raw));
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
 /// Decodes the remaining tokens as hexadecimal. A byte may be split across two tokens.
-fn put_hex(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_hex_field(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let offset = tokens.offset();
     let mut high: Option<u8> = None;
     while let Some(token) = tokens.next() {
         for ch in token.raw.bytes() {
             let digit = char::from(ch).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
             let digit = digit.ok_or_else(|| {
-                let text = format!("`{}` is not hexadecimal", token::abbreviate(token.raw));
+                let text = format!("`{}` is not hexadecimal", token::abbreviate_token(token.raw));
                 ZoneSyntaxError::new(token.offset, text)
             })?;
             match high.take() {
@@ -347,11 +347,11 @@ fn put_hex(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), Z
     }
 }
 
-pub(super) fn put_base64(
+pub(super) fn encode_base64_field(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let first = tokens.require("base 64 data")?;
+    let first = tokens.next_required("base 64 data")?;
     let mut text = first.raw.to_owned();
     while let Some(token) = tokens.next() {
         text.push_str(token.raw);
@@ -361,7 +361,7 @@ pub(super) fn put_base64(
             first.offset,
             format!(
                 "this is not base 64: {}",
-                lowercase_first(reason.to_string().trim_end_matches('.'))
+                lowercase_first_letter(reason.to_string().trim_end_matches('.'))
             ),
         )
     })?;
@@ -369,12 +369,12 @@ pub(super) fn put_base64(
     Ok(())
 }
 
-fn lowercase_first(text: &str) -> String {
+fn lowercase_first_letter(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().into_iter().flat_map(char::to_lowercase).chain(chars).collect()
 }
 
-fn put_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let pairs: Vec<Option<u8>> = token
         .raw
         .split('-')
@@ -382,7 +382,7 @@ fn put_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(),
         .collect();
     let pairs: Option<Vec<u8>> = pairs.into_iter().collect();
     let Some(pairs) = pairs.filter(|pairs| pairs.len() == bytes) else {
-        let text = format!("`{}` is not a valid EUI", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid EUI", token::abbreviate_token(token.raw));
         let hint = format!("write {bytes} pairs of hexadecimal digits separated by dashes");
         return Err(ZoneSyntaxError::new(token.offset, text).hint(hint));
     };

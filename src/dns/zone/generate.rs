@@ -17,17 +17,17 @@ use crate::zone::reader::{FileContext, ZoneReader, is_class};
 use crate::zone::token;
 
 /// Expands a `$GENERATE` directive into records, stopping at the first error.
-pub(super) fn expand(
+pub(super) fn expand_generate_directive(
     reader: &mut ZoneReader<'_>,
     context: &mut FileContext,
     at: u32,
     mut tokens: TokenCursor<'_, '_>,
 ) -> Result<(), ZoneSyntaxError> {
-    let range = GenerateRange::parse(tokens.require("a range")?)?;
+    let range = GenerateRange::parse(tokens.next_required("a range")?)?;
     let segments = parse_template(&read_template(&mut tokens)?, at)?;
     let mut step = range.first;
     let mut line = String::new();
-    while step <= range.last && !reader.draft.is_full() {
+    while step <= range.last && !reader.draft.is_over_record_limit() {
         line.clear();
         for segment in &segments {
             segment
@@ -69,7 +69,7 @@ impl GenerateRange {
         });
         let range = range.filter(|range| 0 < range.step && range.first <= range.last);
         let range = range.ok_or_else(|| {
-            let text = format!("`{}` is not a valid range", token::abbreviate(token.raw));
+            let text = format!("`{}` is not a valid range", token::abbreviate_token(token.raw));
             ZoneSyntaxError::new(token.offset, text).hint("write `FIRST-LAST` or `FIRST-LAST/STEP`")
         })?;
         let steps = (range.last - range.first) / range.step;
@@ -84,27 +84,27 @@ impl GenerateRange {
 /// Joins the remaining tokens into the record template, preserving quotes and escapes.
 fn read_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxError> {
     let at = tokens.offset();
-    let mut line = requote(tokens.require("an owner")?);
+    let mut line = token_with_quotes(tokens.next_required("an owner")?);
     let mnemonic = loop {
-        let token = tokens.require("a type")?;
-        let _ = write!(line, " {}", requote(token));
+        let token = tokens.next_required("a type")?;
+        let _ = write!(line, " {}", token_with_quotes(token));
         let is_ttl = token.raw.starts_with(|ch: char| ch.is_ascii_digit());
         if !is_ttl && !is_class(token.raw) {
             break token.raw;
         }
     };
-    let first = tokens.require("data")?;
+    let first = tokens.next_required("data")?;
     // BIND accepts several data fields inside one pair of quotes.
-    let is_string = layout::by_mnemonic(mnemonic)
+    let is_string = layout::find_by_mnemonic(mnemonic)
         .and_then(|layout| layout.fields.first())
         .is_some_and(|field| matches!(field, RdataField::String | RdataField::Strings));
     if first.is_quoted && !is_string && tokens.peek().is_none() {
         let _ = write!(line, " {}", first.raw);
     } else {
-        let _ = write!(line, " {}", requote(first));
+        let _ = write!(line, " {}", token_with_quotes(first));
     }
     while let Some(token) = tokens.next() {
-        let _ = write!(line, " {}", requote(token));
+        let _ = write!(line, " {}", token_with_quotes(token));
         if GENERATE_TEMPLATE_BYTES_MAX < line.len() {
             break;
         }
@@ -118,7 +118,7 @@ fn read_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxE
     ))
 }
 
-fn requote(token: ZoneToken<'_>) -> String {
+fn token_with_quotes(token: ZoneToken<'_>) -> String {
     if token.is_quoted { format!("\"{}\"", token.raw) } else { token.raw.to_owned() }
 }
 

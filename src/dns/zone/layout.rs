@@ -68,18 +68,18 @@ pub(super) enum RdataField {
 }
 
 /// Looks up a layout by its mnemonic, ignoring case.
-pub(super) fn by_mnemonic(mnemonic: &str) -> Option<&'static RdataLayout> {
+pub(super) fn find_by_mnemonic(mnemonic: &str) -> Option<&'static RdataLayout> {
     LAYOUTS.iter().find(|layout| layout.mnemonic.eq_ignore_ascii_case(mnemonic))
 }
 
 /// Looks up a layout by type code. Returns `None` if the type has no supported text format.
-pub(super) fn by_code(type_code: u16) -> Option<&'static RdataLayout> {
+pub(super) fn find_by_type_code(type_code: u16) -> Option<&'static RdataLayout> {
     LAYOUTS.iter().find(|layout| layout.type_code == type_code)
 }
 
 /// Parses a type mnemonic or `TYPEn` (RFC 3597 §5).
 pub(super) fn parse_type_code(mnemonic: &str) -> Option<u16> {
-    if let Some(layout) = by_mnemonic(mnemonic) {
+    if let Some(layout) = find_by_mnemonic(mnemonic) {
         return Some(layout.type_code);
     }
     let (start, digits) = mnemonic.split_at_checked(4)?;
@@ -91,7 +91,7 @@ pub(super) fn parse_type_code(mnemonic: &str) -> Option<u16> {
 
 /// Formats a type code as its mnemonic, or as `TYPEn` if it has none.
 pub(super) fn format_type_code(type_code: u16) -> String {
-    let mnemonic = by_code(type_code).map(|layout| layout.mnemonic);
+    let mnemonic = find_by_type_code(type_code).map(|layout| layout.mnemonic);
     mnemonic.map_or_else(|| format!("TYPE{type_code}"), str::to_owned)
 }
 

@@ -5,13 +5,13 @@ use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::token;
 
 /// Parses a LOC record and appends its 16 bytes.
-pub(super) fn put_loc(
+pub(super) fn encode_loc(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     let latitude = parse_angle(tokens, "latitude", 90, ["N", "S"])?;
     let longitude = parse_angle(tokens, "longitude", 180, ["E", "W"])?;
-    let altitude = parse_altitude(tokens.require("an altitude")?)?;
+    let altitude = parse_altitude(tokens.next_required("an altitude")?)?;
     // RFC 1876 §3: size, horizontal precision and vertical precision default to 1 m, 10,000 m and
     // 10 m.
     let mut sizes = [0x12, 0x16, 0x13];
@@ -73,11 +73,11 @@ fn parse_angle(
     degrees_max: u32,
     [positive, negative]: [&str; 2],
 ) -> Result<u32, ZoneSyntaxError> {
-    let first = tokens.require(field_name)?;
+    let first = tokens.next_required(field_name)?;
     let mut total = token::parse_number(first, field_name, degrees_max)? * DEGREE;
     let mut unit = 60_000;
     loop {
-        let token = tokens.require("a direction")?;
+        let token = tokens.next_required("a direction")?;
         if token.raw.eq_ignore_ascii_case(positive) || token.raw.eq_ignore_ascii_case(negative) {
             if degrees_max * DEGREE < total {
                 return Err(ZoneSyntaxError::new(
@@ -89,7 +89,7 @@ fn parse_angle(
             return Ok(if is_positive { ANGLE_ZERO + total } else { ANGLE_ZERO - total });
         }
         let invalid = || {
-            let text = format!("`{}` is not valid in a {field_name}", token::abbreviate(token.raw));
+            let text = format!("`{}` is not valid in a {field_name}", token::abbreviate_token(token.raw));
             let hint =
                 format!("write degrees, minutes, seconds, then `{positive}` or `{negative}`");
             ZoneSyntaxError::new(token.offset, text).hint(hint)
@@ -115,7 +115,7 @@ fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
         None => parse_fixed_point(metres, 2).and_then(|height| SEA_LEVEL.checked_add(height)),
     };
     altitude.and_then(|altitude| u32::try_from(altitude).ok()).ok_or_else(|| {
-        let text = format!("`{}` is not a valid altitude", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid altitude", token::abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write metres from -100000.00 to 42849672.95")
     })
 }
@@ -126,7 +126,7 @@ fn parse_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let centimetres = parse_fixed_point(metres, 2).filter(|centimetres| *centimetres <= SIZE_MAX);
     let mut digit = centimetres.ok_or_else(|| {
-        let text = format!("`{}` is not a valid size", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid size", token::abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write metres from 0 to 90000000.00")
     })?;
     let mut power = 0_u8;

@@ -186,7 +186,7 @@ impl StaticZone {
     #[must_use]
     pub fn has_name(&self, name: &Name) -> bool {
         self.covers(name)
-            && !matches!(self.locate(name), NameMatch::NotFound | NameMatch::Wildcard(_))
+            && !matches!(self.locate_name(name), NameMatch::NotFound | NameMatch::Wildcard(_))
     }
 
     /// Looks up `name` and `qtype`, following CNAMEs within the zone. `ANY` is answered with a
@@ -259,7 +259,7 @@ impl StaticZone {
         if !self.covers(&answer.name) {
             return Some(ZoneOutcome::OutOfZone);
         }
-        let node = match self.locate(&answer.name) {
+        let node = match self.locate_name(&answer.name) {
             NameMatch::NotFound => return Some(ZoneOutcome::NxDomain),
             // RFC 4035 §3.1.4.1: the parent zone answers DS queries for a delegated name.
             NameMatch::Delegated(cut)
@@ -306,7 +306,7 @@ impl StaticZone {
     }
 
     /// Walks the tree from the apex to `name`, stopping at a delegation or DNAME.
-    pub(super) fn locate(&self, name: &Name) -> NameMatch<'_> {
+    pub(super) fn locate_name(&self, name: &Name) -> NameMatch<'_> {
         let mut node = &self.tree;
         let mut labels = self.apex_labels;
         let mut below = labels_from_root(name).skip(self.apex_labels);

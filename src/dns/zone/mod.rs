@@ -107,7 +107,7 @@ pub use self::dynamic::decode_rdata;
 pub use self::lookup::{ChainRecord, GlueRrset, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 pub use self::message::decode_message;
 pub use self::presentation::{format_rdata, parse_type_mnemonic, type_mnemonic};
-pub use self::rdata::{decompress_rdata, fold_rdata};
+pub use self::rdata::{decompress_rdata, lowercase_rdata_names};
 pub use self::rdata_rules::is_valid_rdata;
 pub use self::rrset::Rrset;
 pub use self::source::{IncludeResolver, IncludedFile, NoIncludes};
@@ -152,7 +152,7 @@ pub struct ZoneParseError {
 ///
 /// # Errors
 /// Returns a [`ZoneParseError`] with all errors found.
-pub fn parse(
+pub fn parse_zone_file(
     name: &str,
     bytes: &[u8],
     origin: Option<&Name>,
@@ -163,11 +163,11 @@ pub fn parse(
     let ZoneReader { sources, mut diagnostics, draft, .. } = reader;
     let zone = validate::build_zone(draft, &mut diagnostics);
     let (warnings, anomalies) =
-        (sources.resolve(&diagnostics.warnings), diagnostics.anomaly_report(&sources));
+        (sources.locate_diagnostics(&diagnostics.warnings), diagnostics.anomaly_report(&sources));
     match zone {
         Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
         None => Err(ZoneParseError {
-            errors: sources.resolve(&diagnostics.errors),
+            errors: sources.locate_diagnostics(&diagnostics.errors),
             warnings,
             anomalies,
         }),

@@ -39,7 +39,7 @@ pub fn parse_type_mnemonic(mnemonic: &str) -> Option<u16> {
 }
 
 fn format_fields(type_code: u16, wire: &[u8]) -> Option<String> {
-    let layout = layout::by_code(type_code)?;
+    let layout = layout::find_by_type_code(type_code)?;
     let mut rest = wire;
     let mut tokens = Vec::new();
     for field in layout.fields {

@@ -8,18 +8,18 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hickory_proto::rr::Name;
 
-use crate::zone::field::{TokenCursor, put_base64};
+use crate::zone::field::{TokenCursor, encode_base64_field};
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, token, wire};
 
 /// Parses and appends zero or more `[!]FAMILY:ADDRESS/PREFIX` items (RFC 3123 §5).
-pub(super) fn put_apl_prefixes(
+pub(super) fn encode_apl_prefixes(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     while let Some(token) = tokens.next() {
         wire.extend(encode_apl_prefix(token.raw).ok_or_else(|| {
-            let text = format!("`{}` is not a valid address prefix", token::abbreviate(token.raw));
+            let text = format!("`{}` is not a valid address prefix", token::abbreviate_token(token.raw));
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `1:192.0.2.0/24` or `2:2001:db8::/32`")
         })?);
@@ -72,20 +72,20 @@ pub(super) fn format_apl_prefixes(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses and appends the gateway type, algorithm, gateway and key of an IPSECKEY record (RFC 4025 §3.1).
-pub(super) fn put_ipsec_gateway(
+pub(super) fn encode_ipsec_gateway(
     tokens: &mut TokenCursor<'_, '_>,
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let gateway_type = tokens.require("a gateway type")?;
+    let gateway_type = tokens.next_required("a gateway type")?;
     let number = token::parse_number(gateway_type, "gateway type", 3)?;
     let algorithm =
-        token::parse_number(tokens.require("an algorithm")?, "algorithm", u32::from(u8::MAX))?;
+        token::parse_number(tokens.next_required("an algorithm")?, "algorithm", u32::from(u8::MAX))?;
     wire.extend([number, algorithm].map(|number| u8::try_from(number).unwrap_or(u8::MAX)));
-    let gateway = tokens.require("a gateway")?;
+    let gateway = tokens.next_required("a gateway")?;
     let invalid = || {
         let text =
-            format!("`{}` is not a valid gateway of type {number}", token::abbreviate(gateway.raw));
+            format!("`{}` is not a valid gateway of type {number}", token::abbreviate_token(gateway.raw));
         let hint = "type 0 is `.`, 1 an IPv4 address, 2 an IPv6 address, 3 a name";
         ZoneSyntaxError::new(gateway.offset, text).hint(hint)
     };
@@ -97,10 +97,10 @@ pub(super) fn put_ipsec_gateway(
         _ => wire.extend(token::encode_name(gateway, origin)?),
     }
     // RFC 4025 §2.4: algorithm 0 means that no key is present.
-    if algorithm == 0 && tokens.peek().is_none() { Ok(()) } else { put_base64(tokens, wire) }
+    if algorithm == 0 && tokens.peek().is_none() { Ok(()) } else { encode_base64_field(tokens, wire) }
 }
 
-/// Formats the fields encoded by [`put_ipsec_gateway`].
+/// Formats the fields encoded by [`encode_ipsec_gateway`].
 pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
     let ([gateway_type, algorithm], rest) = wire.split_first_chunk::<2>()?;
     let (gateway, key) = match gateway_type {
@@ -124,14 +124,14 @@ pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses and appends a 64-bit value written as four colon-separated hexadecimal groups (RFC 6742 §2.1.2).
-pub(super) fn put_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let group = |text: &str| {
         let is_group = (1..=4).contains(&text.len()) && !text.starts_with('+');
         u16::from_str_radix(text, 16).ok().filter(|_| is_group)
     };
     let groups: Option<Vec<u16>> = token.raw.split(':').map(group).collect();
     let groups = groups.filter(|groups| groups.len() == 4).ok_or_else(|| {
-        let text = format!("`{}` is not a valid locator", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid locator", token::abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text)
             .hint("write four groups, such as `2001:db8:1140:1000`")
     })?;
@@ -148,10 +148,10 @@ pub(super) fn format_locator(wire: &[u8]) -> String {
 
 /// Parses and appends an NSAP address: `0x` followed by hexadecimal digits, with optional dots (RFC
 /// 1706 §7).
-pub(super) fn put_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_nsap(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let digits = token.raw.strip_prefix("0x").or_else(|| token.raw.strip_prefix("0X"));
     let invalid = || {
-        let text = format!("`{}` is not a valid OSI address", token::abbreviate(token.raw));
+        let text = format!("`{}` is not a valid OSI address", token::abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write `0x` and pairs of hexadecimal digits")
     };
     let digits = digits.filter(|digits| !digits.is_empty()).ok_or_else(invalid)?;
@@ -165,31 +165,31 @@ pub(super) fn format_nsap(wire: &[u8]) -> String {
 }
 
 /// Parses and appends the protocol and port bitmap of a WKS record (RFC 1035 §3.4.2).
-pub(super) fn put_wks_services(
+pub(super) fn encode_wks_services(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     wire.push(
-        u8::try_from(parse_number_or_mnemonic(tokens.require("a protocol")?, PROTOCOLS, 255)?)
+        u8::try_from(parse_number_or_mnemonic(tokens.next_required("a protocol")?, PROTOCOLS, 255)?)
             .unwrap_or(0),
     );
     let mut ports = BTreeSet::new();
     while let Some(token) = tokens.next() {
         ports.insert(parse_number_or_mnemonic(token, SERVICES, u32::from(u16::MAX))?);
     }
-    put_bitmap(&ports, wire);
+    append_bitmap(&ports, wire);
     Ok(())
 }
 
 /// Formats the protocol and ports of a WKS record as numbers.
 pub(super) fn format_wks_services(wire: &[u8]) -> Option<String> {
     let (protocol, bits) = wire.split_first()?;
-    let ports = bitmap_numbers(bits).map(|port| format!(" {port}"));
+    let ports = indexes_of_set_bits(bits).map(|port| format!(" {port}"));
     Some(protocol.to_string() + &ports.collect::<String>())
 }
 
 /// Parses and appends the type bitmap of an NXT record (obsoleted by RFC 3755).
-pub(super) fn put_nxt_bitmap(
+pub(super) fn encode_nxt_bitmap(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
@@ -199,21 +199,21 @@ pub(super) fn put_nxt_bitmap(
         let type_code = layout::parse_type_code(token.raw).filter(|type_code| *type_code < 128);
         codes.insert(type_code.ok_or_else(|| {
             let text =
-                format!("`{}` is not a type that NXT supports", token::abbreviate(token.raw));
+                format!("`{}` is not a type that NXT supports", token::abbreviate_token(token.raw));
             ZoneSyntaxError::new(token.offset, text)
         })?);
     }
-    put_bitmap(&codes, wire);
+    append_bitmap(&codes, wire);
     Ok(())
 }
 
 /// Formats the type bitmap of an NXT record as mnemonics.
 pub(super) fn format_nxt_bitmap(wire: &[u8]) -> String {
-    bitmap_numbers(wire).map(layout::format_type_code).collect::<Vec<_>>().join(" ")
+    indexes_of_set_bits(wire).map(layout::format_type_code).collect::<Vec<_>>().join(" ")
 }
 
 /// Appends a bitmap in which the bit of each number is set, most significant bit first.
-pub(super) fn put_bitmap(numbers: &BTreeSet<u16>, wire: &mut Vec<u8>) {
+pub(super) fn append_bitmap(numbers: &BTreeSet<u16>, wire: &mut Vec<u8>) {
     let start = wire.len();
     for number in numbers {
         wire.resize(start + usize::from(number / 8) + 1, 0);
@@ -224,7 +224,7 @@ pub(super) fn put_bitmap(numbers: &BTreeSet<u16>, wire: &mut Vec<u8>) {
 }
 
 /// Iterates over the indexes of the set bits, most significant bit first.
-fn bitmap_numbers(wire: &[u8]) -> impl Iterator<Item = u16> {
+fn indexes_of_set_bits(wire: &[u8]) -> impl Iterator<Item = u16> {
     wire.iter().zip((0_u16..).step_by(8)).flat_map(|(octet, low)| {
         (0..8_u16).filter(move |bit| octet & (0x80 >> bit) != 0).map(move |bit| low + bit)
     })

@@ -40,9 +40,9 @@ pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> 
 /// Lower-cases the names in uncompressed record data, so that equal records have equal bytes (RFC
 /// 2136 §1.1.1, RFC 4343).
 #[must_use]
-pub fn fold_rdata(type_code: u16, wire: &[u8]) -> Vec<u8> {
+pub fn lowercase_rdata_names(type_code: u16, wire: &[u8]) -> Vec<u8> {
     let mut folded = wire.to_vec();
-    let (mut offset, fields) = rdata_rules::embedded_names(type_code, wire)
+    let (mut offset, fields) = rdata_rules::locate_embedded_names(type_code, wire)
         .unwrap_or_else(|| (0, fields_through_last_name(type_code).to_vec()));
     for field in fields {
         let Some(rest) = wire.get(offset..).and_then(|rest| wire::skip_field(field, rest)) else {
@@ -61,7 +61,7 @@ pub fn fold_rdata(type_code: u16, wire: &[u8]) -> Vec<u8> {
 fn fields_through_last_name(type_code: u16) -> &'static [RdataField] {
     let fields = match type_code {
         MD | MF => &[RdataField::Name],
-        _ => layout::by_code(type_code).map(|layout| layout.fields).unwrap_or_default(),
+        _ => layout::find_by_type_code(type_code).map(|layout| layout.fields).unwrap_or_default(),
     };
     let last = fields.iter().rposition(|field| *field == RdataField::Name);
     last.and_then(|last| fields.get(..=last)).unwrap_or_default()

@@ -17,10 +17,10 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
             rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
         }
         (SVCB | HTTPS, [_, _, rest @ ..]) => {
-            wire::split_name(rest).is_some_and(|(_, rest)| svc_params::are_valid(rest))
+            wire::split_name(rest).is_some_and(|(_, rest)| svc_params::are_valid_svc_params(rest))
         }
         (NAPTR, [_, _, _, _, strings @ ..]) => {
-            third_string(strings).is_some_and(is_valid_naptr_regexp)
+            third_character_string(strings).is_some_and(is_valid_naptr_regexp)
         }
         (SSHFP, [_, hash, digest @ ..]) => has_digest_length(*hash, digest, &[(1, 20), (2, 32)]),
         (DS | CDS | TA | DLV, [_, _, _, hash, digest @ ..]) => {
@@ -64,7 +64,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         (X25, [4..=255, address @ ..]) | (ATMA, [1, address @ ..]) => {
             !address.is_empty() && is_digits(address)
         }
-        (ISDN, _) => third_string(wire).is_none(),
+        (ISDN, _) => third_character_string(wire).is_none(),
         // For these types, data that matched none of the patterns above is malformed.
         (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
         _ => opaque_type_fields(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
@@ -73,7 +73,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
 
 /// Locates the embedded names of a type that has no fixed layout in the type table. Returns a start
 /// offset and a run of fields from there that includes all the names.
-pub(super) fn embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
+pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
     match (type_code, wire) {
         (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),
         (AMTRELAY, [_, 3 | 0x83, ..]) => Some((2, vec![F::Name])),
@@ -109,7 +109,7 @@ fn has_digest_length(hash: u8, digest: &[u8], lengths: &[(u8, usize)]) -> bool {
     !digest.is_empty() && lengths.iter().all(|it| it.0 != hash || it.1 == digest.len())
 }
 
-fn third_string(wire: &[u8]) -> Option<&[u8]> {
+fn third_character_string(wire: &[u8]) -> Option<&[u8]> {
     let (length, rest) =
         wire::skip_field(F::String, wire::skip_field(F::String, wire)?)?.split_first()?;
     rest.get(..usize::from(*length))

@@ -80,7 +80,7 @@ impl<'f> ZoneReader<'f> {
         let mut lexer = ZoneLexer::new(&printable);
         let mut context = FileContext { source: text, origin, owner };
         while let Some(entry) = lexer.next_entry() {
-            if self.diagnostics.errors.is_full() || self.draft.is_full() {
+            if self.diagnostics.errors.is_full() || self.draft.is_over_record_limit() {
                 break;
             }
             let result = entry.and_then(|entry| self.read_entry(&mut context, &entry));
@@ -101,22 +101,22 @@ impl<'f> ZoneReader<'f> {
             None => self.read_record(context, entry, None),
             Some(directive) => {
                 let mut tokens = TokenCursor::new(entry);
-                let token = tokens.require("a directive")?;
+                let token = tokens.next_required("a directive")?;
                 match directive.to_ascii_uppercase().as_str() {
                     "ORIGIN" => {
                         let origin =
-                            token::parse_name(tokens.require("a name")?, context.origin.as_ref())?;
+                            token::parse_name(tokens.next_required("a name")?, context.origin.as_ref())?;
                         context.origin = Some(origin);
                         tokens.expect_end()
                     }
                     "TTL" => {
-                        self.default_ttl = Some(token::parse_ttl(tokens.require("a TTL")?)?);
+                        self.default_ttl = Some(token::parse_ttl(tokens.next_required("a TTL")?)?);
                         tokens.expect_end()
                     }
                     "INCLUDE" => self.read_include(context, token, tokens),
-                    "GENERATE" => generate::expand(self, context, token.offset, tokens),
+                    "GENERATE" => generate::expand_generate_directive(self, context, token.offset, tokens),
                     _ => {
-                        let text = format!("unknown directive `{}`", token::abbreviate(token.raw));
+                        let text = format!("unknown directive `{}`", token::abbreviate_token(token.raw));
                         let hint = "use $ORIGIN, $TTL, $INCLUDE or $GENERATE; write `\\$` for a name \
                              that begins with `$`";
                         Err(ZoneSyntaxError::new(token.offset, text).hint(hint))
@@ -134,13 +134,13 @@ impl<'f> ZoneReader<'f> {
         directive: ZoneToken<'_>,
         mut tokens: TokenCursor<'_, '_>,
     ) -> Result<(), ZoneSyntaxError> {
-        let path = tokens.require("a file")?;
+        let path = tokens.next_required("a file")?;
         let origin = match tokens.next() {
             Some(token) => Some(token::parse_name(token, context.origin.as_ref())?),
             None => context.origin.clone(),
         };
         tokens.expect_end()?;
-        let printable = token::abbreviate(path.raw);
+        let printable = token::abbreviate_token(path.raw);
         if ZONE_INCLUDE_DEPTH_MAX < self.include_stack.len() {
             let text = format!("includes are nested more than {ZONE_INCLUDE_DEPTH_MAX} deep");
             return Err(ZoneSyntaxError::new(directive.offset, text));
@@ -173,7 +173,7 @@ impl<'f> ZoneReader<'f> {
         let mut tokens = TokenCursor::new(entry);
         let offset = directive_offset.unwrap_or(tokens.offset());
         if !entry.is_indented {
-            let owner = token::parse_name(tokens.require("an owner")?, context.origin.as_ref());
+            let owner = token::parse_name(tokens.next_required("an owner")?, context.origin.as_ref());
             context.owner = owner
                 .as_ref()
                 .map_or(PreviousOwner::Invalid, |owner| PreviousOwner::Valid(owner.clone()));
@@ -236,7 +236,7 @@ struct RecordHeader {
 fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader, ZoneSyntaxError> {
     let (mut ttl, mut has_class) = (None, false);
     loop {
-        let token = tokens.require("a type")?;
+        let token = tokens.next_required("a type")?;
         if is_class(token.raw) {
             check_class(token, has_class)?;
             has_class = true;
@@ -246,7 +246,7 @@ fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader,
             }
             ttl = Some(token::parse_ttl(token)?);
         } else {
-            let printable = token::abbreviate(token.raw);
+            let printable = token::abbreviate_token(token.raw);
             let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
                 let error =
                     ZoneSyntaxError::new(token.offset, format!("unknown type `{printable}`"));
@@ -277,7 +277,7 @@ fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntax
     if token.raw.eq_ignore_ascii_case("IN") || number == Some(1) {
         return Ok(());
     }
-    let text = format!("class `{}`, but zones are of class IN", token::abbreviate(token.raw));
+    let text = format!("class `{}`, but zones are of class IN", token::abbreviate_token(token.raw));
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 

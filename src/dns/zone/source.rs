@@ -180,13 +180,13 @@ impl SourceMap {
     }
 
     /// Resolves the positions of diagnostics to lines and columns, scanning each file once.
-    pub(super) fn resolve(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
+    pub(super) fn locate_diagnostics(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
         for diagnostic in &diagnostics.entries {
             marks.insert(diagnostic.mark);
             marks.extend(diagnostic.related);
         }
-        let locations: BTreeMap<SourceMark, SourceLocation> = self.locations(&marks).collect();
+        let locations: BTreeMap<SourceMark, SourceLocation> = self.compute_locations(&marks).collect();
         let errors = diagnostics.entries.iter().filter_map(|diagnostic| {
             let mut text = diagnostic.message.clone();
             if let Some(related) = diagnostic.related.and_then(|related| locations.get(&related)) {
@@ -202,7 +202,7 @@ impl SourceMap {
     }
 
     /// Computes the line and column of each mark in one pass, relying on the marks being sorted.
-    fn locations(
+    fn compute_locations(
         &self,
         marks: &BTreeSet<SourceMark>,
     ) -> impl Iterator<Item = (SourceMark, SourceLocation)> {

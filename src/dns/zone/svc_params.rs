@@ -14,7 +14,7 @@ use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::token;
 use crate::zone::wire;
 
-pub(super) fn put_svc_params(
+pub(super) fn encode_svc_params(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
@@ -23,7 +23,7 @@ pub(super) fn put_svc_params(
     while let Some(token) = tokens.next() {
         let (name, value) = split_key_value(token);
         let key = parse_key(name).ok_or_else(|| {
-            let text = format!("`{}` is not a known parameter", token::abbreviate(name));
+            let text = format!("`{}` is not a known parameter", token::abbreviate_token(name));
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `keyNUMBER=VALUE` for an unsupported parameter")
         })?;
@@ -35,7 +35,7 @@ pub(super) fn put_svc_params(
             _ => encode_value(key, value, token)?,
         };
         if values.insert(key, value).is_some() {
-            let text = format!("`{}` is set twice", token::abbreviate(name));
+            let text = format!("`{}` is set twice", token::abbreviate_token(name));
             return Err(ZoneSyntaxError::new(token.offset, text));
         }
     }
@@ -64,7 +64,7 @@ pub(super) fn format_svc_params(wire: &[u8]) -> Option<String> {
 
 /// Returns whether each value is valid for its key and the parameters are mutually consistent (RFC
 /// 9460 §7, §8; RFC 9461 §5).
-pub(super) fn are_valid(wire: &[u8]) -> bool {
+pub(super) fn are_valid_svc_params(wire: &[u8]) -> bool {
     let Some(pairs) = split_params(wire) else { return false };
     let present: BTreeSet<u16> = pairs.iter().map(|(key, _)| *key).collect();
     let is_valid = |&(key, value): &(u16, &[u8])| match key {
@@ -96,14 +96,14 @@ fn is_doh_path(path: &str) -> bool {
         && parts.all(|part| {
             let Some((list, text)) = part.split_once('}') else { return false };
             let list = list.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(list);
-            names.extend(list.split(',').map(without_modifier));
+            names.extend(list.split(',').map(strip_template_modifier));
             is_text(text)
         });
     is_template && names.iter().all(is_name) && names.contains(&"dns")
 }
 
 /// Strips a URI template modifier: `*`, or `:` and a length of up to four digits (RFC 6570 §2.4).
-fn without_modifier(variable: &str) -> &str {
+fn strip_template_modifier(variable: &str) -> &str {
     let is_length =
         |text: &str| !text.starts_with(['0', '+']) && matches!(text.parse(), Ok(1..10_000_u16));
     match variable.split_once(':') {
@@ -197,7 +197,7 @@ fn encode_value(
     let invalid = |expected: &str| {
         ZoneSyntaxError::new(
             token.offset,
-            format!("`{}` should be {expected}", token::abbreviate(token.raw)),
+            format!("`{}` should be {expected}", token::abbreviate_token(token.raw)),
         )
     };
     let text = value.map(|value| value.raw).unwrap_or_default();

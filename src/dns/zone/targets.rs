@@ -20,7 +20,7 @@ impl RecordTargets {
     }
 
     /// Looks up each target in the finished zone and adds any warnings.
-    pub(super) fn check(&self, zone: &StaticZone, warnings: &mut DiagnosticList) {
+    pub(super) fn warn_about_bad_targets(&self, zone: &StaticZone, warnings: &mut DiagnosticList) {
         for record in &self.0 {
             check_target(zone, record, warnings);
         }

@@ -28,11 +28,11 @@ pub(super) fn encode_name(
     let mut wire = Vec::with_capacity(NAME_BYTES_MAX);
     let mut is_absolute = token.raw == ".";
     if !is_origin && !is_absolute {
-        is_absolute = put_labels(token, &mut wire)?;
+        is_absolute = append_labels(token, &mut wire)?;
     }
     if !is_absolute {
         let origin = origin.ok_or_else(|| {
-            let text = format!("`{}` is relative, and there is no origin", abbreviate(token.raw));
+            let text = format!("`{}` is relative, and there is no origin", abbreviate_token(token.raw));
             let hint = "end it with a dot, or write `$ORIGIN` before it";
             ZoneSyntaxError::new(token.offset, text).hint(hint)
         })?;
@@ -50,7 +50,7 @@ pub(super) fn encode_name(
 
 /// Appends the token's labels, each with a length prefix. Returns whether the token ends with a
 /// dot.
-fn put_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSyntaxError> {
+fn append_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSyntaxError> {
     let mut start = 0;
     let mut is_absolute = false;
     wire.push(0);
@@ -107,7 +107,7 @@ pub(super) fn parse_string(
     for ch in TokenBytes::new(token) {
         let ch = ch?;
         if ch.is_unescaped(b'"') {
-            let text = format!("a quote in the middle of `{}`", abbreviate(token.raw));
+            let text = format!("a quote in the middle of `{}`", abbreviate_token(token.raw));
             return Err(
                 ZoneSyntaxError::new(token.offset, text).hint("put quotes around the whole string")
             );
@@ -134,7 +134,7 @@ pub(super) fn parse_number(
     let is_digits = !token.raw.is_empty() && token.raw.bytes().all(|byte| byte.is_ascii_digit());
     let number = token.raw.parse::<u32>().ok().filter(|number| is_digits && *number <= max);
     number.ok_or_else(|| {
-        let text = format!("{what} `{}` is not a number from 0 to {max}", abbreviate(token.raw));
+        let text = format!("{what} `{}` is not a number from 0 to {max}", abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text)
     })
 }
@@ -148,7 +148,7 @@ pub(super) fn parse_seconds(
 ) -> Result<u32, ZoneSyntaxError> {
     let invalid = || {
         let text =
-            format!("{what} `{}` is not a duration from 0 to {max} seconds", abbreviate(token.raw));
+            format!("{what} `{}` is not a duration from 0 to {max} seconds", abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text).hint("write seconds, or `1w2d3h4m5s`")
     };
     let mut total = 0_u32;
@@ -181,7 +181,7 @@ pub(super) fn parse_ttl(token: ZoneToken<'_>) -> Result<Ttl, ZoneSyntaxError> {
 }
 
 /// Escapes and truncates a token for use in an error message.
-pub(super) fn abbreviate(raw: &str) -> String {
+pub(super) fn abbreviate_token(raw: &str) -> String {
     let mut abbreviated: String =
         raw.chars().take(ABBREVIATED_CHARS_MAX).flat_map(char::escape_debug).collect();
     if raw.chars().nth(ABBREVIATED_CHARS_MAX).is_some() {
@@ -231,7 +231,7 @@ pub(super) fn quote_string(bytes: &[u8]) -> String {
 fn invalid_name_error(token: ZoneToken<'_>, reason: &str) -> ZoneSyntaxError {
     ZoneSyntaxError::new(
         token.offset,
-        format!("`{}` is not a valid name: {reason}", abbreviate(token.raw)),
+        format!("`{}` is not a valid name: {reason}", abbreviate_token(token.raw)),
     )
 }
 

@@ -74,7 +74,7 @@ pub(super) fn build_zone(
         diagnostics.warnings.add(Diagnostic::new(soa, message).hint(hint));
     }
     let zone = StaticZone::new(apex, tree, chain, name_count)?;
-    targets.check(&zone, &mut diagnostics.warnings);
+    targets.warn_about_bad_targets(&zone, &mut diagnostics.warnings);
     Some(zone)
 }
 
@@ -158,7 +158,7 @@ fn validate_subtree(
         drop_duplicates(set, path, &mut diagnostics.warnings);
         if matches!(set.type_code, CNAME | DNAME | SOA) && 1 < set.data.len() {
             let mnemonic = layout::format_type_code(set.type_code);
-            let first = set.mark();
+            let first = set.source_position();
             for (_, mark) in set.data.iter().skip(1) {
                 let message =
                     format!("`{}` has a second {mnemonic}, the first is at", format_path(path));
@@ -174,14 +174,14 @@ fn validate_subtree(
     }
     let sets = &node.value;
     let mark_of =
-        |type_code| sets.iter().find(|set| set.type_code == type_code).map(DraftRrset::mark);
+        |type_code| sets.iter().find(|set| set.type_code == type_code).map(DraftRrset::source_position);
     for set in sets {
         if let Some((message, related, hint)) =
             find_conflict(set.type_code, path, occlusion, mark_of(CNAME))
         {
             diagnostics
                 .errors
-                .add(Diagnostic::new(set.mark(), message).related(related).hint(hint));
+                .add(Diagnostic::new(set.source_position(), message).related(related).hint(hint));
         }
     }
     let next = match (occlusion, mark_of(DNAME)) {

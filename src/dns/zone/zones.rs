@@ -65,8 +65,8 @@ impl ZoneSet {
 
     /// Returns whether any zone's apex is at or below `name`.
     #[must_use]
-    pub fn has_at_or_below(&self, name: &Name) -> bool {
-        self.index.has_at_or_below(name)
+    pub fn has_apex_at_or_below(&self, name: &Name) -> bool {
+        self.index.has_apex_at_or_below(name)
     }
 
     /// Returns the most specific zone that contains `name` and whose apex has at most `labels_max`
@@ -103,7 +103,7 @@ impl ApexIndex {
 
     /// Returns whether `name` is an apex or an ancestor of one.
     #[must_use]
-    pub fn has_at_or_below(&self, name: &Name) -> bool {
+    pub fn has_apex_at_or_below(&self, name: &Name) -> bool {
         0 < self.count && labels_from_root(name).try_fold(&self.tree, NameTree::child).is_some()
     }
 

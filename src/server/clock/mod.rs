@@ -25,7 +25,7 @@ pub(in crate::server) fn monotonic() -> Instant {
 /// Formats a time as Go does, such as `2026-11-23 16:12:50 +0000 UTC`. Consul's metrics use this
 /// format.
 pub(in crate::server) fn format_go_time(now: Now) -> String {
-    let (date, time) = now.date_and_time();
+    let (date, time) = now.format_date_and_time();
     format!("{date} {time} +0000 UTC")
 }
 

@@ -78,7 +78,7 @@ impl AclReplicator {
         client: &mut ReplicationClient,
         wait: Duration,
     ) -> Result<bool, String> {
-        let primary = client.fetch(wait).await.map_err(|error| error.to_string())?;
+        let primary = client.fetch_acls(wait).await.map_err(|error| error.to_string())?;
         self.proposer
             .read_barrier(ReadConsistency::Lease)
             .await
@@ -86,11 +86,11 @@ impl AclReplicator {
         let planned = self.reader.load_full();
         let mut commands =
             primary.map(|it| leader::replicate_acls(&planned, it)).unwrap_or_default();
-        commands.extend(leader::release_global_tokens(&planned, self.initial_management.as_ref()));
+        commands.extend(leader::delete_or_localize_global_tokens(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {
             if !self.proposer.cluster_status().is_leader
-                || is_outdated(&command, &planned, &self.reader.load())
+                || is_command_outdated(&command, &planned, &self.reader.load())
             {
                 return Ok(true);
             }
@@ -117,7 +117,7 @@ impl AclReplicator {
 
 /// Returns whether a command computed from `planned` would undo a later snapshot restore or token
 /// update.
-fn is_outdated(command: &Command, planned: &View, current: &View) -> bool {
+fn is_command_outdated(command: &Command, planned: &View, current: &View) -> bool {
     let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
     planned.tables().restored != current.tables().restored
         || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))

@@ -12,7 +12,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_cluster::leader::{BootstrapReadiness, ClusterTag, MissingCluster, bootstrap_readiness};
+use lictor_cluster::leader::{BootstrapReadiness, ClusterTag, MissingCluster, check_bootstrap_readiness};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::RaftPeer;
@@ -59,7 +59,7 @@ impl BootstrapCoordinator {
 
     /// Returns a message for the operator if this server has stopped applying the log or is waiting
     /// for an earlier cluster.
-    pub(in crate::server) fn notice(&self) -> Option<String> {
+    pub(in crate::server) fn operator_warning(&self) -> Option<String> {
         self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait())
     }
 
@@ -81,7 +81,7 @@ impl BootstrapCoordinator {
     ///
     /// # Errors
     /// Returns a message for the operator if this server is not waiting.
-    pub(in crate::server) async fn start_over(&self) -> Result<(), String> {
+    pub(in crate::server) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
         let cluster_id = self.raft.cluster_id();
         let waiting = lock(&self.state).waiting.take();
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
@@ -95,7 +95,7 @@ impl BootstrapCoordinator {
     }
 
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(async { tokio::join!(self.advertise_tags(), self.run_checks()) })
+        stop.run_until_cancelled(async { tokio::join!(self.advertise_tags(), self.run_bootstrap_loop()) })
             .await;
     }
 
@@ -118,7 +118,7 @@ impl BootstrapCoordinator {
         }
     }
 
-    async fn run_checks(&self) {
+    async fn run_bootstrap_loop(&self) {
         let mut members = self.pool.clone();
         let mut logged = None;
         loop {
@@ -129,7 +129,7 @@ impl BootstrapCoordinator {
                     .map(describe_missing_cluster),
             };
             if self.record_wait(reason).is_some_and(|waited| self.wait <= waited)
-                && let Err(reason) = self.start_over().await
+                && let Err(reason) = self.abandon_earlier_cluster().await
             {
                 tracing::warn!(reason, "cannot start over");
             }
@@ -164,7 +164,7 @@ impl BootstrapCoordinator {
         if expect == 0 {
             return None;
         }
-        let readiness = bootstrap_readiness(expect, &self.pool.members(), &self.datacenter);
+        let readiness = check_bootstrap_readiness(expect, &self.pool.members(), &self.datacenter);
         let is_new = logged.replace(readiness.clone()).as_ref() != Some(&readiness);
         match &readiness {
             BootstrapReadiness::Waiting(there) if is_new => {
@@ -187,7 +187,7 @@ impl BootstrapCoordinator {
                 }
                 // Contacting the seeds may have added members, so check the readiness again.
                 let members = self.pool.members();
-                if bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
+                if check_bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
                         Ok(()) => tracing::debug!("requested a cluster bootstrap"),
                         Err(error) => {

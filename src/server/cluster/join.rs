@@ -52,7 +52,7 @@ impl PoolJoiner {
     ///
     /// # Errors
     /// Returns an error if none of them responds, unless this server is standalone.
-    pub(super) async fn start_join(&self) -> Result<(), String> {
+    pub(super) async fn join_at_startup(&self) -> Result<(), String> {
         let seeds = &self.settings.start_join;
         if seeds.is_empty() {
             return Ok(());
@@ -104,7 +104,7 @@ impl PoolJoiner {
             (backoff_delays(*retry_interval), Instant::now() + WARN_AFTER);
         loop {
             let reason = match self.pool.join(seeds).await {
-                Ok(_) if !self.pool.has_required_datacenters() => {
+                Ok(_) if !self.pool.is_lan_or_multi_datacenter() => {
                     "no server of another datacenter answered".to_owned()
                 }
                 Ok(answered) => {

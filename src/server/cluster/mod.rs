@@ -61,7 +61,7 @@ use crate::server::dns::DnsServer;
 use crate::server::open_files::OpenFileBudget;
 use crate::server::relay::RelayHandler;
 use crate::server::settings::{self, AgentIdentity};
-use crate::server::start::spawn_restarting;
+use crate::server::start::spawn_with_restart_on_panic;
 
 /// This agent's RPC client and related state. It is created before the Raft node that uses it.
 pub(in crate::server) struct RpcEndpoint {
@@ -127,7 +127,7 @@ impl RpcEndpoint {
         let per_client_max = config.limits.rpc_max_conns_per_client;
         let limiter =
             ConnectionLimiter::new(RPC_CONNECTION_METRICS, files.rpc_connections, per_client_max);
-        self.relay_handler.set_shedding_signal(raft.subscribe_shedding());
+        self.relay_handler.set_refusal_signal(raft.subscribe_client_redirect());
         let options = RpcServerOptions {
             limiter: Arc::new(limiter),
             on_disconnect: self.on_disconnect.clone(),
@@ -171,17 +171,17 @@ pub(crate) enum ClusterRole {
 impl ClusterRole {
     /// Returns a message for the operator while this agent waits for an earlier cluster that may
     /// return.
-    pub(crate) fn notice(&self) -> Option<String> {
+    pub(crate) fn operator_warning(&self) -> Option<String> {
         match self {
-            Self::Server(bootstrap) => bootstrap.notice(),
+            Self::Server(bootstrap) => bootstrap.operator_warning(),
             Self::Client(remote) => remote.notice(),
         }
     }
 
-    /// See [`BootstrapCoordinator::start_over`].
-    pub(crate) async fn start_over(&self) -> Result<(), String> {
+    /// See [`BootstrapCoordinator::abandon_earlier_cluster`].
+    pub(crate) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
         match self {
-            Self::Server(bootstrap) => bootstrap.start_over().await,
+            Self::Server(bootstrap) => bootstrap.abandon_earlier_cluster().await,
             Self::Client(_) => {
                 Err("this is a client agent: run the command on a new server".to_owned())
             }
@@ -204,8 +204,8 @@ impl ClusterService {
         let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
         let mut member =
-            settings::lan_member(config, identity, &sockets, backend.raft().map(RaftNode::id));
-        let server = settings::wan_member(config, identity, &sockets, &member);
+            settings::build_lan_member(config, identity, &sockets, backend.raft().map(RaftNode::id));
+        let server = settings::build_wan_member(config, identity, &sockets, &member);
         let tag = backend.cluster_tag().value().filter(|_| sockets.lan.is_some());
         Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
@@ -215,8 +215,8 @@ impl ClusterService {
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
-        joiner.start_join().await.map_err(ServerError::Join)?;
-        spawn_restarting("joining", &stop, &mut tasks, move |stop| joiner.clone().run(stop));
+        joiner.join_at_startup().await.map_err(ServerError::Join)?;
+        spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| joiner.clone().run(stop));
         let role = spawn_role_tasks(context, &lan_pool, &stop, &mut tasks);
         spawn_acl_replication(config, catalog, &stop, &mut tasks);
         if let Some(error) = &sockets.wan_error {
@@ -235,7 +235,7 @@ impl ClusterService {
         };
         let disconnects = Arc::new(endpoint.disconnects);
         let (pool_handle, watched) = (lan_pool.clone(), backend.clone());
-        spawn_restarting("broken connections", &stop, &mut tasks, move |stop| {
+        spawn_with_restart_on_panic("broken connections", &stop, &mut tasks, move |stop| {
             disconnects::probe_on_disconnect(
                 Arc::clone(&disconnects),
                 pool_handle.clone(),
@@ -281,9 +281,9 @@ impl ClusterService {
 
     pub(in crate::server) async fn stop_pools(self) {
         self.stop_gossip.cancel();
-        self.lan_pool.stopped().await;
+        self.lan_pool.wait_until_stopped().await;
         if let Some(servers) = &self.wan_pool {
-            servers.stopped().await;
+            servers.wait_until_stopped().await;
         }
     }
 }
@@ -305,11 +305,11 @@ fn spawn_role_tasks(
     };
     let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
-    spawn_restarting("bootstrap", stop, tasks, move |stop| Arc::clone(&bootstrap).run(stop));
+    spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| Arc::clone(&bootstrap).run(stop));
     let servers = Arc::new(AutopilotRunner::new(config, identity, lan_pool, raft, &catalog.reader));
-    spawn_restarting("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
+    spawn_with_restart_on_panic("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
     let (raft, pool_handle) = (raft.clone(), lan_pool.clone());
-    spawn_restarting("addresses of servers", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("addresses of servers", stop, tasks, move |stop| {
         autopilot::sync_peer_addresses(raft.clone(), pool_handle.clone(), stop)
     });
     role
@@ -324,10 +324,10 @@ fn spawn_acl_replication(
 ) {
     if let Some(primary) = catalog.primary_cache.clone() {
         let run = move |stop| primary.clone().run(stop);
-        spawn_restarting("tokens of the primary datacenter", stop, tasks, run);
+        spawn_with_restart_on_panic("tokens of the primary datacenter", stop, tasks, run);
     }
     if let Some(replicator) = AclReplicator::new(config, catalog) {
-        spawn_restarting("ACL replication", stop, tasks, move |stop| replicator.clone().run(stop));
+        spawn_with_restart_on_panic("ACL replication", stop, tasks, move |stop| replicator.clone().run(stop));
     }
 }
 
@@ -341,13 +341,13 @@ fn spawn_wan_tasks(
     tasks: &mut JoinSet<()>,
 ) {
     let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
-    spawn_restarting("joining datacenters", stop, tasks, move |stop| joiner.clone().run(stop));
+    spawn_with_restart_on_panic("joining datacenters", stop, tasks, move |stop| joiner.clone().run(stop));
     let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
-    spawn_restarting("servers of this datacenter", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("servers of this datacenter", stop, tasks, move |stop| {
         join::join_local_servers_to_wan(agents.clone(), pool_handle.clone(), stop)
     });
     let (datacenters, pool_handle) = (datacenters.clone(), servers.clone());
-    spawn_restarting("datacenters", stop, tasks, move |stop| {
+    spawn_with_restart_on_panic("datacenters", stop, tasks, move |stop| {
         datacenters.clone().watch_wan_pool(pool_handle.clone(), stop)
     });
 }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::start::spawn_restarting;
+use crate::server::start::spawn_with_restart_on_panic;
 use crate::server::{ServerError, clock};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl PoolHandle {
             timing: GossipTiming { failed_retention: join.reconnect_timeout, ..timing },
             member_file: file,
             has_coordinates: !config.settings.disable_coordinates,
-            keyring: encryption_from_config(kind, config),
+            keyring: keyring_from_config(kind, config),
             seed,
             generation: clock::now().0,
         };
@@ -97,7 +97,7 @@ impl PoolHandle {
 
     /// Returns the members that are unreachable over UDP, if any.
     pub(in crate::server) fn blocked_udp(&self) -> Option<BlockedUdp> {
-        self.pool.as_ref()?.blocked_udp().borrow().clone()
+        self.pool.as_ref()?.watch_blocked_udp().borrow().clone()
     }
 
     /// Returns this agent's network coordinate, or the origin if gossip is disabled.
@@ -111,7 +111,7 @@ impl PoolHandle {
     }
 
     /// Returns whether the WAN pool spans more than one datacenter. Always true for the LAN pool.
-    pub(super) fn has_required_datacenters(&self) -> bool {
+    pub(super) fn is_lan_or_multi_datacenter(&self) -> bool {
         let members = self.members.borrow();
         let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
         let first = datacenters.next();
@@ -317,7 +317,7 @@ impl PoolHandle {
     ) {
         let Some(pool) = self.pool.clone() else { return };
         let agent = agent.clone();
-        spawn_restarting("user events", stop, tasks, move |stop| {
+        spawn_with_restart_on_panic("user events", stop, tasks, move |stop| {
             deliver_events(pool.clone(), agent.clone(), stop)
         });
     }
@@ -328,7 +328,7 @@ impl PoolHandle {
         }
     }
 
-    pub(in crate::server) async fn stopped(&self) {
+    pub(in crate::server) async fn wait_until_stopped(&self) {
         if let Some(pool) = &self.pool {
             pool.stopped().await;
         }
@@ -346,7 +346,7 @@ fn contains_other_server(members: &[Member], kind: PoolKind) -> bool {
 }
 
 /// Builds the gossip keyring from the configuration. It is persisted at the same path as in Consul.
-fn encryption_from_config(kind: PoolKind, config: &Config) -> Keyring {
+fn keyring_from_config(kind: PoolKind, config: &Config) -> Keyring {
     let Some(encryption) = &config.encryption else { return Keyring::default() };
     let GossipEncryption {
         key,

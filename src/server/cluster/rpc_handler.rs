@@ -40,7 +40,7 @@ impl ServerRpcHandler {
     ) -> Self {
         Self {
             raft: raft.clone(),
-            shedding: raft.subscribe_shedding(),
+            shedding: raft.subscribe_client_redirect(),
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
             dns: Arc::clone(&dns.responder),
@@ -65,7 +65,7 @@ impl ServerRpcHandler {
             () = self.stop.cancelled() => {
                 Err(RpcError::Refused("this agent is about to stop".to_owned()))
             }
-            Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(shedding_error()),
+            Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(disk_unavailable_error()),
             response = remote::handle_subscription(&self.reader, subscriber, &body, age) => response,
         }
     }
@@ -105,7 +105,7 @@ impl RpcHandler for ServerRpcHandler {
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         match method {
             RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
-                Box::pin(std::future::ready(Err(shedding_error())))
+                Box::pin(std::future::ready(Err(disk_unavailable_error())))
             }
             RpcMethod::Subscribe => {
                 Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body))
@@ -155,6 +155,6 @@ impl RpcHandler for ServerRpcHandler {
 
 /// Returns the error for calls while this server sheds its clients. Client agents of every version
 /// retry a refused call on their next server.
-fn shedding_error() -> RpcError {
+fn disk_unavailable_error() -> RpcError {
     RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
 }

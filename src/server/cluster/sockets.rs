@@ -44,7 +44,7 @@ impl ClusterSockets {
             let (udp, tcp) = bound.into_iter().unzip();
             let tcp = TcpListeners::new(tcp);
             addresses.extend(tcp.addresses());
-            Ok::<_, ServerError>(port.map(|_| PoolSockets::per_family(udp, tcp)))
+            Ok::<_, ServerError>(port.map(|_| PoolSockets::from_dual_stack_sockets(udp, tcp)))
         };
         let lan = bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE)?;
         let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);

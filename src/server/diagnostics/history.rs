@@ -23,7 +23,7 @@ pub(super) struct AgentHistory {
 
 impl ClusterDiagnostics {
     /// Records this agent's start, and then every change of a member's status or of the leader.
-    pub(in crate::server) async fn watch_members(
+    pub(in crate::server) async fn record_member_changes(
         self: Arc<Self>,
         local_node: NodeName,
         mut members: PoolHandle,
@@ -76,7 +76,7 @@ impl ClusterDiagnostics {
 
     /// Merges the servers' histories with this agent's history and its `checks`. Also returns the
     /// servers that failed to respond.
-    pub(in crate::server) async fn cluster_history(
+    pub(in crate::server) async fn collect_cluster_history(
         &self,
         local_node: &NodeName,
         checks: &ChangeHistory,

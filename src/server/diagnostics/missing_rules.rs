@@ -31,12 +31,12 @@ impl ClusterDiagnostics {
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);
             }
             if !rules.is_empty() && !self.reader.load().is_complete() {
-                stop.run_until_cancelled(self.send_report(rules)).await;
+                stop.run_until_cancelled(self.send_missing_rules(rules)).await;
             }
         }
     }
 
-    async fn send_report(&self, rules: Vec<MissingRule>) {
+    async fn send_missing_rules(&self, rules: Vec<MissingRule>) {
         let report = DiagnosticsRequest::Report(rules);
         for server in self.proposer.cluster_status().peers {
             if self.query_server::<()>(server.address, &report).await.is_ok() {
@@ -45,7 +45,7 @@ impl ClusterDiagnostics {
         }
     }
 
-    pub(super) fn record_report(&self, rules: Vec<MissingRule>) {
+    pub(super) fn record_reported_rules(&self, rules: Vec<MissingRule>) {
         // Drop `acl` rules: no default policy grants ACL management, so an agent must not be able
         // to suggest it to an operator.
         for missed in rules
@@ -77,7 +77,7 @@ impl ClusterDiagnostics {
 
     /// Returns the missing rules from all servers, and the names of the servers that failed to
     /// respond.
-    pub(in crate::server) async fn cluster_missing_rules(
+    pub(in crate::server) async fn collect_cluster_missing_rules(
         &self,
         local_node: &NodeName,
         client: Principal,

@@ -55,7 +55,7 @@ impl DnsCaller {
     }
 
     /// Returns whether another agent has already checked the client against its access lists.
-    pub(super) fn is_admitted(&self) -> bool {
+    pub(super) fn is_admitted_by_other_agent(&self) -> bool {
         self.remote.is_some() || self.delegated.is_some()
     }
 
@@ -64,7 +64,7 @@ impl DnsCaller {
     pub(super) fn to_forwarded(&self, tokens: &dyn TokenResolver) -> ForwardedCaller {
         let permissions = match &self.delegated {
             Some((permissions, _)) => permissions.clone(),
-            None => DnsPermissions::from_tokens(tokens),
+            None => DnsPermissions::from_token_resolver(tokens),
         };
         ForwardedCaller { client: self.client, wants_wan: self.wants_wan, permissions }
     }

@@ -41,7 +41,7 @@ impl DnsResponder {
         if results.has_server_answer() {
             return Ok(None);
         }
-        let snapshot = self.snapshot_for(Some(&caller));
+        let snapshot = self.snapshot_for_caller(Some(&caller));
         let upstream = self.fetcher.upstream_source(&results, Some(&caller));
         let context = self.query_context(&snapshot, &upstream);
         let explained =

@@ -79,7 +79,7 @@ impl UpstreamFetcher {
         node: &NodeName,
         rng: fastrand::Rng,
     ) -> Self {
-        let state = (DnsWorker::without_cache(rng), QueryMetrics::for_forwarded(node));
+        let state = (DnsWorker::without_cache(rng), QueryMetrics::for_upstream_lookups(node));
         let slots = Semaphore::new(DNS_QUERIES_WAITING_MAX);
         Self { forwarder, servers, datacenters, permits: slots, state: Mutex::new(state) }
     }
@@ -95,7 +95,7 @@ impl UpstreamFetcher {
 
     /// Performs a query's pending lookups, including follow-up lookups, and returns the reply.
     /// Returns `None` if no reply is to be sent.
-    pub(in crate::server) async fn resolve_pending(
+    pub(in crate::server) async fn resolve_pending_query(
         &self,
         responder: &DnsResponder,
         pending: PendingQuery,
@@ -106,7 +106,7 @@ impl UpstreamFetcher {
         let caller = &pending.caller;
         let permit = self.permits.try_acquire();
         if permit.is_ok() && lookups.is_empty() {
-            responder.await_stored_catalog().await;
+            responder.wait_for_stored_catalog().await;
         }
         for lookup in &lookups {
             if let PendingLookup::Recursor(upstream_query) = lookup {
@@ -118,7 +118,7 @@ impl UpstreamFetcher {
         for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
             let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
             let fetches =
-                lookups.into_iter().map(|lookup| self.fetch(responder, lookup, caller, may_fetch));
+                lookups.into_iter().map(|lookup| self.perform_lookup(responder, lookup, caller, may_fetch));
             results.extend(join_all(fetches).await);
             let upstream = self.upstream_source(&results, Some(caller));
             let (bytes, transport) = (&*pending.bytes, pending.transport);
@@ -144,16 +144,16 @@ impl UpstreamFetcher {
         responder.token.ensure_resolved().await;
         // Refresh the cached excerpts first, because they may lag behind a very recent change.
         join_all(
-            self.required_excerpts(responder, incoming)
+            self.required_cache_keys(responder, incoming)
                 .iter()
-                .map(|key| servers.refresh_excerpt(key)),
+                .map(|key| servers.refresh_cache_entry(key)),
         )
         .await;
         for _ in 0..=DNS_CNAME_CHAIN_MAX {
             let QueryDisposition::Fetch(mut lookups) = ({
                 let upstream = self.upstream_source(&results, None);
                 let (snapshot, mut worker) = (responder.snapshot(), responder.new_worker());
-                responder.respond_with(&snapshot, &upstream, incoming, &mut worker, &mut Vec::new())
+                responder.respond_with_upstream(&snapshot, &upstream, incoming, &mut worker, &mut Vec::new())
             }) else {
                 break;
             };
@@ -162,14 +162,14 @@ impl UpstreamFetcher {
                 break;
             }
             let fetches =
-                lookups.into_iter().map(|lookup| self.fetch(responder, lookup, caller, true));
+                lookups.into_iter().map(|lookup| self.perform_lookup(responder, lookup, caller, true));
             results.extend(join_all(fetches).await);
         }
         results
     }
 
     /// Returns the catalog excerpts that a query needs, whether or not they are cached.
-    fn required_excerpts(
+    fn required_cache_keys(
         &self,
         responder: &DnsResponder,
         incoming: &IncomingQuery<'_>,
@@ -213,8 +213,8 @@ impl UpstreamFetcher {
         let mut state = lock(&self.state);
         let (worker, metrics) = &mut *state;
         let mut reply = Vec::new();
-        let snapshot = responder.snapshot_for(upstream.caller);
-        match responder.respond_with(&snapshot, upstream, incoming, worker, &mut reply) {
+        let snapshot = responder.snapshot_for_caller(upstream.caller);
+        match responder.respond_with_upstream(&snapshot, upstream, incoming, worker, &mut reply) {
             QueryDisposition::Reply(stats) => {
                 metrics.record_answer(&stats);
                 Ok(Some(reply))
@@ -224,7 +224,7 @@ impl UpstreamFetcher {
         }
     }
 
-    async fn fetch(
+    async fn perform_lookup(
         &self,
         responder: &DnsResponder,
         lookup: PendingLookup,
@@ -343,7 +343,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
         forwarder.lookup_cached(upstream_query)
     }
 
-    fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn cache_fetch_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.results.missing.iter().find(|(missing, _)| missing == key).map(|(_, reason)| *reason)
     }
 
@@ -368,7 +368,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
         let is_remote_query = self.remote_caller().is_some_and(|remote| remote.query.is_some());
         let context = self.fetcher.datacenters.as_ref().filter(|_| !is_remote_query);
         context
-            .map(|context| failover.candidates(&context.remote_datacenters()))
+            .map(|context| failover.candidate_datacenters(&context.remote_datacenters()))
             .unwrap_or_default()
     }
 
@@ -380,7 +380,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
         self.fetcher.servers.as_ref().is_some_and(|servers| servers.cache.has_lost_all_servers())
     }
 
-    fn is_client_admitted(&self) -> bool {
-        self.caller.is_some_and(DnsCaller::is_admitted)
+    fn is_client_already_checked(&self) -> bool {
+        self.caller.is_some_and(DnsCaller::is_admitted_by_other_agent)
     }
 }

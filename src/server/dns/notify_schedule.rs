@@ -74,7 +74,7 @@ impl NotifySchedule {
         due
     }
 
-    pub(super) fn confirm(&mut self, zone: String, secondary: SocketAddr, serial: u32) {
+    pub(super) fn record_confirmed_serial(&mut self, zone: String, secondary: SocketAddr, serial: u32) {
         self.confirmed.insert((zone, secondary), serial);
     }
 }
@@ -102,7 +102,7 @@ mod tests {
                 Some(serial)
             });
             for (zone, serial, target) in due.iter().filter(|_| is_confirmed) {
-                schedule.confirm(zone.clone(), target.secondary, *serial);
+                schedule.record_confirmed_serial(zone.clone(), target.secondary, *serial);
             }
             (visited, due.len())
         };

@@ -28,15 +28,15 @@ impl DnsResponder {
         stop: CancellationToken,
     ) {
         let Some(servers) = self.fetcher.servers() else { return };
-        stop.run_until_cancelled(self.update_prefetch_scope(&servers.cache, &members)).await;
+        stop.run_until_cancelled(self.keep_prefetch_selection_updated(&servers.cache, &members)).await;
     }
 
-    async fn update_prefetch_scope(&self, cache: &CatalogCache, members: &PoolHandle) {
+    async fn keep_prefetch_selection_updated(&self, cache: &CatalogCache, members: &PoolHandle) {
         // Watch this agent's own node, because it arrives with the first response from a server.
         let local_node = Topic::Node(self.config.load().node.clone());
         let mut changed = self.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
-            let authorizer = dns_authorizer(self.token.tokens()).await;
+            let authorizer = resolve_dns_authorizer(self.token.tokens()).await;
             let interval = match authorizer {
                 Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
                 Ok(_) | Err(TokenError::Denied) => POLL_INTERVAL,
@@ -44,7 +44,7 @@ impl DnsResponder {
             // Keep the prefetched data while no server can confirm the token. This is safe because
             // every answer is filtered by the token.
             if !matches!(authorizer, Err(TokenError::Denied)) {
-                cache.set_prefetch_scope(PrefetchScope {
+                cache.configure_prefetch(PrefetchScope {
                     rules: authorizer
                         .unwrap_or_else(|_unknown| Authorizer::deny_all())
                         .catalog_rules(),
@@ -62,7 +62,7 @@ impl DnsResponder {
 ///
 /// Calling this also keeps the token subscribed while there are no queries, so that it is cached
 /// during an outage.
-async fn dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenError> {
+async fn resolve_dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenError> {
     if let Some(lookup) = tokens.fetch_token(&Principal::Dns) {
         lookup.await?;
         if tokens.fetch_token(&Principal::Dns).is_some() {

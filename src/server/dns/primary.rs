@@ -158,12 +158,12 @@ impl DnsResponder {
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
         let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.start_with_nonce(incoming, primary::needs_nonce(incoming).then(next_nonce))
+        self.start_primary_request_with_nonce(incoming, primary::needs_nonce(incoming).then(next_nonce))
     }
 
     /// Like `start_primary_request`, but with the nonce chosen by the agent that first received the
     /// message.
-    pub(super) fn start_with_nonce(
+    pub(super) fn start_primary_request_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
@@ -183,12 +183,12 @@ impl DnsResponder {
     ) -> Option<DnsReplies> {
         let (incoming, client) = (message.as_incoming(), message.source.ip());
         if let Some(servers) = self.fetcher.servers() {
-            let refused = primary::forwarding_refusal(
+            let refused = primary::refuse_if_client_denied(
                 &self.query_context(&self.snapshot(), &NoUpstream),
                 &incoming,
             );
             if let Some((builder, rejection)) = refused {
-                return Some(self.build_final_reply(builder, Err(rejection), client));
+                return Some(self.build_rcode_reply(builder, Err(rejection), client));
             }
             return Some(match servers.forward_update(incoming.bytes, client, nonce).await {
                 Some(reply) => Some(reply.into()).into(),
@@ -196,11 +196,11 @@ impl DnsResponder {
             });
         }
         let (mut builder, task) =
-            primary::admit_request(&self.query_context(&self.snapshot(), &NoUpstream), &incoming)?;
+            primary::authorize_request(&self.query_context(&self.snapshot(), &NoUpstream), &incoming)?;
         let result = match task {
             Ok(PrimaryTask::Query(query)) => {
                 let answer = self
-                    .resolve_pending(Vec::new(), query, message.transport, message.source)
+                    .resolve_pending_query(Vec::new(), query, message.transport, message.source)
                     .await;
                 return Some(answer.map(|answer| builder.sign_answer(answer, clock::now())).into());
             }
@@ -218,14 +218,14 @@ impl DnsResponder {
             Ok(PrimaryTask::Update(key, mut update)) => {
                 // A receipt without a nonce is from a plaintext message, which may have been
                 // captured and replayed. Apply the nonce only if there is no such receipt.
-                if self.reader.load().update_outcome(update.receipt).is_none() {
+                if self.reader.load().previous_update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
                 self.handle_update(&key, &update, client).await
             }
             Err(rejection) => Err(rejection),
         };
-        Some(self.build_final_reply(builder, result, client))
+        Some(self.build_rcode_reply(builder, result, client))
     }
 
     fn handle_transfer(
@@ -248,7 +248,7 @@ impl DnsResponder {
                 }
                 DnsReplies { first: None, rest: Some((messages.into_iter(), permit)) }
             }
-            Err(rejection) => self.build_final_reply(builder, Err(rejection), client),
+            Err(rejection) => self.build_rcode_reply(builder, Err(rejection), client),
         }
     }
 
@@ -260,7 +260,7 @@ impl DnsResponder {
     ) -> Result<ResponseCode, PrimaryError> {
         // Check the receipt first, so that an attacker who replays a captured message cannot
         // exhaust the key's rate limit.
-        let recorded = self.reader.load().update_outcome(update.receipt);
+        let recorded = self.reader.load().previous_update_outcome(update.receipt);
         let outcome = match recorded {
             Some(outcome) => outcome,
             None => {
@@ -281,7 +281,7 @@ impl DnsResponder {
         primary::outcome_to_rcode(update, outcome)
     }
 
-    fn build_final_reply(
+    fn build_rcode_reply(
         &self,
         mut builder: ReplyBuilder,
         result: Result<ResponseCode, PrimaryError>,
@@ -292,7 +292,7 @@ impl DnsResponder {
             self.primary.warn_rate_limited(client, "A DNS request was not carried out", &cause);
             rcode
         });
-        Some(builder.rcode_reply(rcode, clock::now())).into()
+        Some(builder.build_rcode_reply(rcode, clock::now())).into()
     }
 }
 

@@ -42,15 +42,15 @@ pub(in crate::server) struct QueryMetrics {
 impl QueryMetrics {
     /// Creates the metrics for queries that a listener answers immediately.
     pub(in crate::server) fn new(transport: DnsTransport, node: &NodeName) -> Self {
-        Self::with_label(transport.as_str(), node)
+        Self::with_transport_label(transport.as_str(), node)
     }
 
     /// Creates the metrics for queries that are answered after upstream lookups.
-    pub(in crate::server) fn for_forwarded(node: &NodeName) -> Self {
-        Self::with_label("forwarded", node)
+    pub(in crate::server) fn for_upstream_lookups(node: &NodeName) -> Self {
+        Self::with_transport_label("forwarded", node)
     }
 
-    fn with_label(transport: &'static str, node: &NodeName) -> Self {
+    fn with_transport_label(transport: &'static str, node: &NodeName) -> Self {
         let node = || node.as_str().to_owned();
         Self {
             queries: metrics::counter!("consul.dns.queries", "transport" => transport),
@@ -115,7 +115,7 @@ impl QueryMetrics {
     }
 
     /// Counts a query that was dropped without a reply.
-    pub(in crate::server) fn record_ignored(&mut self) {
+    pub(in crate::server) fn record_dropped_query(&mut self) {
         self.queries.increment(1);
         self.ignored.increment(1);
     }

@@ -69,7 +69,7 @@ impl DnsResponder {
                 );
                 schedule.pending.extend(changes.updated);
                 self.import_zone_files(&mut imports).await;
-                self.commit_settings_digest(&**proposer, digests, &mut settings).await;
+                self.bump_serial_on_settings_change(&**proposer, digests, &mut settings).await;
                 let due = if proposer.cluster_status().is_leader {
                     self.build_due_notifications(&mut schedule)
                 } else {
@@ -106,7 +106,7 @@ impl DnsResponder {
     ///
     /// `previous` holds the digest and permissions of the last serial increase that this process
     /// knows of.
-    async fn commit_settings_digest(
+    async fn bump_serial_on_settings_change(
         &self,
         proposer: &dyn Proposer,
         [restricted, unrestricted]: [u64; 2],
@@ -115,7 +115,7 @@ impl DnsResponder {
         let (acl, _) = self.token.current_authorizer(clock::now());
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
-            Some((old, permissions)) => *old == digest && permissions.is_same(&acl),
+            Some((old, permissions)) => *old == digest && permissions.is_same_instance(&acl),
             // Permissions come from files and tokens and have no digest, so assume that they
             // changed unless they allow everything.
             None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
@@ -157,7 +157,7 @@ impl DnsResponder {
             results.next().await
         {
             match result {
-                Ok(()) => schedule.confirm(zone, secondary, serial),
+                Ok(()) => schedule.record_confirmed_serial(zone, secondary, serial),
                 Err(error) => self.primary.warn_rate_limited(
                     secondary.ip(),
                     "A secondary did not acknowledge NOTIFY",

@@ -41,7 +41,7 @@ impl DnsResponder {
         let config = self.config.load_full();
         if let Some(files) = files {
             served.set_files(&files);
-            let seed_files = served.seed_files(&config);
+            let seed_files = served.dynamic_zone_files(&config);
             for zone in seed_files.keys().filter(|apex| config.server_zones.contains(*apex)) {
                 tracing::warn!(
                     zone,

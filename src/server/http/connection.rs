@@ -60,10 +60,10 @@ pub(super) async fn serve_connection(
         // Poll the connection first, so that a response does not wait for the cancellation token's
         // lock.
         biased;
-        result = drive(&mut connection, &phase) => result,
+        result = drive_connection(&mut connection, &phase) => result,
         () = server.stop.cancelled() => {
             Pin::new(&mut connection).graceful_shutdown();
-            drive(&mut connection, &phase).await
+            drive_connection(&mut connection, &phase).await
         }
     };
     // This also drops the handler of a request that is still in progress.
@@ -78,7 +78,7 @@ pub(super) async fn serve_connection(
 
 /// Polls a connection until hyper is done with it, its client abandons it, or it is idle for too
 /// long.
-async fn drive<S: HttpStream>(
+async fn drive_connection<S: HttpStream>(
     connection: &mut Connection<TokioIo<TimeoutStream<S>>, ApiService>,
     phase: &RequestPhase,
 ) -> hyper::Result<()> {
@@ -124,8 +124,8 @@ impl Service<Request<Incoming>> for ApiService {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let is_blocking = may_block(&request);
         self.phase.start_request(is_blocking);
-        if let Some(rejection) = check_host(&request) {
-            return Either::Left(future::ready(Ok(start_response(rejection, &self.phase))));
+        if let Some(rejection) = reject_invalid_host_header(&request) {
+            return Either::Left(future::ready(Ok(track_response(rejection, &self.phase))));
         }
         self.phase.set_must_complete(true);
         let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
@@ -155,7 +155,7 @@ impl Future for PendingResponse {
         if self.stop.as_ref().is_some_and(CancellationToken::is_cancelled) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        Poll::Ready(Ok(start_response(response, &self.phase)))
+        Poll::Ready(Ok(track_response(response, &self.phase)))
     }
 }
 
@@ -192,7 +192,7 @@ impl HttpBody for IncomingBody {
 }
 
 /// Records that a response has started, so that any further bytes count as the next request.
-fn start_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
+fn track_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
     phase.finish_request();
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -207,7 +207,7 @@ fn start_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Respon
 }
 
 /// Rejects a request with several `Host` headers, or an HTTP/1.1 request without one (RFC 9112 §3.2).
-fn check_host<B>(request: &Request<B>) -> Option<Response<Body>> {
+fn reject_invalid_host_header<B>(request: &Request<B>) -> Option<Response<Body>> {
     let hosts = request.headers().get_all(header::HOST).iter().count();
     let error = match (request.version(), hosts) {
         (Version::HTTP_11, 0) => "missing required Host header",

@@ -61,7 +61,7 @@ impl Accept for HttpsListener {
     type Stream = (TcpStream, Arc<HttpsService>);
     type Peer = SocketAddr;
 
-    async fn accept(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+    async fn run_accept_loop(&self) -> io::Result<(Self::Stream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
         Ok(((stream, Arc::clone(&self.1)), peer))
     }

@@ -179,7 +179,7 @@ impl<S> TimeoutStream<S> {
     }
 
     /// Queues `bytes` to be read before any other data.
-    fn put_back(&mut self, mut bytes: Vec<u8>) {
+    fn prepend_unread_bytes(&mut self, mut bytes: Vec<u8>) {
         if bytes.is_empty() {
             return;
         }
@@ -238,7 +238,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                 if before < buffer.filled().len() {
                     self.phase.on_bytes_received();
                     let overflow = self.line_encoder.encode(buffer, before);
-                    self.put_back(overflow);
+                    self.prepend_unread_bytes(overflow);
                 } else if self.phase.try_defer_eof() {
                     // No waker is needed: the response in progress wakes the task, and `drive` then
                     // checks whether the connection is finished.

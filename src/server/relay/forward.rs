@@ -72,7 +72,7 @@ impl<D: Dialer> ServerRelayInner<D> {
         let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
         let mut request = Request::from_parts(head.clone(), body);
         let mut retries = 0;
-        let mut deadline = Instant::now() + self.route.effective_timeout(self.hold_timeout);
+        let mut deadline = Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
         loop {
             let permit = self.acquire_permit(deadline).await?;
             let server = permit.server();
@@ -92,7 +92,7 @@ impl<D: Dialer> ServerRelayInner<D> {
             };
             tracing::debug!(%server, error = %error.error(), "lost the connection to a server while forwarding a request");
             self.route.fail_over(server);
-            let is_lost = error.message().is_none() && !is_refused(error.error());
+            let is_lost = error.message().is_none() && !is_refused_by_server(error.error());
             if is_lost {
                 if !is_read || retries == READ_RETRIES_MAX {
                     return Err(RelayError::ConnectionLost);
@@ -133,7 +133,7 @@ impl<D: Dialer> ServerRelayInner<D> {
 
 /// Returns whether the server rejected the request unprocessed because it is shutting down (RFC
 /// 9113 §6.8, §8.7).
-fn is_refused(error: &hyper::Error) -> bool {
+fn is_refused_by_server(error: &hyper::Error) -> bool {
     let error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
     error.is_some_and(|error| {
         let reason = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };

@@ -57,15 +57,15 @@ impl RelayHandler {
 
     /// Sets the signal that, while true, makes this handler refuse new connections and close open
     /// ones.
-    pub(in crate::server) fn set_shedding_signal(&self, shedding: watch::Receiver<bool>) {
+    pub(in crate::server) fn set_refusal_signal(&self, shedding: watch::Receiver<bool>) {
         self.shedding.get_or_init(|| shedding);
     }
 
-    fn is_shedding(&self) -> bool {
+    fn is_refusing_requests(&self) -> bool {
         self.shedding.get().is_some_and(|shedding| *shedding.borrow())
     }
 
-    async fn wait_for_shedding(&self) {
+    async fn wait_until_refusing_requests(&self) {
         if let Some(mut shedding) = self.shedding.get().cloned()
             && shedding.wait_for(|is_shedding| *is_shedding).await.is_ok()
         {
@@ -75,11 +75,11 @@ impl RelayHandler {
     }
 
     /// Waits until this server is still shedding [`SHED_GRACE`] after it started to.
-    async fn wait_for_lasting_shedding(&self) {
+    async fn wait_for_prolonged_refusal(&self) {
         loop {
-            self.wait_for_shedding().await;
+            self.wait_until_refusing_requests().await;
             sleep(SHED_GRACE).await;
-            if self.is_shedding() {
+            if self.is_refusing_requests() {
                 return;
             }
         }
@@ -88,7 +88,7 @@ impl RelayHandler {
 
 impl HttpConnectionHandler for RelayHandler {
     fn is_accepting(&self) -> bool {
-        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_shedding()
+        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_refusing_requests()
     }
 
     fn serve<'a>(
@@ -101,10 +101,10 @@ impl HttpConnectionHandler for RelayHandler {
             if let Some(open) = self.open.get() {
                 tokio::select! {
                     biased;
-                    () = serve(open, stream, peer, stop, self.wait_for_shedding()) => {}
+                    () = serve(open, stream, peer, stop, self.wait_until_refusing_requests()) => {}
                     // Drop the connection, because its blocking queries would miss changes. The
                     // agent retries them on another server.
-                    () = self.wait_for_lasting_shedding() => {}
+                    () = self.wait_for_prolonged_refusal() => {}
                 }
             }
         })

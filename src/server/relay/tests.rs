@@ -46,7 +46,7 @@ impl RelayHarness {
         for (number, api) in (1..).zip(apis) {
             let requests = RelayHandler::default();
             if number == 1 {
-                requests.set_shedding_signal(shedding.subscribe());
+                requests.set_refusal_signal(shedding.subscribe());
             }
             requests.open(api, HTTP_HEAD_BYTES_MAX, CancellationToken::new());
             rpc.push(network.start_server_with_http(number, Some(Arc::new(requests))));

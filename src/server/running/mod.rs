@@ -79,7 +79,7 @@ pub(in crate::server) struct AgentSignals {
 
 impl AgentSignals {
     /// Waits for SIGINT or SIGTERM.
-    pub(in crate::server) async fn wait_for_stop(&mut self) {
+    pub(in crate::server) async fn wait_for_stop_signal(&mut self) {
         tokio::select! {
             biased;
             _ = self.interrupt.recv() => {}
@@ -155,7 +155,7 @@ impl RunningAgent {
                     let result = tokio::select! {
                         // A stop signal does not wait for a slow reload.
                         biased;
-                        () = signals.wait_for_stop() => break (false, None),
+                        () = signals.wait_for_stop_signal() => break (false, None),
                         result = self.reload_catching_panics() => result,
                     };
                     notify::send_reloaded(&result);
@@ -170,7 +170,7 @@ impl RunningAgent {
         tokio::select! {
             // A second signal aborts the graceful shutdown at any stage.
             biased;
-            () = signals.wait_for_stop() => ExitCode::FAILURE,
+            () = signals.wait_for_stop_signal() => ExitCode::FAILURE,
             () = self.shutdown_gracefully(is_leave, left) => ExitCode::SUCCESS,
         }
     }

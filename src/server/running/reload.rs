@@ -66,7 +66,7 @@ impl RunningAgent {
                 outline.add_zones(zones.iter().map(AsRef::as_ref));
                 Ok(outline)
             }
-            OutlineSource::Files => outline_files(&sources),
+            OutlineSource::Files => summarize_config_files(&sources),
         };
         tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
@@ -74,13 +74,13 @@ impl RunningAgent {
 
 /// Loads the configuration files and the certificates that they reference.
 fn load_config(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
-    let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_checks);
+    let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let loaded = loaded.map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
     Ok((loaded, tls.map_err(|error| error.to_string())?))
 }
 
-fn outline_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
+fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
     let (LoadedConfig { config, mut outline, .. }, _) = load_config(sources)?;
     let loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();

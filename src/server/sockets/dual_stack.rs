@@ -31,7 +31,7 @@ impl DualStackBinder {
     ///
     /// Nothing is implied for a listener configured with addresses of both families, because an
     /// extra wildcard would conflict with them.
-    pub(super) fn implied_wildcard(&self, ip: IpAddr, configured: &[IpAddr]) -> Option<IpAddr> {
+    pub(super) fn other_family_wildcard(&self, ip: IpAddr, configured: &[IpAddr]) -> Option<IpAddr> {
         let is_one_family = configured.iter().all(|other| other.is_ipv4() == ip.is_ipv4());
         (self.is_dual_stack && ip.is_unspecified() && is_one_family).then_some(match ip {
             IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -63,7 +63,7 @@ impl DualStackBinder {
         configured: &[IpAddr],
         mut open: impl FnMut(SocketAddr) -> BindResult<T>,
     ) -> Result<Vec<T>, ServerError> {
-        let Some(implied) = self.implied_wildcard(address.ip(), configured) else {
+        let Some(implied) = self.other_family_wildcard(address.ip(), configured) else {
             return Ok(vec![open(address)?.0]);
         };
         let mut tries = 0;

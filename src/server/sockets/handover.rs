@@ -40,7 +40,7 @@ impl InheritedSockets {
     }
 
     /// Removes and returns the UDP and TCP sockets that are bound to `address`.
-    pub(super) fn take_bound_to(
+    pub(super) fn take_sockets_bound_to(
         &mut self,
         address: SocketAddr,
     ) -> Option<(UdpSockets, TcpListener)> {

@@ -121,10 +121,10 @@ fn bind_plain_dns(
     mut inherited: InheritedSockets,
 ) -> Result<Vec<(UdpSockets, TcpListener)>, ServerError> {
     let (ips, port) = (config.dns_addrs(), config.ports.dns);
-    let implied = ips.iter().filter_map(|ip| binder.implied_wildcard(*ip, ips));
+    let implied = ips.iter().filter_map(|ip| binder.other_family_wildcard(*ip, ips));
     let wanted = ips.iter().copied().chain(implied);
     let mut reusable: Vec<_> =
-        wanted.filter_map(|ip| inherited.take_bound_to((ip, port?).into())).collect();
+        wanted.filter_map(|ip| inherited.take_sockets_bound_to((ip, port?).into())).collect();
     inherited.close_unused();
     binder.bind_all(ips, port, |address| {
         let reused = reusable.extract_if(.., |(udp, _)| udp.address == address).next();

@@ -58,9 +58,9 @@ impl StatsCollector<'_> {
     /// each message.
     fn notices_section(&self) -> StatsSection {
         let blocked_udp = |pool: &PoolHandle| pool.blocked_udp().map(|blocked| blocked.to_string());
-        let prefetch = self.handle.responder.prefetch_state().and_then(PrefetchState::notice);
+        let prefetch = self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
         let notices = [
-            ("cluster", self.handle.role.notice()),
+            ("cluster", self.handle.role.operator_warning()),
             ("prefetch", prefetch),
             ("serf_lan_udp", blocked_udp(&self.handle.members)),
             ("serf_wan_udp", self.handle.wan_members.as_ref().and_then(blocked_udp)),

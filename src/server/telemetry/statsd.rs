@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::api_backend::RunningAgentHandle;
-use crate::server::start::spawn_restarting;
+use crate::server::start::spawn_with_restart_on_panic;
 
 /// Spawns a task for each configured statsd or DogStatsD server.
 pub(in crate::server) fn spawn_sinks(
@@ -32,7 +32,7 @@ pub(in crate::server) fn spawn_sinks(
     ];
     for sink in sinks.into_iter().filter(|sink| !sink.address.is_empty()) {
         let handle = Arc::clone(handle);
-        spawn_restarting("statsd", stop, tasks, move |stop| {
+        spawn_with_restart_on_panic("statsd", stop, tasks, move |stop| {
             sink.clone().run(Arc::clone(&handle), stop)
         });
     }
@@ -102,7 +102,7 @@ impl StatsdSink {
         }
         for sample in &snapshot.samples {
             lines.extend(
-                timer_values(sample)
+                synthesize_timer_values(sample)
                     .iter()
                     .map(|value| self.format_line(&sample.name, &sample.labels, value)),
             );
@@ -131,7 +131,7 @@ impl StatsdSink {
 /// Synthesizes timer values with the sample's count, sum, minimum and maximum, since individual
 /// values are not stored.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
-fn timer_values(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
+fn synthesize_timer_values(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
     let mut values = vec![format!("{min}|ms")];
     values.extend((1 < *count).then(|| format!("{max}|ms")));
     let others = count.saturating_sub(2) as f64;

@@ -30,7 +30,7 @@ struct PersistedTokens {
 
 /// Overrides the configured tokens with those in the file.
 pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
-    let persisted = read(path);
+    let persisted = read_token_file(path);
     for (persisted, token) in [
         (persisted.default, &mut tokens.default),
         (persisted.agent, &mut tokens.agent),
@@ -52,7 +52,7 @@ pub(super) fn save_token(
     kind: AgentTokenKind,
     secret: Option<TokenSecret>,
 ) -> io::Result<()> {
-    let mut persisted = read(path);
+    let mut persisted = read_token_file(path);
     *match kind {
         AgentTokenKind::Default => &mut persisted.default,
         AgentTokenKind::Agent => &mut persisted.agent,
@@ -65,7 +65,7 @@ pub(super) fn save_token(
 }
 
 /// A missing or unreadable file counts as empty.
-fn read(path: &Path) -> PersistedTokens {
+fn read_token_file(path: &Path) -> PersistedTokens {
     fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             let path = path.display();

@@ -93,7 +93,7 @@ impl TokenResolver for SecondaryTokenResolver {
         }))
     }
 
-    fn remote_tokens_changed(&self) -> Option<RemoteTokenChangeFuture> {
+    fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
         let mut waiter = self.primary.reader.register_waiter(vec![Topic::Acl]);
         Some(Box::pin(async move { waiter.changed().await }))
     }

@@ -250,7 +250,7 @@ impl NetworkState {
                 }
             }
             Packet::Bytes { connection, end } => self.deliver_segments(shared, connection, end),
-            Packet::Reset { connection, end } => self.reset(connection, end),
+            Packet::Reset { connection, end } => self.handle_tcp_reset(connection, end),
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::sim::network::{DatagramInbox, SimHost};
 
 impl SimHost {
     /// Binds the gossip pool's UDP socket and TCP listener to `port`.
-    pub(crate) fn pool_sockets(&self, port: u16) -> PoolSockets {
+    pub(crate) fn bind_gossip_sockets(&self, port: u16) -> PoolSockets {
         let address = SocketAddr::new(self.ip, port);
         let inbox =
             DatagramInbox { process: self.process, datagrams: VecDeque::new(), waker: None };
@@ -68,7 +68,7 @@ impl Accept for SimListener {
     type Stream = SimStream;
     type Peer = SocketAddr;
 
-    async fn accept(&self) -> io::Result<(SimStream, SocketAddr)> {
+    async fn run_accept_loop(&self) -> io::Result<(SimStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(accepted) => Ok(accepted),
             // The listener was removed, so the process is about to exit.
@@ -80,7 +80,7 @@ impl Accept for SimListener {
 impl StreamListener for SimListener {
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
-            let (stream, from) = Accept::accept(self).await?;
+            let (stream, from) = Accept::run_accept_loop(self).await?;
             Ok((Box::new(stream) as GossipStream, from))
         })
     }

@@ -153,7 +153,7 @@ impl NetworkState {
     }
 
     /// Handles a reset arriving at side `end`.
-    pub(super) fn reset(&mut self, connection: u64, end: usize) {
+    pub(super) fn handle_tcp_reset(&mut self, connection: u64, end: usize) {
         if let Some(SimConnection { ends }) = self.connections.get_mut(&connection) {
             ends[end].is_reset = true;
             ends[end].in_flight.clear();

@@ -173,7 +173,7 @@ async fn cluster_recovers_after_all_addresses_change() {
         servers.kill(number);
     }
     for number in 1..=3 {
-        servers.relocate(number);
+        servers.assign_new_ip(number);
     }
     for number in 1..=3 {
         servers.start(number).await;

@@ -75,7 +75,7 @@ async fn leader_and_agents_stay_when_all_disks_hang() {
     (1..=3).for_each(|number| servers.disk(number).unwrap().hang_for(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
-        assert!((1..=3).all(|number| !*servers.node(number).subscribe_shedding().borrow()));
+        assert!((1..=3).all(|number| !*servers.node(number).subscribe_client_redirect().borrow()));
     };
     tokio::join!(servers.set_key(leader, "slow"), check).0.unwrap();
     assert_eq!(servers.node(leader).cluster_status().term, term);

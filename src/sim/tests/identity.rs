@@ -72,7 +72,7 @@ async fn can_resolve_web(agents: &SimAgents) -> bool {
 }
 
 fn has_cluster(servers: &SimServers) -> bool {
-    servers.running().into_iter().any(|number| servers.node(number).cluster_id().is_some())
+    servers.running_numbers().into_iter().any(|number| servers.node(number).cluster_id().is_some())
 }
 
 /// Waits until the client agent is bound to the cluster of the running servers.
@@ -88,19 +88,19 @@ async fn empty_servers_wait_for_the_cluster_and_join_it() {
     start_replacement_servers(&servers, &agents).await;
     assert_web_resolves_for(&agents, Duration::from_secs(30)).await;
     assert!(!has_cluster(&servers));
-    let notice = servers.server(4).unwrap().agent.role().notice().unwrap();
+    let notice = servers.server(4).unwrap().agent.role().operator_warning().unwrap();
     assert!(
         notice.contains("(n1, n2, n3)") && notice.contains("`lictor operator start-over`"),
         "{notice}"
     );
-    let notice = agents.agent(1).unwrap().running.role().notice().unwrap();
+    let notice = agents.agent(1).unwrap().running.role().operator_warning().unwrap();
     assert!(notice.contains("(n1, n2, n3), and ignores n4, n5, n6"), "{notice}");
     start_servers(&servers, &[1, 2, 3]).await;
     for number in 4..=6 {
         servers.wait_for_key(number, "old").await;
     }
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(servers.server(4).unwrap().agent.role().notice(), None);
+    assert_eq!(servers.server(4).unwrap().agent.role().operator_warning(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,8 +114,8 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
     assert_web_resolves_for(&agents, Duration::from_secs(30)).await;
     assert!(!has_cluster(&servers));
     let server = servers.server(6).unwrap();
-    assert!(server.agent.role().notice().unwrap().contains("a client agent belongs to it"));
-    assert_eq!(server.call(server.agent.role().start_over()).await, Some(Ok(())));
+    assert!(server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it"));
+    assert_eq!(server.call(server.agent.role().abandon_earlier_cluster()).await, Some(Ok(())));
     await_binding(&servers, &agents).await;
 }
 

@@ -29,7 +29,7 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, View};
 
 use crate::sim::agent_history::{
-    AgentHistory, AgentRead, InstanceState, InstanceWrite, STEADY_SERVICE, find_differences,
+    AgentHistory, AgentRead, InstanceState, InstanceWrite, STEADY_SERVICE, find_cache_differences,
 };
 use crate::sim::command::{run_catching_panics, run_command};
 use crate::sim::generate::generate_script;
@@ -266,7 +266,7 @@ fn oracle_detects_a_missing_healthy_service() {
 #[test]
 fn oracle_detects_a_stale_agent_cache() {
     let is_same = |cached, other| {
-        find_differences(&catalog_with_checks(cached), &catalog_with_checks(other)).is_empty()
+        find_cache_differences(&catalog_with_checks(cached), &catalog_with_checks(other)).is_empty()
     };
     assert!(is_same([1, 2], [1, 2]));
     assert!(!is_same([1, 2], [1, 3]));

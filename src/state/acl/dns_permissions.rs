@@ -37,7 +37,7 @@ pub struct CatalogRules {
 impl DnsPermissions {
     /// Returns the current permissions of this agent's DNS token. An unknown token grants nothing.
     #[must_use]
-    pub fn from_tokens(tokens: &dyn TokenResolver) -> Self {
+    pub fn from_token_resolver(tokens: &dyn TokenResolver) -> Self {
         let secret = tokens.secret_for(&Principal::Dns);
         Self {
             rules: dns_authorizer(tokens).catalog_rules(),

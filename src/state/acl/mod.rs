@@ -90,7 +90,7 @@ impl Authorizer {
     /// Compares two authorizers by identity, not by their rules. If they are the same, results
     /// cached for one are valid for the other.
     #[must_use]
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same_instance(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (AuthorizerKind::AllowAll, AuthorizerKind::AllowAll) => true,
             (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => Arc::ptr_eq(one, other),

@@ -29,23 +29,23 @@ pub enum ReplicatedAcl {
 
 /// Returns the marked description for a replica whose original was last modified at `revision`.
 #[must_use]
-pub fn replica_description(description: &str, revision: Revision) -> String {
+pub fn add_replication_suffix(description: &str, revision: Revision) -> String {
     format!("{}{MARKER}{}]", public_description(description), revision.0)
 }
 
 /// Extracts the primary's revision from a description, or returns `None` if it is not a replica's.
 #[must_use]
 pub fn replicated_revision(description: &str) -> Option<Revision> {
-    split_marker(description).map(|(_, revision)| revision)
+    split_replication_suffix(description).map(|(_, revision)| revision)
 }
 
 /// Returns the description without the replication marker.
 #[must_use]
 pub fn public_description(description: &str) -> &str {
-    split_marker(description).map_or(description, |(public, _)| public)
+    split_replication_suffix(description).map_or(description, |(public, _)| public)
 }
 
-fn split_marker(description: &str) -> Option<(&str, Revision)> {
+fn split_replication_suffix(description: &str) -> Option<(&str, Revision)> {
     let (public, revision) = description.strip_suffix(']')?.rsplit_once(MARKER)?;
     Some((public, Revision(revision.parse().ok()?)))
 }

@@ -271,7 +271,7 @@ impl RuleSet {
         required: AccessLevel,
     ) -> bool {
         let subject = || Some(RuleSubject::Exact(kind, String::from_utf8_lossy(name).into()));
-        self.decide(self.rules(kind).access_for(name), required, subject)
+        self.allows_by_rule_or_default(self.rules(kind).access_for(name), required, subject)
     }
 
     /// Checks access to all names under a prefix, including those with more specific rules.
@@ -285,7 +285,7 @@ impl RuleSet {
             Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()))
         });
         rules.access_levels_under(prefix).all(|access| required <= access)
-            && self.decide(rules.longest_prefix_access(prefix), required, subject)
+            && self.allows_by_rule_or_default(rules.longest_prefix_access(prefix), required, subject)
     }
 
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`.
@@ -294,7 +294,7 @@ impl RuleSet {
         kind: ClusterResource,
         required: AccessLevel,
     ) -> bool {
-        self.decide(self.cluster_rule(kind), required, || Some(RuleSubject::ClusterWide(kind)))
+        self.allows_by_rule_or_default(self.cluster_rule(kind), required, || Some(RuleSubject::ClusterWide(kind)))
     }
 
     /// Checks access without recording a missing rule, for clients that only query their
@@ -306,7 +306,7 @@ impl RuleSet {
             }
             RuleSubject::ClusterWide(kind) => self.cluster_rule(*kind),
         };
-        self.decide(rule, required, || None)
+        self.allows_by_rule_or_default(rule, required, || None)
     }
 
     fn cluster_rule(&self, kind: ClusterResource) -> Option<AccessLevel> {
@@ -319,7 +319,7 @@ impl RuleSet {
         }
     }
 
-    fn decide(
+    fn allows_by_rule_or_default(
         &self,
         rule: Option<AccessLevel>,
         required: AccessLevel,

@@ -167,7 +167,7 @@ impl AclToken {
         static ANONYMOUS: LazyLock<Arc<AclToken>> = LazyLock::new(|| {
             Arc::new(AclToken {
                 description: "Anonymous Token".to_owned(),
-                ..AclToken::new(builtin_id(ANONYMOUS_ACCESSOR), TokenSecret::new(ANONYMOUS_SECRET))
+                ..AclToken::new(parse_builtin_id(ANONYMOUS_ACCESSOR), TokenSecret::new(ANONYMOUS_SECRET))
             })
         });
         Arc::clone(&ANONYMOUS)
@@ -196,7 +196,7 @@ impl AclToken {
     /// Replaces the token's policies with `global-management`, which allows everything.
     #[must_use]
     pub fn with_global_management(self) -> Self {
-        Self { policies: vec![builtin_id(GLOBAL_MANAGEMENT_ID)], ..self }
+        Self { policies: vec![parse_builtin_id(GLOBAL_MANAGEMENT_ID)], ..self }
     }
 
     /// Returns whether the leader created this token from `acl.tokens.initial_management`.
@@ -222,7 +222,7 @@ impl AclPolicy {
                     .map(RuleSubject::ClusterWide);
             let subjects = named.into_iter().chain(cluster_wide);
             Arc::new(AclPolicy {
-                id: builtin_id(GLOBAL_MANAGEMENT_ID),
+                id: parse_builtin_id(GLOBAL_MANAGEMENT_ID),
                 name: "global-management".to_owned(),
                 description: "Builtin Policy that grants unlimited access".to_owned(),
                 text: GLOBAL_MANAGEMENT_RULES.to_owned(),
@@ -257,7 +257,7 @@ impl AclPolicy {
 
 impl AclIdentities {
     /// Expands the identities into synthetic policies, as Consul does.
-    pub fn policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
+    pub fn synthetic_policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
         let services = self.services.iter().map(|identity| {
             let rules = PolicyTemplate::Service.rules(&identity.service);
             synthetic_policy(&identity.service, rules, identity.datacenters.clone())
@@ -277,7 +277,7 @@ impl AclIdentities {
 
 fn synthetic_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
     Arc::new(AclPolicy {
-        id: builtin_id(SYNTHETIC_POLICY_ID),
+        id: parse_builtin_id(SYNTHETIC_POLICY_ID),
         name: name.to_owned(),
         description: String::new(),
         text: String::new(),
@@ -288,7 +288,7 @@ fn synthetic_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -
     })
 }
 
-fn builtin_id(id: &str) -> UuidText {
+fn parse_builtin_id(id: &str) -> UuidText {
     match UuidText::new(id) {
         Ok(id) => id,
         Err(error) => unreachable!("a built-in ID is not a UUID: {error}"),

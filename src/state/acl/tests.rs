@@ -311,6 +311,6 @@ fn is_same_compares_identity() {
     let one = Authorizer::from_rules(parse_rule_set("key a read"));
     let other = Authorizer::from_rules(parse_rule_set("key a read"));
     let all = Authorizer::allow_all();
-    assert!(one.is_same(&one.clone()) && all.is_same(&Authorizer::allow_all()));
-    assert!(!one.is_same(&other) && !one.is_same(&all) && !all.is_same(&one));
+    assert!(one.is_same_instance(&one.clone()) && all.is_same_instance(&Authorizer::allow_all()));
+    assert!(!one.is_same_instance(&other) && !one.is_same_instance(&all) && !all.is_same_instance(&one));
 }

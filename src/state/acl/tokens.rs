@@ -39,7 +39,7 @@ pub trait TokenResolver: Send + Sync + 'static {
 
     /// Returns a future that waits for token changes that the catalog does not signal, or `None` if
     /// it signals all of them.
-    fn remote_tokens_changed(&self) -> Option<RemoteTokenChangeFuture> {
+    fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
         None
     }
 

@@ -176,7 +176,7 @@ impl Catalog {
         let linked = linked.filter_map(|id| self.acl_policy(id));
         let identities = roles.iter().map(|role| &role.identities).chain([&token.identities]);
         let mut policies: Vec<Arc<AclPolicy>> = Vec::new();
-        for policy in linked.chain(identities.flat_map(AclIdentities::policies)) {
+        for policy in linked.chain(identities.flat_map(AclIdentities::synthetic_policies)) {
             if !policies.contains(&policy) {
                 policies.push(policy);
             }

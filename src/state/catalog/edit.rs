@@ -39,7 +39,7 @@ impl Catalog {
             let entry = NodeEntry { node, services, checks, node_checks, revision };
             self.nodes.insert(name.clone(), Arc::new(entry));
         }
-        self.edit_instances(&name, revision, |instance| instance.node = Arc::clone(node));
+        self.edit_node_instances(&name, revision, |instance| instance.node = Arc::clone(node));
     }
 
     /// Removes a node. Its services and checks must already have been removed.
@@ -116,9 +116,9 @@ impl Catalog {
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
         {
-            self.edit_checks(&before, revision, |checks| remove_check_by_id(checks, &before.id));
+            self.edit_check_list(&before, revision, |checks| remove_check_by_id(checks, &before.id));
         }
-        self.edit_checks(check, revision, |checks| upsert_check(checks, check));
+        self.edit_check_list(check, revision, |checks| upsert_check(checks, check));
     }
 
     pub(in crate::catalog) fn remove_check(
@@ -131,12 +131,12 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
         entry.revision = entry.revision.max(revision);
-        self.edit_checks(&check, revision, |checks| remove_check_by_id(checks, id));
+        self.edit_check_list(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
     /// Applies `change` to the list that `check` belongs in: its service's checks, or the node
     /// checks that all instances share.
-    fn edit_checks(
+    fn edit_check_list(
         &mut self,
         check: &Check,
         revision: Revision,
@@ -153,11 +153,11 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         change(Arc::make_mut(&mut entry.node_checks));
         let checks = Arc::clone(&entry.node_checks);
-        self.edit_instances(node, revision, |instance| instance.node_checks = Arc::clone(&checks));
+        self.edit_node_instances(node, revision, |instance| instance.node_checks = Arc::clone(&checks));
     }
 
     /// Applies `change` to every instance on a node.
-    fn edit_instances(
+    fn edit_node_instances(
         &mut self,
         node: &NodeName,
         revision: Revision,

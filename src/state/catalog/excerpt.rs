@@ -88,7 +88,7 @@ impl Catalog {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {
                     let is_changed = |node: &NodeName| self.has_node_changed(node, cached_revision);
-                    excerpt.nodes.extend(service.node_excerpts(is_changed));
+                    excerpt.nodes.extend(service.instances_by_node(is_changed));
                     excerpt
                         .unchanged
                         .extend(service.node_names().filter(|it| !is_changed(it)).cloned());
@@ -118,7 +118,7 @@ impl ServiceEntry {
     }
 
     /// Returns the instances grouped by node, for the nodes that `is_wanted` accepts.
-    pub fn node_excerpts(
+    pub fn instances_by_node(
         &self,
         is_wanted: impl Fn(&NodeName) -> bool,
     ) -> impl Iterator<Item = NodeExcerpt> {

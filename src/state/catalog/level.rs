@@ -75,7 +75,7 @@ impl Command {
     /// Returns the command that a release at `level` would have proposed for the same request, or
     /// `None` if it had no such command. This keeps existing requests working during an upgrade.
     #[must_use]
-    pub fn downgrade(&self, level: CommandLevel) -> Option<Self> {
+    pub fn downgrade_to_level(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         if let Self::ZoneUpdate(update) = &mut command
             && level < CommandLevel::RECORD_CASE

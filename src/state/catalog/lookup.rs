@@ -218,7 +218,7 @@ impl Catalog {
 
     /// Returns the revision of the oldest tombstone.
     #[must_use]
-    pub fn oldest_tombstone(&self) -> Option<Revision> {
+    pub fn oldest_tombstone_revision(&self) -> Option<Revision> {
         self.tombstones.values().min().copied()
     }
 

@@ -53,7 +53,7 @@ impl View {
 
     /// Creates an empty placeholder view, which must not be used to answer queries.
     #[must_use]
-    pub fn unready() -> Self {
+    pub fn not_ready() -> Self {
         Self::default()
     }
 
@@ -80,24 +80,24 @@ impl View {
     /// service does not exist.
     #[must_use]
     pub fn covers_service(&self, folded_name: &str) -> bool {
-        self.covers(|excerpts| excerpts.services.get(folded_name))
+        self.covers_and_records_access(|excerpts| excerpts.services.get(folded_name))
     }
 
     /// Returns whether the view is authoritative for a node: it has all its services and checks, or
     /// the node does not exist.
     #[must_use]
     pub fn covers_node(&self, folded_name: &str) -> bool {
-        self.covers(|excerpts| excerpts.nodes.get(folded_name))
+        self.covers_and_records_access(|excerpts| excerpts.nodes.get(folded_name))
     }
 
     /// Returns whether the view is authoritative for a token: it has the token's grants, or no
     /// token has this secret.
     #[must_use]
     pub fn covers_token(&self, secret: SecretHash) -> bool {
-        self.covers(|excerpts| excerpts.tokens.get(&secret))
+        self.covers_and_records_access(|excerpts| excerpts.tokens.get(&secret))
     }
 
-    fn covers<'a>(&'a self, find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>) -> bool {
+    fn covers_and_records_access<'a>(&'a self, find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>) -> bool {
         match &self.coverage {
             ViewCoverage::Unready => false,
             ViewCoverage::Complete => true,

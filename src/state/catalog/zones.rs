@@ -66,7 +66,7 @@ impl Catalog {
 
     /// Returns the recorded outcome of an update that was already applied.
     #[must_use]
-    pub fn update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
+    pub fn previous_update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
         self.update_receipts.get(&receipt).copied()
     }
 }

@@ -16,7 +16,7 @@ use lictor_base::model::lock::lock;
 #[must_use]
 pub fn view_channel() -> (ViewPublisher, ViewReader) {
     let shared = Arc::new(ViewChannelInner {
-        current: ArcSwap::from_pointee(View::unready()),
+        current: ArcSwap::from_pointee(View::not_ready()),
         waiters: TopicWaiters::default(),
         ended_sessions: Mutex::default(),
         history: ChangeHistory::default(),
@@ -52,11 +52,11 @@ impl ViewPublisher {
             ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
         }
         self.shared.history.extend(changes.history.iter().cloned());
-        if changes.is_full_reset { self.replace(view) } else { self.publish(view, &changes.topics) }
+        if changes.is_full_reset { self.publish_and_wake_all(view) } else { self.publish(view, &changes.topics) }
     }
 
     /// Publishes an entirely new view, as after a restore, and wakes all waiters.
-    pub fn replace(&self, view: View) {
+    pub fn publish_and_wake_all(&self, view: View) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake_all();
     }

@@ -7,9 +7,9 @@ use lictor_dns::responder::{QueryOptions, build_query, text as form};
 pub(crate) fn text(bytes: &[u8]) {
     let shown = form::format_message(bytes);
     assert!(shown.ends_with('\n') && shown.is_ascii(), "{shown}");
-    let _ = form::normalize(&shown);
+    let _ = form::normalize_for_comparison(&shown);
     let Ok(name) = std::str::from_utf8(bytes) else { return };
-    let _ = form::normalize(name);
+    let _ = form::normalize_for_comparison(name);
     let Ok(message) = build_query(name, "A", &QueryOptions::default(), ID) else { return };
     let shown = form::format_message(&message);
     let question = shown.lines().find_map(|line| line.strip_prefix("question "));

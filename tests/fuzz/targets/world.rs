@@ -17,7 +17,7 @@ use lictor_dns::responder::{
     CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition,
     ResponderConfig, respond,
 };
-use lictor_dns::zone::{NoIncludes, ZoneSet, parse};
+use lictor_dns::zone::{NoIncludes, ZoneSet, parse_zone_file};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
@@ -108,7 +108,7 @@ fn zones() -> Arc<ZoneSet> {
         ALIASES,
     ];
     let origin = lictor_dns::zone::parse_zone_name("example.test");
-    let read = |text: &str| parse("zone", text.as_bytes(), origin.as_ref(), &mut NoIncludes);
+    let read = |text: &str| parse_zone_file("zone", text.as_bytes(), origin.as_ref(), &mut NoIncludes);
     Arc::new(ZoneSet::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
 }
 

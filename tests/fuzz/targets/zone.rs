@@ -11,7 +11,7 @@ use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
 use lictor_base::model::config_error::ConfigError;
 use lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX;
 use lictor_dns::zone::{
-    NoIncludes, Rrset, StaticZone, ZoneAnswer, ZoneOutcome, format_name, parse, parse_zone_name,
+    NoIncludes, Rrset, StaticZone, ZoneAnswer, ZoneOutcome, format_name, parse_zone_file, parse_zone_name,
 };
 
 use super::config::line_lengths;
@@ -22,7 +22,7 @@ pub(crate) fn zone(bytes: &[u8]) {
         return;
     }
     let origin = parse_zone_name("example.test");
-    match parse("zone", bytes, origin.as_ref(), &mut NoIncludes) {
+    match parse_zone_file("zone", bytes, origin.as_ref(), &mut NoIncludes) {
         Ok(parsed) => {
             check_places(bytes, &parsed.warnings);
             check_copy(&parsed.zone);
@@ -62,7 +62,7 @@ fn check_places(bytes: &[u8], errors: &[ConfigError]) {
 fn check_copy(zone: &StaticZone) {
     let lines = written(zone);
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-    match parse("copy", text.as_bytes(), None, &mut NoIncludes) {
+    match parse_zone_file("copy", text.as_bytes(), None, &mut NoIncludes) {
         Ok(copy) => assert_eq!(written(&copy.zone), lines),
         Err(refused) => panic!("{text}\nwas rejected: {:?}", refused.errors),
     }

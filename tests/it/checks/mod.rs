@@ -59,7 +59,7 @@ fn wait_for_check(agent: &TestAgent, service: &str, status: &str) -> String {
 fn dig(agent: &TestAgent, name: &str) -> String {
     let question = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
     let formatted =
-        text::normalize(&text::format_message(&query_udp(agent.dns, &question).unwrap()));
+        text::normalize_for_comparison(&text::format_message(&query_udp(agent.dns, &question).unwrap()));
     let mut summary = String::new();
     for line in formatted.lines() {
         let words: Vec<&str> = line.split(' ').collect();

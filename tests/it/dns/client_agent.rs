@@ -28,7 +28,7 @@ struct FakeClientAgent<'s> {
 
 /// Answers `incoming` as a client agent of `server` would.
 ///
-/// Returns the response, normalized by [`text::normalize`], and whether any lookup was forwarded to
+/// Returns the response, normalized by [`text::normalize_for_comparison`], and whether any lookup was forwarded to
 /// the server. Recursor results come from `server.upstream`; `fetch` is called to make one
 /// available there.
 pub(super) fn query_client_agent(
@@ -58,7 +58,7 @@ pub(super) fn query_client_agent(
             QueryDisposition::Ignore => return ("ignored\n".to_owned(), false),
             QueryDisposition::Reply(_) => {
                 let is_from_server = !agent.borrow().server_results.is_empty();
-                return (text::normalize(&text::format_message(&bytes)), is_from_server);
+                return (text::normalize_for_comparison(&text::format_message(&bytes)), is_from_server);
             }
             QueryDisposition::Fetch(lookups) => lookups,
         };
@@ -87,7 +87,7 @@ impl FakeClientAgent<'_> {
         if excerpt.nodes.is_empty() {
             self.missing.push(key);
         } else {
-            self.excerpts.put(&key, Revision(0), excerpt, Now(0)).unwrap();
+            self.excerpts.apply_update(&key, Revision(0), excerpt, Now(0)).unwrap();
         }
     }
 
@@ -119,7 +119,7 @@ impl UpstreamSource for ClientAgentUpstream<'_, '_> {
         self.0.borrow().server.upstream.recursor_result(upstream_query)
     }
 
-    fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn cache_fetch_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.0.borrow().missing.contains(key).then_some(ExcerptMiss::NotFound)
     }
 

@@ -4,7 +4,7 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use lictor_dns::responder::upstream::UpstreamQuery;
 use lictor_dns::responder::{DnsTransport, QueryOptions, build_query};
-use lictor_dns::zone::{NoIncludes, Rrset, ZoneOutcome, parse, parse_zone_name};
+use lictor_dns::zone::{NoIncludes, Rrset, ZoneOutcome, parse_zone_file, parse_zone_name};
 
 pub(super) struct ConformanceFile {
     /// The steps, each with its 1-based line number.
@@ -190,7 +190,7 @@ fn parse_record(line: &str) -> Result<Record, String> {
         Some("NS") if owner == "." => format!(". 1 IN SOA . . 1 1 1 1 1\n{line}\n"),
         _ => format!(". 1 IN SOA . . 1 1 1 1 1\n. 1 IN NS ns.invalid.\n{line}\n"),
     };
-    let parsed = parse("record", text.as_bytes(), None, &mut NoIncludes);
+    let parsed = parse_zone_file("record", text.as_bytes(), None, &mut NoIncludes);
     let zone = parsed
         .map_err(|parse_error| format!("invalid record `{line}`: {}", parse_error.errors[0]))?;
     let data = |set: &Rrset| set.data().first().cloned();

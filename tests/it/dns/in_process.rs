@@ -28,7 +28,7 @@ use lictor_dns::responder::{
     ResponderConfig, respond, text,
 };
 use lictor_dns::zone::{
-    NoIncludes, StaticZone, ZoneParseError, ZoneSet, parse, parse_zone_name, type_mnemonic,
+    NoIncludes, StaticZone, ZoneParseError, ZoneSet, parse_zone_file, parse_zone_name, type_mnemonic,
 };
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
@@ -145,7 +145,7 @@ impl InProcessServer {
         };
         let file = format!("{apex}.zone");
         let origin = parse_zone_name(apex);
-        let parsed = parse(&file, text.as_bytes(), origin.as_ref(), &mut NoIncludes)
+        let parsed = parse_zone_file(&file, text.as_bytes(), origin.as_ref(), &mut NoIncludes)
             .map_err(format_errors)?;
         let added = Arc::new(parsed.zone);
         let zones = self.zones.iter().cloned().chain([added]).collect::<Vec<Arc<StaticZone>>>();
@@ -254,7 +254,7 @@ impl InProcessServer {
         }
         let fetch = |query| upstream.fetched.borrow_mut().push(query);
         let (client_answer, is_from_server) = query_client_agent(&context, &incoming, &rng, fetch);
-        let answer = text::normalize(&text::format_message(&bytes));
+        let answer = text::normalize_for_comparison(&text::format_message(&bytes));
         // TODO(dns): a client agent cannot determine whether a network contains any catalog
         // address, so it sends these reverse queries to the recursors.
         let is_network =
@@ -286,7 +286,7 @@ impl InProcessServer {
                     "the response echoes the query ID"
                 );
                 format_upstream_queries(&server_queries)
-                    + &text::normalize(&text::format_message(&bytes))
+                    + &text::normalize_for_comparison(&text::format_message(&bytes))
             }
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
             };
             let actual = actual.map_or_else(
                 || "ignored\n".to_owned(),
-                |b| text::normalize(&text::format_message(&b)),
+                |b| text::normalize_for_comparison(&text::format_message(&b)),
             );
             let mask = |text: &str| match recursor {
                 Some(_) => mask_ttls(&mask_nondeterminism(text, question)),

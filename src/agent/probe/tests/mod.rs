@@ -467,7 +467,7 @@ fn output_is_truncated_as_in_consul() {
         for chunk in chunks {
             tail.push(chunk);
         }
-        tail.text_with_note()
+        tail.text_with_truncation_message()
     };
     assert_eq!(tail(&[b"abc", b"def"], 6), "abcdef");
     assert_eq!(tail(&[b"abc", b"def", b"g"], 4), "Captured 4 of 7 bytes\n...\ndefg");

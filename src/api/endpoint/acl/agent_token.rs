@@ -12,7 +12,7 @@ use crate::json::object::{JsonObject, parse_json};
 use crate::request::body::read_json;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::empty;
+use crate::response::empty_ok_response;
 
 /// Sets one of the agent's tokens, or clears it if the secret is empty.
 pub(super) async fn set_agent_token(
@@ -41,5 +41,5 @@ pub(super) async fn set_agent_token(
         let _ = lookup.await;
     }
     api.services.tokens.set_agent_token(token, secret).map_err(ApiError::Refused)?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }

@@ -108,7 +108,7 @@ async fn store_auth_method(
         let max = GoDuration(TOKEN_TTL_MAX);
         return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be more than {max}")));
     }
-    verifier.check_keys(api.services.backend.now()).await.map_err(invalid_config)?;
+    verifier.check_keys_fetchable(api.services.backend.now()).await.map_err(invalid_config)?;
     let method = AuthMethod {
         name: name.clone(),
         kind,

@@ -26,7 +26,7 @@ use crate::response::{json, not_found};
 
 pub(super) async fn list_binding_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = read_acl_view(&api, &call).await?;
-    let method = call.params.non_empty("authmethod").filter(|method| !method.is_empty());
+    let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
     let method = method.map(str::to_lowercase);
     let matches_method = |rule: &BindingRule| {
         method.as_ref().is_none_or(|method| rule.method.to_lowercase() == *method)

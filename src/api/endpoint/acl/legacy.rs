@@ -50,7 +50,7 @@ pub(super) async fn get_legacy_token(api: Api, call: ApiCall) -> Result<Response
     require_acls_enabled(&api)?;
     let secret = call.required_path_suffix(MISSING_ID)?;
     let options = call.read_options(&api.options)?;
-    if primary::is_missing_in_secondary(&api, |view| {
+    if primary::is_missing_in_secondary_datacenter(&api, |view| {
         view.acl_token_by_secret(SecretHash::from_secret(&secret)).is_some()
     })
     .await
@@ -91,7 +91,7 @@ pub(super) async fn update_legacy_token(
 
 pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    if is_owned_by_primary(&api, &call.required_path_suffix(MISSING_ID)?).await {
+    if primary_datacenter_owns_token(&api, &call.required_path_suffix(MISSING_ID)?).await {
         return forward_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
     }
     let existing = find_token_by_secret(&api, &call)?.ok_or(TokenError::Unknown)?;
@@ -100,12 +100,12 @@ pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Respon
         secret: TokenSecret::new(generate_id()?.as_str()),
         ..AclToken::clone(&existing)
     };
-    store_and_respond(&api, &call, token).await
+    store_token_and_respond(&api, &call, token).await
 }
 
 pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    if is_owned_by_primary(&api, &call.required_path_suffix(MISSING_ID)?).await {
+    if primary_datacenter_owns_token(&api, &call.required_path_suffix(MISSING_ID)?).await {
         return primary::forward_token_delete(
             &api,
             &call,
@@ -145,8 +145,8 @@ fn find_token_by_secret(api: &Api, call: &ApiCall) -> Result<Option<Arc<AclToken
     Ok(api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&secret)))
 }
 
-async fn is_owned_by_primary(api: &Api, secret: &str) -> bool {
-    primary::owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
+async fn primary_datacenter_owns_token(api: &Api, secret: &str) -> bool {
+    primary::primary_owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
 }
 
 /// Creates or updates a legacy token. `body` is the raw form of `input`, in case the request must
@@ -157,7 +157,7 @@ async fn store_legacy_token(
     input: LegacyTokenInput,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    if is_owned_by_primary(api, &input.id).await {
+    if primary_datacenter_owns_token(api, &input.id).await {
         return forward_to_primary(api, call, Method::PUT, body).await;
     }
     let LegacyTokenInput { id, name, kind, rules: text } = input;
@@ -178,10 +178,10 @@ async fn store_legacy_token(
         }
     };
     let legacy = Some(LegacyRules { is_management, text, rules });
-    store_and_respond(api, call, AclToken { description: name, legacy, ..token }).await
+    store_token_and_respond(api, call, AclToken { description: name, legacy, ..token }).await
 }
 
-async fn store_and_respond(
+async fn store_token_and_respond(
     api: &Api,
     call: &ApiCall,
     token: AclToken,

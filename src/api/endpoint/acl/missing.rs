@@ -19,7 +19,7 @@ pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Respon
     require_acl_read(&api, &call)?;
     let ApiServices { backend, proposer: propose, reader, .. } = &api.services;
     propose.read_barrier(ReadConsistency::Lease).await?;
-    let (missing, unreachable) = backend.missing_rules(call.principal.clone()).await;
+    let (missing, unreachable) = backend.collect_missing_acl_rules(call.principal.clone()).await;
     let view = reader.load();
     let by_token = missing.chunk_by(|a, b| a.accessor == b.accessor);
     let report = json!({

@@ -217,7 +217,7 @@ struct AccessDecisionJson {
 /// Reports whether the caller's token has the requested access, and which rule determines that.
 async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
-    let param = |name: &str| call.params.non_empty(name).unwrap_or_default();
+    let param = |name: &str| call.params.non_empty_value(name).unwrap_or_default();
     let (resource, segment) = (param("resource"), param("segment"));
     let allow = is_allowed(&call.acl, resource, segment, param("access"))?;
     let secret = api.services.tokens.secret_for(&call.principal);

@@ -55,7 +55,7 @@ pub(super) async fn create_policy(
 ) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
     if is_secondary_datacenter(&api) {
-        return ReplicatedAclKind::Policy.forward_put(&api, &call, body).await;
+        return ReplicatedAclKind::Policy.forward_write_to_primary(&api, &call, body).await;
     }
     let input = read_policy(body).await?;
     require_no_id("policy", &input.id)?;
@@ -74,7 +74,7 @@ pub(super) async fn update_policy(
     }
     let id = parse_acl_id("policy", &path)?;
     if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
-        return ReplicatedAclKind::Policy.forward_put(&api, &call, body).await;
+        return ReplicatedAclKind::Policy.forward_write_to_primary(&api, &call, body).await;
     }
     let input = read_policy(body).await?;
     require_matching_id("Policy", &input.id, &id)?;
@@ -96,7 +96,7 @@ pub(super) async fn delete_policy(api: Api, call: ApiCall) -> Result<Response, A
         return Err(ApiError::Refused(text.to_owned()));
     }
     if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
-        return ReplicatedAclKind::Policy.forward_delete(&api, &call, id).await;
+        return ReplicatedAclKind::Policy.forward_delete_to_primary(&api, &call, id).await;
     }
     api.propose_unconditional(&call, Command::AclPolicyDelete(AclDelete { id })).await?;
     json(call.pretty, &true)

@@ -30,8 +30,8 @@ pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
 
 /// Returns whether the primary datacenter owns the token that `find` looks up. That is the case if
 /// this is a secondary datacenter that has at most a restored copy of it.
-pub(super) async fn owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<AclToken>>) -> bool {
-    is_missing_in_secondary(api, |view| {
+pub(super) async fn primary_owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<AclToken>>) -> bool {
+    is_missing_in_secondary_datacenter(api, |view| {
         find(view).is_some_and(|token| !view.is_restored_global_token(&token))
     })
     .await
@@ -39,7 +39,7 @@ pub(super) async fn owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<Acl
 
 /// Returns whether this is a secondary datacenter in which `is_stored` is false even after catching
 /// up with the leader.
-pub(super) async fn is_missing_in_secondary(api: &Api, is_stored: impl Fn(&View) -> bool) -> bool {
+pub(super) async fn is_missing_in_secondary_datacenter(api: &Api, is_stored: impl Fn(&View) -> bool) -> bool {
     if !is_secondary_datacenter(api) || is_stored(&api.services.reader.load()) {
         return false;
     }
@@ -110,7 +110,7 @@ impl ReplicatedAclKind {
 
     /// Forwards a write to the primary datacenter, then waits for replication so that the client
     /// can read and link the object locally.
-    pub(super) async fn forward_put(
+    pub(super) async fn forward_write_to_primary(
         self,
         api: &Api,
         call: &ApiCall,
@@ -130,7 +130,7 @@ impl ReplicatedAclKind {
 
     /// Forwards a deletion to the primary datacenter, then waits until the local replica is
     /// deleted.
-    pub(super) async fn forward_delete(
+    pub(super) async fn forward_delete_to_primary(
         self,
         api: &Api,
         call: &ApiCall,

@@ -27,7 +27,7 @@ use crate::response::{json, not_found};
 
 pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = read_acl_view(&api, &call).await?;
-    let policy = call.params.non_empty("policy");
+    let policy = call.params.non_empty_value("policy");
     let has_policy = |role: &&std::sync::Arc<AclRole>| {
         policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
     };
@@ -57,7 +57,7 @@ pub(super) async fn get_role_by_name(api: Api, call: ApiCall) -> Result<Response
 pub(super) async fn create_role(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
     if is_secondary_datacenter(&api) {
-        return ReplicatedAclKind::Role.forward_put(&api, &call, body).await;
+        return ReplicatedAclKind::Role.forward_write_to_primary(&api, &call, body).await;
     }
     let input = read_role(body).await?;
     require_no_id("role", &input.id)?;
@@ -72,7 +72,7 @@ pub(super) async fn update_role(api: Api, call: ApiCall, body: Body) -> Result<R
     }
     let id = parse_acl_id("role", &path)?;
     if ReplicatedAclKind::Role.is_owned_by_primary(&api, &id) {
-        return ReplicatedAclKind::Role.forward_put(&api, &call, body).await;
+        return ReplicatedAclKind::Role.forward_write_to_primary(&api, &call, body).await;
     }
     let input = read_role(body).await?;
     require_matching_id("Role", &input.id, &id)?;
@@ -86,7 +86,7 @@ pub(super) async fn delete_role(api: Api, call: ApiCall) -> Result<Response, Api
     require_acl_write(&api, &call)?;
     let id = parse_acl_id("role", &call.required_path_suffix("Bad request: Missing role ID")?)?;
     if ReplicatedAclKind::Role.is_owned_by_primary(&api, &id) {
-        return ReplicatedAclKind::Role.forward_delete(&api, &call, id).await;
+        return ReplicatedAclKind::Role.forward_delete_to_primary(&api, &call, id).await;
     }
     api.propose_unconditional(&call, Command::AclRoleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)

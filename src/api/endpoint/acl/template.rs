@@ -42,7 +42,7 @@ pub(super) async fn preview_policy_template(
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
     let identities = AclIdentities { templated, ..AclIdentities::default() };
     validate_identities(&identities, "preview")?;
-    let policies = identities.policies().map(|policy| AclPolicy {
+    let policies = identities.synthetic_policies().map(|policy| AclPolicy {
         name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
         text: format_rules(&policy.rules),
         ..AclPolicy::clone(&policy)

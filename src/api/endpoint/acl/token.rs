@@ -69,11 +69,11 @@ pub(super) async fn bootstrap_acl(
 pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = read_acl_view(&api, &call).await?;
     let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
-    let (policy, role) = (call.params.non_empty("policy"), call.params.non_empty("role"));
-    let service = call.params.non_empty("servicename");
+    let (policy, role) = (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
+    let service = call.params.non_empty_value("servicename");
     let has_service =
         |token: &AclToken, service| token.identities.services.iter().any(|i| i.service == service);
-    let method = call.params.non_empty("authmethod").filter(|method| !method.is_empty());
+    let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
     let mut tokens = view.acl_tokens();
     tokens.retain(|token| {
         policy.is_none_or(|policy| has(&token.policies, policy))
@@ -142,7 +142,7 @@ pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Resul
     require_acl_read(api, call)?;
     call.check_datacenter(&api.options)?;
     let accessor = parse_acl_id("token", &call.required_path_suffix(MISSING_ID)?)?;
-    Ok(primary::is_missing_in_secondary(api, |view| view.acl_token(&accessor).is_some()).await)
+    Ok(primary::is_missing_in_secondary_datacenter(api, |view| view.acl_token(&accessor).is_some()).await)
 }
 
 /// Reveals token secrets only to callers with `acl:write`.
@@ -185,7 +185,7 @@ pub(super) async fn update_or_clone_token(
         None => (path.as_str(), false),
     };
     let accessor = parse_acl_id("token", accessor)?;
-    if primary::owns_token(&api, |view| view.acl_token(&accessor)).await {
+    if primary::primary_owns_token(&api, |view| view.acl_token(&accessor)).await {
         return forward_to_primary(&api, &call, Method::PUT, read_json(body).await?).await;
     }
     let input = read_token(body).await?;
@@ -222,7 +222,7 @@ pub(super) async fn delete_token(api: Api, call: ApiCall) -> Result<Response, Ap
         let text = "Delete operation not permitted on the anonymous token";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    if primary::owns_token(&api, |view| view.acl_token(&id)).await {
+    if primary::primary_owns_token(&api, |view| view.acl_token(&id)).await {
         let copy = api.services.reader.load().acl_token(&id);
         return primary::forward_token_delete(&api, &call, Method::DELETE, copy).await;
     }

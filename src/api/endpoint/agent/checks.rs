@@ -17,7 +17,7 @@ use crate::request::authorize::{authorize_check_change, authorize_check_registra
 use crate::request::body::read_json;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
-use crate::response::{self, empty};
+use crate::response::{self, empty_ok_response};
 use lictor_agent::{AgentError, LocalCheck};
 
 /// Returns the local checks that the caller may read, keyed by ID.
@@ -51,7 +51,7 @@ pub(crate) async fn register_check(
     let node = &api.options.node;
     authorize_check_registration(&call.acl, &api.services.agent.local(), node, &definition)?;
     api.services.agent.register_check(definition).await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Deregisters a check. An unknown check is not an error, as in Consul up to 1.10.
@@ -60,10 +60,10 @@ pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response
     if text.is_empty() {
         return Err(ApiError::Refused("CheckID missing".to_owned()));
     }
-    let Ok(id) = CheckId::new(&text) else { return Ok(empty()) };
+    let Ok(id) = CheckId::new(&text) else { return Ok(empty_ok_response()) };
     authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &id)?;
     match api.services.agent.deregister_check(&id).await {
-        Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty()),
+        Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
 }
@@ -90,7 +90,7 @@ pub(crate) async fn update_ttl_check(
     let id = call.path_suffix()?;
     let body = read_json(body).await?;
     let value = parse_json(&body)?;
-    let root = JsonObject::from_value(&value, "checkUpdate")?.allow_only(&["Status", "Output"])?;
+    let root = JsonObject::from_value(&value, "checkUpdate")?.reject_unknown_fields(&["Status", "Output"])?;
     let status_name = root.get_str("Status")?;
     let invalid = || ApiError::Invalid(format!("Invalid check status: '{status_name}'"));
     let status = HealthStatus::parse(status_name).ok_or_else(invalid)?;
@@ -118,7 +118,7 @@ async fn set_ttl_status(
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
     authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;
     match api.services.agent.update_ttl(&parsed, status, output.to_owned()).await {
-        Ok(()) => Ok(empty()),
+        Ok(()) => Ok(empty_ok_response()),
         Err(AgentError::UnknownCheck(_)) => Err(no_ttl()),
         Err(error) => Err(ApiError::Agent(error)),
     }

@@ -16,10 +16,10 @@ use crate::{Api, response};
 /// Returns the changes within the `?since` period (24 hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    let period = parse_duration(call.params.non_empty("since").unwrap_or("24h"));
+    let period = parse_duration(call.params.non_empty_value("since").unwrap_or("24h"));
     let period = period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))?;
     let backend = &api.services.backend;
-    let ((history, unreachable), now) = (backend.history().await, backend.now());
+    let ((history, unreachable), now) = (backend.collect_history().await, backend.now());
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
         // `serfHealth` entries are omitted because they duplicate the member's own status changes.

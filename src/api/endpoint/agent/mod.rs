@@ -25,7 +25,7 @@ use crate::json::coordinate::CoordinateJson;
 use crate::request::call::{ApiCall, parse_bool};
 use crate::request::filter::FilterSchema;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{empty, json, json_list};
+use crate::response::{empty_ok_response, json, json_list};
 use crate::router::{Routes, get, put};
 use crate::{Api, OutlineSource};
 
@@ -44,7 +44,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/monitor", get(monitor::stream_logs))
         .route("/v1/agent/join/", put(join_cluster))
         .route("/v1/agent/force-leave/", put(force_leave))
-        .route("/v1/agent/start-over", put(request_start_over))
+        .route("/v1/agent/start-over", put(abandon_previous_cluster))
         .route("/v1/agent/services", get(services::list_local_services))
         .route("/v1/agent/service/register", put(services::register_service))
         .route("/v1/agent/service/deregister/", put(services::deregister_service))
@@ -110,14 +110,14 @@ async fn get_version(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Lists the members of the LAN gossip pool, or of the WAN pool with `?wan`.
 async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    if call.params.non_empty("segment").is_some_and(|segment| segment != "_all") {
+    if call.params.non_empty_value("segment").is_some_and(|segment| segment != "_all") {
         let message = "Network segments are not supported in this version of lictor";
         return Err(ApiError::Refused(message.to_owned()));
     }
     let filter = call.parse_filter(FilterSchema::MEMBER)?;
     let backend = &api.services.backend;
     // As in Consul, `wan` only takes effect here if it has a value.
-    let is_wan = call.params.non_empty("wan").is_some();
+    let is_wan = call.params.non_empty_value("wan").is_some();
     let members = if is_wan { backend.wan_members() } else { backend.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
     json_list(&call, &filter.retain_matching(output.map(MemberJson::new))?)
@@ -128,7 +128,7 @@ async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let reason = parse_maintenance_params(&call)?;
     call.acl.can_write_node(&api.options.node).or_deny("node:write", api.options.node.as_str())?;
     api.services.agent.set_node_maintenance(reason).await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
@@ -136,7 +136,7 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
     api.services.backend.reload().await.map_err(ApiError::Refused)?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Returns an outline of the running configuration, or with `?next` of the configuration files as
@@ -161,7 +161,7 @@ async fn leave_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
     api.services.backend.leave().await.map_err(ApiError::Refused)?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Joins the gossip pool of the agent whose address is in the path.
@@ -173,7 +173,7 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let error = |reason| ApiError::Refused(format!("Failed to join {address}: {reason}"));
     let is_wan = call.params.has("wan");
     api.services.backend.join(address.clone(), is_wan).await.map_err(error)?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Marks a failed member as having left. A live member is not changed, because it would rejoin
@@ -195,17 +195,17 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
                 .map_err(ApiError::Refused)?;
         }
     }
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Abandons the previous cluster. Requires only `agent:write`, because without a cluster only the
 /// agent recovery token can be resolved.
-async fn request_start_over(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
     api.services.backend.abandon_previous_cluster().await.map_err(ApiError::Refused)?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Parses the `enable` and `reason` parameters. Returns `Some(reason)` to enter maintenance mode
@@ -216,7 +216,7 @@ fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> 
     };
     let invalid = || ApiError::Invalid(format!("Invalid value for enable: {enable:?}"));
     let is_enabled = parse_bool(enable).ok_or_else(invalid)?;
-    let reason = call.params.non_empty("reason").unwrap_or(DEFAULT_MAINTENANCE_REASON);
+    let reason = call.params.non_empty_value("reason").unwrap_or(DEFAULT_MAINTENANCE_REASON);
     Ok(is_enabled.then(|| reason.to_owned()))
 }
 

@@ -16,13 +16,13 @@ use crate::{Api, EndlessStream};
 /// Streams log lines until the client disconnects or the agent shuts down.
 pub(crate) async fn stream_logs(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let level = match call.params.non_empty("loglevel") {
+    let level = match call.params.non_empty_value("loglevel") {
         None => LogLevel::Info,
         Some(level_name) => LogLevel::parse(level_name).ok_or_else(|| {
             ApiError::Invalid(format!("Bad request: Unknown log level: {level_name}"))
         })?,
     };
-    let subscription = api.services.backend.monitor_log(level, call.params.has("logjson"));
+    let subscription = api.services.backend.subscribe_to_log(level, call.params.has("logjson"));
     let subscription = subscription.map_err(ApiError::Busy)?;
     let lines = stream::unfold(subscription, async |mut subscription| {
         let line = subscription.lines.recv().await?;

@@ -18,7 +18,7 @@ use crate::request::body::read_json;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{self, CONTENT_HASH, empty, json_with_headers, to_json_bytes};
+use crate::response::{self, CONTENT_HASH, empty_ok_response, json_with_headers, to_json_bytes};
 use lictor_agent::{AgentError, LocalView};
 
 /// Returns the local services that the caller may read, keyed by ID.
@@ -98,7 +98,7 @@ pub(crate) async fn register_service(
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }
     api.services.agent.register_service(definition, replace_checks).await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Deregisters a service. An unknown service is not an error, as in Consul up to 1.10.
@@ -107,10 +107,10 @@ pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Respon
     if text.is_empty() {
         return Err(ApiError::Refused("ServiceID missing".to_owned()));
     }
-    let Ok(id) = ServiceId::new(&text) else { return Ok(empty()) };
+    let Ok(id) = ServiceId::new(&text) else { return Ok(empty_ok_response()) };
     authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
     match api.services.agent.deregister_service(&id).await {
-        Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty()),
+        Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty_ok_response()),
         Err(error) => Err(ApiError::Agent(error)),
     }
 }
@@ -123,7 +123,7 @@ pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<R
     let id = ServiceId::new(&text).map_err(unknown)?;
     authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
     api.services.agent.set_service_maintenance(&id, reason).await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 /// Computes the 64-bit FNV-1a hash, which is stable across lictor versions.

@@ -64,7 +64,7 @@ pub(crate) async fn set_autopilot_config(
 
 fn parse_autopilot_config(body: &[u8]) -> Result<AutopilotConfig, ApiError> {
     let value = parse_json(body)?;
-    let object = JsonObject::from_value(&value, "AutopilotConfiguration")?.allow_only(&[
+    let object = JsonObject::from_value(&value, "AutopilotConfiguration")?.reject_unknown_fields(&[
         "CleanupDeadServers",
         "LastContactThreshold",
         "MaxTrailingLogs",

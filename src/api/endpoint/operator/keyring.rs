@@ -21,7 +21,7 @@ use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{empty, json};
+use crate::response::{empty_ok_response, json};
 
 /// Lists the keys and how many agents have each. If there are no keys, the error uses the wording
 /// that scripts match on.
@@ -113,7 +113,7 @@ async fn change_keyring(
             }
         }
     }
-    errors.into_result().map(|()| empty())
+    errors.into_result().map(|()| empty_ok_response())
 }
 
 /// Returns the gossip pools to query: `true` for the WAN pool, `false` for the LAN pool.
@@ -193,7 +193,7 @@ fn summarize_keyring(api: &Api, is_wan: bool, responses: &[MemberKeyringReport])
 
 /// Parses `?local-only`. Validates `?relay-factor` first, although it has no effect.
 fn parse_local_only(call: &ApiCall) -> Result<bool, ApiError> {
-    if let Some(text) = call.params.non_empty("relay-factor") {
+    if let Some(text) = call.params.non_empty_value("relay-factor") {
         let invalid = |error: std::num::ParseIntError| {
             let reason = match error.kind() {
                 std::num::IntErrorKind::PosOverflow | std::num::IntErrorKind::NegOverflow => {

@@ -27,7 +27,7 @@ pub(crate) async fn get_raft_configuration(api: Api, call: ApiCall) -> Result<Re
 pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let bad_request = |message: &str| Err(ApiError::Invalid(format!("Bad request: {message}")));
-    let (id, address) = (call.params.non_empty("id"), call.params.non_empty("address"));
+    let (id, address) = (call.params.non_empty_value("id"), call.params.non_empty_value("address"));
     call.check_datacenter(&api.options)?;
     let (kind, value) = match (id, address) {
         (None, None) => {
@@ -47,7 +47,7 @@ pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, Api
     });
     let change = PeerChange::Remove(peer_id.ok_or_else(missing)?);
     api.services.proposer.change_peers(&call.principal, change).await?;
-    Ok(crate::response::empty())
+    Ok(crate::response::empty_ok_response())
 }
 
 #[derive(Serialize)]
@@ -61,7 +61,7 @@ struct LeaderTransferJson {
 pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     call.check_datacenter(&api.options)?;
-    let to = match call.params.non_empty("id") {
+    let to = match call.params.non_empty_value("id") {
         None => None,
         Some(id) => {
             let missing =

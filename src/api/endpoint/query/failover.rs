@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{QueryExecution, read_without_blocking};
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::{RelayingAgent, forward_via, local_relaying_agent};
+use crate::relay::{RelayingAgent, forward_via_relay, local_relaying_agent};
 use crate::request::body::read_json;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
@@ -31,7 +31,7 @@ struct FailoverQuery {
 ///
 /// If all responses are empty, returns the last one. Returns `None` if there is no datacenter to
 /// query or every request fails.
-pub(super) async fn fail_over(
+pub(super) async fn query_failover_datacenters(
     api: &Api,
     call: &ApiCall,
     execution: &QueryExecution<'_>,
@@ -42,7 +42,7 @@ pub(super) async fn fail_over(
     let others = datacenters.list().into_iter().map(|area| area.datacenter);
     let others: Vec<Datacenter> = others.filter(|name| *name != api.options.datacenter).collect();
     let mut last = None;
-    let candidates = execution.query.service.failover.candidates(&others);
+    let candidates = execution.query.service.failover.candidate_datacenters(&others);
     for (attempt, datacenter) in candidates.iter().enumerate() {
         let failover_query = FailoverQuery {
             query: execution.query.clone(),
@@ -54,7 +54,7 @@ pub(super) async fn fail_over(
         // Mark the request as cross-datacenter, so that the receiver does not forward it again.
         let agent = RelayingAgent { is_cross_dc: true, ..agent.clone() };
         let Some(relay) = datacenters.relay_to(datacenter.folded()) else { continue };
-        match forward_via(call, (relay, agent), Method::PUT, body.into()).await {
+        match forward_via_relay(call, (relay, agent), Method::PUT, body.into()).await {
             Ok(mut response) if response.status().is_success() => {
                 let is_empty = response.headers_mut().remove(EMPTY_RESULT_HEADER).is_some();
                 last = Some(response);

@@ -33,7 +33,7 @@ use crate::read::near::near_context;
 use crate::request::body::read_json;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
 use crate::request::guard::deny_unless;
-use crate::response::{QueryMeta, empty, json, translate};
+use crate::response::{QueryMeta, empty_ok_response, json, translate};
 use crate::router::{Routes, get as on_get, method_not_allowed};
 use crate::telemetry::record_elapsed;
 
@@ -98,7 +98,7 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
         return failover::execute_failover_query(&api, &call, body).await;
     }
     if action != QueryAction::None {
-        return Ok(only_read(&Method::PUT));
+        return Ok(allow_only_get_response(&Method::PUT));
     }
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
@@ -118,13 +118,13 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
         Command::PreparedQueryUpdate(Box::new(validate_query(input)?)),
     )
     .await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     let (id, QueryAction::None) = QueryAction::split_path(&path) else {
-        return Ok(only_read(&Method::DELETE));
+        return Ok(allow_only_get_response(&Method::DELETE));
     };
     call.check_datacenter(&api.options)?;
     let id = PreparedQueryId::new(id).map_err(invalid_id_error)?;
@@ -132,7 +132,7 @@ async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.authorize_query_write(&existing)?;
     api.propose_unconditional(&call, Command::PreparedQueryDelete(PreparedQueryDelete { id }))
         .await?;
-    Ok(empty())
+    Ok(empty_ok_response())
 }
 
 async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiError> {
@@ -152,23 +152,23 @@ async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiE
 
 async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
     let limit = parse_limit(call)?;
-    let is_mesh = match call.params.non_empty("connect") {
+    let is_mesh = match call.params.non_empty_value("connect") {
         None => false,
         Some(text) => parse_bool(text).ok_or_else(|| {
             let reason = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
             ApiError::Refused(format!("Error parsing 'connect' value: {reason}"))
         })?,
     };
-    let (view, index) = read_without_blocking(api, call.cacheable_options(&api.options)?).await?;
+    let (view, index) = read_without_blocking(api, call.cacheable_read_options(&api.options)?).await?;
     let ResolvedQuery { query, filter, .. } = resolve_query(&view, name)?;
-    let filter = if is_mesh { Arc::new(InstanceFilter::clone(&filter).for_mesh()) } else { filter };
-    let near = call.params.non_empty("near").unwrap_or(&query.service.near);
+    let filter = if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
+    let near = call.params.non_empty_value("near").unwrap_or(&query.service.near);
     let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;
     // Mesh queries do not fail over, because no datacenter has a service mesh.
     if executed.is_empty
         && !is_mesh
-        && let Some(response) = failover::fail_over(api, call, &execution).await
+        && let Some(response) = failover::query_failover_datacenters(api, call, &execution).await
     {
         return Ok(response);
     }
@@ -228,7 +228,7 @@ impl QueryExecution<'_> {
         let name = ServiceName::new(&query.service.service);
         let is_service_visible = call
             .record_visibility(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
-        let executed = QueryResultJson::new(query, items, datacenter, query_meta(index));
+        let executed = QueryResultJson::new(query, items, datacenter, query_meta_json(index));
         let executed = executed.with_failovers(self.failovers);
         let executed = if is_service_visible { executed } else { executed.without_service() };
         Ok(QueryResponse {
@@ -244,7 +244,7 @@ async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
     let (view, index) = read_without_blocking(api, call.read_options(&api.options)?).await?;
     let query = resolve_query(&view, name)?.query;
     deny_unless(call.can_see_query(&query))?;
-    let freshness = query_meta(&index);
+    let freshness = query_meta_json(&index);
     index.json_response(
         call,
         &QueryExplanationJson { query: PreparedQueryJson::new(&query, call), freshness },
@@ -309,7 +309,7 @@ fn validate_query(input: PreparedQueryInput) -> Result<PreparedQuery, ApiError> 
 /// Parses `?limit`, the maximum number of instances to return. A missing, zero or negative value
 /// means no limit.
 fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
-    let Some(text) = call.params.non_empty("limit") else { return Ok(usize::MAX) };
+    let Some(text) = call.params.non_empty_value("limit") else { return Ok(usize::MAX) };
     let limit: i64 = text.parse().map_err(|_| {
         let reason = format!("strconv.Atoi: parsing {text:?}: invalid syntax");
         ApiError::Refused(format!("Bad limit: {reason}"))
@@ -322,7 +322,7 @@ fn shuffle<T>(instances: &mut [T]) {
     fastrand::shuffle(instances);
 }
 
-fn query_meta(index: &QueryMeta) -> QueryMetaJson {
+fn query_meta_json(index: &QueryMeta) -> QueryMetaJson {
     QueryMetaJson {
         index: 0,
         last_contact: index.last_contact_ms * 1_000_000,
@@ -331,7 +331,7 @@ fn query_meta(index: &QueryMeta) -> QueryMetaJson {
     }
 }
 
-fn only_read(method: &Method) -> Response {
+fn allow_only_get_response(method: &Method) -> Response {
     method_not_allowed(method, "GET")
 }
 

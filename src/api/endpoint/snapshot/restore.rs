@@ -30,7 +30,7 @@ use crate::endpoint::snapshot::safeguards::validate_consul_restore;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::empty;
+use crate::response::empty_ok_response;
 use crate::telemetry::record_elapsed;
 
 /// Replaces the whole state with the uploaded snapshot. Nothing is changed until the entire
@@ -45,7 +45,7 @@ pub(crate) async fn restore_snapshot(
     if call.params.has("stale") {
         return Err(ApiError::Refused("stale not allowed for restore".to_owned()));
     }
-    let grace = call.params.non_empty("grace").map(parse_duration).transpose();
+    let grace = call.params.non_empty_value("grace").map(parse_duration).transpose();
     let grace = grace.map_err(|error| ApiError::Invalid(format!("Invalid grace: {error}")))?;
     let busy = || ApiError::Refused("another snapshot is being restored; try again".to_owned());
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
@@ -53,7 +53,7 @@ pub(crate) async fn restore_snapshot(
     let (task_api, is_forced) = (api.clone(), call.params.has("force"));
     let decoder =
         tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, is_forced));
-    let pumped = pump_body(&api, body, sender).await;
+    let pumped = send_body_to_decoder(&api, body, sender).await;
     let decoded = decoder.await.map_err(|error| ApiError::Internal(error.to_string()))?;
     // Report an upload error first, because it also makes decoding fail.
     pumped?;
@@ -61,7 +61,7 @@ pub(crate) async fn restore_snapshot(
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let started = Instant::now();
-    let restored = stage_and_commit(&api, &call, &id, parts, grace).await;
+    let restored = replicate_and_commit_snapshot(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
         // Drop the staged parts now. If this fails too, the leader removes them after a timeout.
         let command = Command::DropStaged(AbortRestore { restore: id });
@@ -76,7 +76,7 @@ pub(crate) async fn restore_snapshot(
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
-    Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
+    Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
 }
 
 /// Returns a warning if this is a secondary datacenter that will drop the global tokens it has just
@@ -123,7 +123,7 @@ fn decode_snapshot(
 
 /// Sends the request body to the decoder in chunks, until the body ends or the decoder stops
 /// reading.
-async fn pump_body(
+async fn send_body_to_decoder(
     api: &Api,
     body: Body,
     sender: mpsc::Sender<io::Result<Bytes>>,
@@ -161,7 +161,7 @@ async fn pump_body(
 
 /// Stages the parts through Raft, then commits the restore. Parts are proposed one at a time
 /// because each must follow the previous one.
-async fn stage_and_commit(
+async fn replicate_and_commit_snapshot(
     api: &Api,
     call: &ApiCall,
     id: &str,

@@ -131,7 +131,7 @@ pub(crate) async fn read_auth_method(body: Body) -> Result<AuthMethodInput, ApiE
     let value = read_acl_body(body, "AuthMethod").await?;
     with_decode_context("AuthMethod", || {
         let object = JsonObject::from_value(&value, "structs.ACLAuthMethod")?
-            .allow_only(AUTH_METHOD_KEYS)?;
+            .reject_unknown_fields(AUTH_METHOD_KEYS)?;
         let config = object.get_map("Config", "map[string]interface {}")?.cloned();
         let mut config = config.map_or(Value::Null, Value::Object);
         config.sort_all_objects();
@@ -151,7 +151,7 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
     let value = read_acl_body(body, "BindingRule").await?;
     with_decode_context("BindingRule", || {
         let object = JsonObject::from_value(&value, "structs.ACLBindingRule")?
-            .allow_only(BINDING_RULE_KEYS)?;
+            .reject_unknown_fields(BINDING_RULE_KEYS)?;
         Ok(BindingRuleInput {
             id: object.get_str("ID")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
@@ -166,7 +166,7 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
 pub(crate) async fn read_login(body: Body) -> Result<LoginInput, ApiError> {
     let value = read_body_or_null(body).await?;
     let object =
-        JsonObject::from_value(&value, "structs.ACLLoginParams")?.allow_only(LOGIN_KEYS)?;
+        JsonObject::from_value(&value, "structs.ACLLoginParams")?.reject_unknown_fields(LOGIN_KEYS)?;
     Ok(LoginInput {
         method: object.get_str("AuthMethod")?.to_owned(),
         // Strip whitespace, because some programs wrap long tokens across lines.

@@ -330,7 +330,7 @@ fn format_timestamp(timestamp: Now) -> String {
     if timestamp == Now::default() {
         return "0001-01-01T00:00:00Z".to_owned();
     }
-    let (date, time) = timestamp.date_and_time();
+    let (date, time) = timestamp.format_date_and_time();
     format!("{date}T{time}.{:03}Z", timestamp.0 % 1_000)
 }
 

@@ -125,7 +125,7 @@ impl ClaimMappings {
     }
 
     /// Returns whether a single-valued claim is mapped to `name`.
-    pub(in crate::login::jwt) fn has_field(&self, name: &str) -> bool {
+    pub(in crate::login::jwt) fn has_mapping_to(&self, name: &str) -> bool {
         self.values.values().any(|mapped| mapped == name)
     }
 

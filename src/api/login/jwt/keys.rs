@@ -36,7 +36,7 @@ enum KeyMaterial {
 
 impl JwtPublicKey {
     /// Returns whether this key verifies the token's signature.
-    pub(in crate::login::jwt) fn has_signed(&self, token: &UnverifiedJwt<'_>) -> bool {
+    pub(in crate::login::jwt) fn verifies_signature(&self, token: &UnverifiedJwt<'_>) -> bool {
         let differ = |claimed: &str, expected: &str| {
             !claimed.is_empty() && !expected.is_empty() && claimed != expected
         };

@@ -92,7 +92,7 @@ impl JwtVerifier {
     }
 
     /// Checks that remote keys can be fetched.
-    pub(in crate::login) async fn check_keys(&self, now: Now) -> Result<(), LoginError> {
+    pub(in crate::login) async fn check_keys_fetchable(&self, now: Now) -> Result<(), LoginError> {
         match &self.keys {
             VerifierKeys::Static(_) => Ok(()),
             VerifierKeys::Remote(remote) => remote.find_key_set(now, |_| true).await.map(|_| ()),
@@ -101,7 +101,7 @@ impl JwtVerifier {
 
     /// Returns whether a claim is mapped to `name`.
     pub(in crate::login) fn has_field(&self, name: &str) -> bool {
-        self.mappings.has_field(name)
+        self.mappings.has_mapping_to(name)
     }
 
     pub(in crate::login) async fn verify_token(
@@ -110,29 +110,29 @@ impl JwtVerifier {
         now: Now,
     ) -> Result<VerifiedIdentity, LoginError> {
         if bearer.is_empty() {
-            return reject("missing jwt");
+            return reject_login("missing jwt");
         }
         let parsed = parse_jwt(bearer);
         let token = parsed
             .map_err(|reason| LoginError::Rejected(format!("error parsing token: {reason}")))?;
         if !self.algorithms.is_empty() && !self.algorithms.contains(&token.algorithm) {
-            return reject(
+            return reject_login(
                 "error verifying token: it is signed with an algorithm that is not in 'JWTSupportedAlgs'",
             );
         }
         let issuer = match &self.keys {
-            VerifierKeys::Static(keys) if keys.iter().any(|key| key.has_signed(&token)) => None,
+            VerifierKeys::Static(keys) if keys.iter().any(|key| key.verifies_signature(&token)) => None,
             VerifierKeys::Static(_) => {
-                return reject("no known key successfully validated the token signature");
+                return reject_login("no known key successfully validated the token signature");
             }
             VerifierKeys::Remote(remote) => {
                 let verifies = |set: &JwtKeySet| {
                     let is_allowed =
                         !self.algorithms.is_empty() || set.allows_algorithm(&token.algorithm);
-                    is_allowed && set.keys.iter().any(|key| key.has_signed(&token))
+                    is_allowed && set.keys.iter().any(|key| key.verifies_signature(&token))
                 };
                 let Some(set) = remote.find_key_set(now, verifies).await? else {
-                    return reject("error verifying token: failed to verify id token signature");
+                    return reject_login("error verifying token: failed to verify id token signature");
                 };
                 set.issuer.clone()
             }
@@ -184,7 +184,7 @@ fn config_error<T>(text: String) -> Result<T, LoginError> {
     Err(LoginError::InvalidConfig(text))
 }
 
-fn reject<T>(text: &str) -> Result<T, LoginError> {
+fn reject_login<T>(text: &str) -> Result<T, LoginError> {
     Err(LoginError::Rejected(text.to_owned()))
 }
 

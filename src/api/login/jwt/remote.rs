@@ -70,7 +70,7 @@ impl RemoteKeyCache {
         if let Some(set) = cached.as_ref().filter(|set| now.since(set.fetched_at) < KEYS_AGE_MAX) {
             return Ok(Some(Arc::clone(set)));
         }
-        let set = match (self.shared_fetch(now).await, cached) {
+        let set = match (self.join_or_start_fetch(now).await, cached) {
             (Ok(set), _) => set,
             // Fall back to stale keys, so that a provider outage does not lock users out.
             (Err(LoginError::Unreachable(_)), Some(cached))
@@ -85,7 +85,7 @@ impl RemoteKeyCache {
     }
 
     /// Returns the latest fetch if it is recent, and starts a new one otherwise.
-    fn shared_fetch(&self, now: Now) -> KeyFetchFuture {
+    fn join_or_start_fetch(&self, now: Now) -> KeyFetchFuture {
         let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |(started, fetch): &&(Now, KeyFetchFuture)| {
             let has_failed = fetch.peek().is_some_and(Result::is_err);

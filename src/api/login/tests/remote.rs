@@ -122,7 +122,7 @@ async fn key_refetch_is_rate_limited() {
     let identity = r#"{"value":{},"list":{}}"#;
 
     let absent = "error checking JWKSURL: the server returned 404 Not Found";
-    assert_eq!(verifier.check_keys(Now(0)).await.unwrap_err().to_string(), absent);
+    assert_eq!(verifier.check_keys_fetchable(Now(0)).await.unwrap_err().to_string(), absent);
     let symmetric_key = json!({ "kty": "oct", "k": "c2VjcmV0" });
     idp.set_response("/keys", json!({ "keys": [symmetric_key, old.to_jwk("1")] }));
     assert_eq!(login_outcome(&verifier, &sign_with(&old, "1", NOW), NOW).await, identity);

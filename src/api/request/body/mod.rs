@@ -15,7 +15,7 @@ use crate::error::ApiError;
 /// Returns an error if the body exceeds [`HTTP_BODY_BYTES_MAX`] or is truncated, or if
 /// [`HTTP_BODY_TIMEOUT`] expires while waiting for data or for the memory budget.
 pub(crate) async fn read_json(body: Body) -> Result<Bytes, ApiError> {
-    read_limited(&BODY_BUDGET, body, HTTP_BODY_BYTES_MAX, "").await
+    read_body_with_limits(&BODY_BUDGET, body, HTTP_BODY_BYTES_MAX, "").await
 }
 
 /// Reads the body of a transaction.
@@ -24,7 +24,7 @@ pub(crate) async fn read_json(body: Body) -> Result<Bytes, ApiError> {
 /// See [`read_json`]; the size limit is `bytes_max`.
 pub(crate) async fn read_transaction(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.txn_max_req_len`.";
-    read_limited(&BODY_BUDGET, body, bytes_max, hint).await
+    read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await
 }
 
 /// Reads a KV value into an allocation of its own, since the value will be stored.
@@ -33,13 +33,13 @@ pub(crate) async fn read_transaction(body: Body, bytes_max: usize) -> Result<Byt
 /// See [`read_json`]; the size limit is `bytes_max`.
 pub(crate) async fn read_kv_value(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.kv_max_value_size`.";
-    let bytes = read_limited(&BODY_BUDGET, body, bytes_max, hint).await?;
+    let bytes = read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await?;
     // A single-chunk body is a slice of the connection's read buffer. Without a copy, a stored
     // 20-byte value would keep 8 KB alive.
     Ok(Bytes::copy_from_slice(&bytes))
 }
 
-async fn read_limited(
+async fn read_body_with_limits(
     budget: &Semaphore,
     body: Body,
     bytes_max: usize,
@@ -61,7 +61,7 @@ async fn read_limited(
     let deadline = tokio::time::Instant::now() + HTTP_BODY_TIMEOUT;
     let seconds = HTTP_BODY_TIMEOUT.as_secs();
     let bytes = content_length.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(bytes_max);
-    let Ok(_permit) = tokio::time::timeout_at(deadline, reserve(budget, bytes)).await else {
+    let Ok(_permit) = tokio::time::timeout_at(deadline, reserve_body_memory(budget, bytes)).await else {
         let message = format!(
             "Timed out after {seconds} seconds waiting for memory to buffer the request body"
         );
@@ -100,7 +100,7 @@ fn to_u64(bytes: usize) -> u64 {
 
 /// Waits for `bytes` of budget; small bodies are exempt. The whole size is reserved before reading,
 /// because bodies with partial reservations could deadlock.
-async fn reserve(budget: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
+async fn reserve_body_memory(budget: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
     if bytes <= HTTP_BODY_EXEMPT_BYTES {
         return None;
     }

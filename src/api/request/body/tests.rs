@@ -4,17 +4,17 @@ use super::*;
 
 /// Reads a body under the test's own budget, since tests run concurrently.
 async fn read_all(budget: &Semaphore, body: Body) -> Result<Bytes, ApiError> {
-    read_limited(budget, body, HTTP_BODY_BYTES_MAX, "").await
+    read_body_with_limits(budget, body, HTTP_BODY_BYTES_MAX, "").await
 }
 
 #[test]
 fn only_large_bodies_wait_for_the_budget() {
     let budget = Semaphore::new(1_000_000);
-    let first = reserve(&budget, 600_000).now_or_never().unwrap();
-    assert!(reserve(&budget, 600_000).now_or_never().is_none());
-    assert!(reserve(&budget, HTTP_BODY_EXEMPT_BYTES).now_or_never().unwrap().is_none());
+    let first = reserve_body_memory(&budget, 600_000).now_or_never().unwrap();
+    assert!(reserve_body_memory(&budget, 600_000).now_or_never().is_none());
+    assert!(reserve_body_memory(&budget, HTTP_BODY_EXEMPT_BYTES).now_or_never().unwrap().is_none());
     drop(first);
-    assert!(reserve(&budget, 600_000).now_or_never().unwrap().is_some());
+    assert!(reserve_body_memory(&budget, 600_000).now_or_never().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]

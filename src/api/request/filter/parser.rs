@@ -62,7 +62,7 @@ impl FilterParser<'_> {
         if self.remaining().is_empty() {
             Ok(expression)
         } else {
-            self.mismatch("`and`, `or` or the end")
+            self.fail_expecting("`and`, `or` or the end")
         }
     }
 
@@ -153,7 +153,7 @@ impl FilterParser<'_> {
             Ok(selector) => self.parse_after_selector(selector),
             Err(ParseFailure::Mismatch) => match self.parse_literal() {
                 Ok(value) => self.parse_in_comparison(value),
-                Err(ParseFailure::Mismatch) => self.mismatch("a comparison"),
+                Err(ParseFailure::Mismatch) => self.fail_expecting("a comparison"),
                 Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
             },
             Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
@@ -205,7 +205,7 @@ impl FilterParser<'_> {
         }
         self.offset = start;
         self.skip_whitespace();
-        self.mismatch("an operator")
+        self.fail_expecting("an operator")
     }
 
     /// Consumes an operator and its surrounding whitespace, which is required for keywords and
@@ -262,7 +262,7 @@ impl FilterParser<'_> {
 
     fn parse_identifier(&mut self) -> ParseResult<String> {
         if !self.remaining().starts_with(|first: char| first.is_ascii_alphabetic()) {
-            return self.mismatch("a name");
+            return self.fail_expecting("a name");
         }
         Ok(self.eat_while(|c| c.is_ascii_alphanumeric() || c == '_').to_owned())
     }
@@ -286,7 +286,7 @@ impl FilterParser<'_> {
         match self.remaining().chars().next() {
             Some('"' | '`') => self.parse_string(),
             Some('-' | '0'..='9') => self.parse_number(),
-            Some(_) | None => self.mismatch("a value"),
+            Some(_) | None => self.fail_expecting("a value"),
         }
     }
 
@@ -294,7 +294,7 @@ impl FilterParser<'_> {
         let start = self.offset;
         self.eat("-");
         if !self.eat("0") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
-            return self.mismatch("a digit");
+            return self.fail_expecting("a digit");
         }
         let integer_end = self.offset;
         if self.eat(".") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
@@ -334,7 +334,7 @@ impl FilterParser<'_> {
     }
 
     fn require_whitespace(&mut self) -> ParseResult<()> {
-        if self.skip_whitespace() { Ok(()) } else { self.mismatch("white space") }
+        if self.skip_whitespace() { Ok(()) } else { self.fail_expecting("white space") }
     }
 
     /// Consumes `word` if the remaining input starts with it.
@@ -356,7 +356,7 @@ impl FilterParser<'_> {
         self.text.get(self.offset..).unwrap_or_default()
     }
 
-    fn mismatch<T>(&mut self, expected: &'static str) -> ParseResult<T> {
+    fn fail_expecting<T>(&mut self, expected: &'static str) -> ParseResult<T> {
         self.record_expected(expected);
         Err(ParseFailure::Mismatch)
     }

@@ -46,7 +46,7 @@ impl QueryParams {
     }
 
     /// Returns the parameter's first value, unless that value is empty.
-    pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
+    pub(crate) fn non_empty_value(&self, name: &str) -> Option<&str> {
         self.first(name).filter(|value| !value.is_empty())
     }
 

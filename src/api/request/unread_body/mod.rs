@@ -45,7 +45,7 @@ pub(crate) fn make_reclaimable(headers: &HeaderMap, body: Body) -> (Body, Option
 
 /// Discards the rest of the body if it is short and arrives promptly. Otherwise adds
 /// `Connection: close` to the response.
-pub(crate) async fn drain(unread: UnreadBody, response: &mut Response) {
+pub(crate) async fn drain_unread_body(unread: UnreadBody, response: &mut Response) {
     let expects_continue = unread.expects_continue;
     let drained = async {
         let Ok(body) = unread.body.await else { return false };

@@ -13,7 +13,7 @@ async fn check(body: Body, chunks_read: usize, is_kept_alive: bool) {
     drop(stream);
     let mut response = Response::new(Body::empty());
     if let Some(unread) = unread {
-        drain(unread, &mut response).await;
+        drain_unread_body(unread, &mut response).await;
     }
     assert_eq!(!response.headers().contains_key(header::CONNECTION), is_kept_alive);
 }
@@ -49,7 +49,7 @@ async fn refused_request_gets_no_100_continue_and_closes() {
         make_reclaimable(&headers, Body::from_stream(stream::poll_fn(panic_on_poll)));
     drop(body);
     let mut response = Response::new(Body::empty());
-    drain(unread.unwrap(), &mut response).await;
+    drain_unread_body(unread.unwrap(), &mut response).await;
     assert_eq!(response.headers()[header::CONNECTION], "close");
 }
 

@@ -19,11 +19,11 @@ use crate::response::guarded_body::attach_guard;
 
 /// Charges a response to the budget until it has been sent. Replaces it with a 503 if the budget is
 /// exhausted.
-pub(crate) fn charge_response(client: IpAddr, response: Response) -> Response {
-    charge_to(&RESPONSE_BUDGET, client, response)
+pub(crate) fn reserve_response_memory(client: IpAddr, response: Response) -> Response {
+    reserve_response_memory_in(&RESPONSE_BUDGET, client, response)
 }
 
-fn charge_to(budget: &'static ResponseBudget, client: IpAddr, response: Response) -> Response {
+fn reserve_response_memory_in(budget: &'static ResponseBudget, client: IpAddr, response: Response) -> Response {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
     if bytes <= HTTP_UNREAD_EXEMPT_BYTES {
         return response;

@@ -16,7 +16,7 @@ use futures_util::{StreamExt as _, stream};
 use crate::response::chunked::ChunkedList;
 
 /// Returns whether `Accept-Encoding` lists `gzip` or `*` with a non-zero weight.
-pub(crate) fn is_accepted(headers: &HeaderMap) -> bool {
+pub(crate) fn client_accepts_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT_ENCODING).iter();
     let lists = values.filter_map(|value| value.to_str().ok());
     let mut rest = None;
@@ -45,7 +45,7 @@ pub(crate) async fn compress(response: Response) -> Response {
     }
     let (mut parts, body) = response.into_parts();
     // The body is already in memory, so no size limit is needed.
-    let Ok(plain) = to_bytes(body, usize::MAX).await else { return without_body(parts) };
+    let Ok(plain) = to_bytes(body, usize::MAX).await else { return empty_fallback_response(parts) };
     let compressed = if plain.len() < INLINE_COMPRESSION_BYTES_MAX {
         compress_bytes(&plain)
     } else {
@@ -93,7 +93,7 @@ async fn compress_next_chunk(rest: GzipState) -> Result<Option<(Bytes, GzipState
 }
 
 /// Builds the fallback response for a body that could not be read.
-fn without_body(parts: axum::http::response::Parts) -> Response {
+fn empty_fallback_response(parts: axum::http::response::Parts) -> Response {
     Response::from_parts(parts, Body::empty())
 }
 

@@ -8,7 +8,7 @@ fn check(accepted: &[&str], expected: bool) {
     for value in accepted {
         headers.append(header::ACCEPT_ENCODING, HeaderValue::from_str(value).unwrap());
     }
-    assert_eq!(is_accepted(&headers), expected, "{accepted:?}");
+    assert_eq!(client_accepts_gzip(&headers), expected, "{accepted:?}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::summary::{HistoryLine, summarize_history};
-use crate::model::check::{Check, maintenance_reason, output_headline};
+use crate::model::check::{Check, maintenance_reason, redacted_first_line};
 use crate::model::health::HealthStatus;
 use crate::model::limits::HISTORY_ENTRIES_MAX;
 use crate::model::lock::lock;
@@ -109,7 +109,7 @@ impl HistoryEntry {
             kind: HistoryKind::Check,
             service: check.service.as_ref().map(|service| service.name.clone()),
             id: check.id.to_string(),
-            output: output_headline(&check.output),
+            output: redacted_first_line(&check.output),
             ..Self::for_node(&check.node, check.status.as_str())
         }
     }
@@ -118,7 +118,7 @@ impl HistoryEntry {
     /// instance.
     #[must_use]
     pub fn for_maintenance(check: &Check, state: &str) -> Self {
-        let output = output_headline(maintenance_reason(&check.notes).unwrap_or_default());
+        let output = redacted_first_line(maintenance_reason(&check.notes).unwrap_or_default());
         let entry = Self { output, ..Self::for_node(&check.node, state) };
         let Some(checked) = &check.service else { return entry };
         let (id, service) = (checked.id.to_string(), Some(checked.name.clone()));

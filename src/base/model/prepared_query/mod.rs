@@ -147,7 +147,7 @@ impl QueryFailover {
     /// Returns the remote datacenters to query, in order. `by_distance` lists the known
     /// datacenters, nearest first.
     #[must_use]
-    pub fn candidates(&self, by_distance: &[Datacenter]) -> Vec<Datacenter> {
+    pub fn candidate_datacenters(&self, by_distance: &[Datacenter]) -> Vec<Datacenter> {
         let nearest = usize::try_from(self.nearest_n).unwrap_or(0);
         let mut chosen: Vec<Datacenter> = by_distance.iter().take(nearest).cloned().collect();
         let listed = self.datacenters.iter();

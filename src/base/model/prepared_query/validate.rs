@@ -108,7 +108,7 @@ fn validate_service(service: &ServiceQuery) -> Result<(), PreparedQueryError> {
     if !failover.targets.is_empty() && !is_plain {
         return Err(PreparedQueryError::ConflictingFailover);
     }
-    meta::parse_filter(service.node_meta.clone()).map_err(PreparedQueryError::NodeMeta)?;
+    meta::parse_node_meta_filter(service.node_meta.clone()).map_err(PreparedQueryError::NodeMeta)?;
     let counts = [
         ("Failover.Datacenters", failover.datacenters.len()),
         ("Failover.Targets", failover.targets.len()),

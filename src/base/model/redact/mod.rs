@@ -79,7 +79,7 @@ fn find_userinfo(text: &[u8]) -> Option<Range<usize>> {
 /// Finds the value that follows a secret's name, as in `name=value`, `"name": "value"`,
 /// `Name: value` or `--name value`.
 fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<usize>> {
-    if is_any_of(name, &["bearer", "basic"]) {
+    if equals_any_ignoring_case(name, &["bearer", "basic"]) {
         return find_auth_credentials(after);
     }
     if !is_secret_name(name) {
@@ -99,14 +99,14 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
     }
     if let Some((backslashes, mark)) = leading_quote(value) {
         let start = start + backslashes + 1;
-        return Some(start..start + quoted_length(after.get(start..)?, backslashes, mark));
+        return Some(start..start + quoted_content_length(after.get(start..)?, backslashes, mark));
     }
     if let Some(list) = value.strip_prefix(b"[") {
         return Some(start + 1..start + 1 + prefix_len(list, |byte| byte != b']'));
     }
     let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
     let is_whole_line =
-        is_header || is_any_of(take_while(value, is_name_byte), &["bearer", "basic"]);
+        is_header || equals_any_ignoring_case(take_while(value, is_name_byte), &["bearer", "basic"]);
     let value = take_while(value, |byte| match byte {
         b'&' => !is_parameter,
         b' ' => is_whole_line,
@@ -128,7 +128,7 @@ fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
 /// Returns whether `name:` is more likely an HTTP header than part of an error message.
 fn is_header_name(name: &[u8]) -> bool {
     name.iter().any(|byte| b"-_".contains(byte))
-        || is_any_of(name, &["authorization", "cookie", "password", "passwd", "secret", "apikey"])
+        || equals_any_ignoring_case(name, &["authorization", "cookie", "password", "passwd", "secret", "apikey"])
 }
 
 /// If `text` starts with a possibly escaped quote, returns the number of backslashes and the quote
@@ -140,7 +140,7 @@ fn leading_quote(text: &[u8]) -> Option<(usize, u8)> {
 
 /// Returns the length of a quoted string whose opening quote was preceded by `backslashes`
 /// backslashes. Each level of quoting doubles the inner backslashes.
-fn quoted_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
+fn quoted_content_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
     let mut run = 0;
     for (at, byte) in text.iter().enumerate() {
         if *byte == mark && run % (2 * backslashes + 2) == backslashes {
@@ -169,7 +169,7 @@ fn percent_decode(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     (decoded, offsets)
 }
 
-fn is_any_of(name: &[u8], words: &[&str]) -> bool {
+fn equals_any_ignoring_case(name: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
 }
 

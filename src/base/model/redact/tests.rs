@@ -1,5 +1,5 @@
 use super::{HIDDEN, redact};
-use crate::model::check::output_headline;
+use crate::model::check::redacted_first_line;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 
 /// One test case per line, with its secrets marked by `«` and `»`.
@@ -45,5 +45,5 @@ fn credentials_are_hidden_and_other_text_is_unchanged() {
 #[test]
 fn a_headline_is_redacted_before_it_is_truncated() {
     let output = format!("http://app:{}@db is down", "x".repeat(HEADLINE_CHARS_MAX));
-    assert_eq!(output_headline(&output), "http://<hidden>@db is down");
+    assert_eq!(redacted_first_line(&output), "http://<hidden>@db is down");
 }

@@ -31,7 +31,7 @@ impl Now {
     /// Formats the UTC date and time of day, such as `2026-11-23` and `16:12:50`. Saturates at the
     /// year 9999.
     #[must_use]
-    pub fn date_and_time(self) -> (String, String) {
+    pub fn format_date_and_time(self) -> (String, String) {
         let seconds = i64::try_from(self.0 / 1_000).unwrap_or(i64::MAX);
         let date_time = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
         let (year, month, day) = (date_time.year(), u8::from(date_time.month()), date_time.day());
@@ -43,7 +43,7 @@ impl Now {
 /// Formats as RFC 3339 with second precision, such as `2026-11-23T16:12:50Z`.
 impl fmt::Display for Now {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (date, time) = self.date_and_time();
+        let (date, time) = self.format_date_and_time();
         write!(out, "{date}T{time}Z")
     }
 }
@@ -107,7 +107,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
         let unit_len = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(unit_len);
         nanos = nanos
-            .checked_add(component_nanos(text, number, unit)?)
+            .checked_add(parse_component_nanos(text, number, unit)?)
             .filter(|sum| *sum <= u128::from(u64::MAX))
             .ok_or(DurationError::TooLong)?;
         rest = tail;
@@ -116,7 +116,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Converts one number and its unit to nanoseconds.
-fn component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
+fn parse_component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
     let invalid_number = || DurationError::InvalidNumber(text.to_owned());
     let unit_nanos: u128 = match unit {
         "ns" => 1,

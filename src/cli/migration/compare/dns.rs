@@ -149,7 +149,7 @@ impl ClusterDns {
                 .then_some("the answer contains a random subset of the instances");
             answer.exemption =
                 question.is_about_servers.then_some(SERVERS_EXEMPTION).or(truncation_exemption);
-            collect_facts(question, &message, &instances, answer);
+            collect_record_facts(question, &message, &instances, answer);
         }
         Ok(())
     }
@@ -185,7 +185,7 @@ fn instances_by_endpoint(dump: &CatalogDump) -> BTreeMap<String, (String, String
     instances
 }
 
-fn collect_facts(
+fn collect_record_facts(
     question: &ComparisonQuestion,
     message: &Message,
     instances: &BTreeMap<String, (String, String)>,

@@ -21,7 +21,7 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
 use crate::cli::migration::{
-    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, check_can_read_all, is_same_cluster,
+    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_all, is_same_cluster,
     old_cluster_flags, partial_access_error,
 };
 use crate::cli::output::Output;
@@ -119,7 +119,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     }
     if !report.differing_questions().is_empty() {
         std::thread::sleep(RECHECK_DELAY);
-        report.retain_confirmed(compare(Some(&report.differing_questions()))?);
+        report.retain_confirmed_differences(compare(Some(&report.differing_questions()))?);
     }
     match flags.format {
         OutputFormat::Json => output.print_json(&report.to_json(flags.all))?,
@@ -171,8 +171,8 @@ impl ComparedCluster {
         context: &'static str,
         output: &mut Output,
     ) -> Result<Self, CliError> {
-        let client = AgentClient::open(flags, output)?;
-        client.block_on(check_can_read_all(&client, context, &["node", "service"]))?;
+        let client = AgentClient::new(flags, output)?;
+        client.block_on(ensure_token_reads_all(&client, context, &["node", "service"]))?;
         Ok(Self { dns: ClusterDns::discover(&client, dns)?, client, context })
     }
 
@@ -183,7 +183,7 @@ impl ComparedCluster {
         let mut answers = ClusterAnswers::default();
         api::collect_catalog(&dump, service, &mut answers);
         if service.is_none() {
-            self.client.block_on(check_can_read_all(
+            self.client.block_on(ensure_token_reads_all(
                 &self.client,
                 self.context,
                 &["key", "query"],

@@ -77,8 +77,8 @@ impl ComparisonReport {
             };
             let difference = AnswerDifference {
                 question: question.clone(),
-                old: before.count_significant(),
-                new: after.count_significant(),
+                old: before.count_non_exempt(),
+                new: after.count_non_exempt(),
                 missing: fact_texts(&missing),
                 extra: fact_texts(&extra),
                 by_design: exemption.is_some(),
@@ -92,7 +92,7 @@ impl ComparisonReport {
                 dns_questions.iter().filter_map(|question| survey.by_question.get(question));
             // A node is in DNS regardless of its health, so node queries should never all be empty.
             dns_questions.iter().any(|it| it.contains(".node."))
-                && answers.all(|answer| answer.count_significant() == 0)
+                && answers.all(|answer| answer.count_non_exempt() == 0)
         };
         let empty_dns_cluster = match (has_empty_dns(old), has_empty_dns(new)) {
             (false, false) => None,
@@ -114,7 +114,7 @@ impl ComparisonReport {
 
     /// Replaces each unexpected difference with its result from the `second` comparison, dropping
     /// those that have disappeared.
-    pub(super) fn retain_confirmed(&mut self, mut second: Self) {
+    pub(super) fn retain_confirmed_differences(&mut self, mut second: Self) {
         for question in self.differing_questions() {
             self.differences.remove(&question);
             self.differences.extend(second.differences.remove_entry(&question));
@@ -126,7 +126,7 @@ impl ComparisonReport {
             .visible_differences(show_all)
             .filter(|it| show_all || self.empty_dns_cluster.is_none() || !it.is_dns);
         let mut lines: Vec<String> =
-            visible.map(AnswerDifference::to_line).chain(self.common_cause()).collect();
+            visible.map(AnswerDifference::to_line).chain(self.empty_dns_hint()).collect();
         let (questions, different) = (self.questions, self.visible_differences(false).count());
         let by_design = self.differences.len() - different;
         let hint = if show_all || by_design == 0 { "" } else { " (-all shows them)" };
@@ -142,7 +142,7 @@ impl ComparisonReport {
             "Questions": self.questions,
             "Different": different,
             "DifferentByDesign": self.differences.len() - different,
-            "Cause": self.common_cause(),
+            "Cause": self.empty_dns_hint(),
             "Differences": self.visible_differences(show_all).collect::<Vec<_>>(),
         })
     }
@@ -151,7 +151,7 @@ impl ComparisonReport {
         self.differences.values().filter(move |difference| show_all || !difference.by_design)
     }
 
-    fn common_cause(&self) -> Option<String> {
+    fn empty_dns_hint(&self) -> Option<String> {
         self.empty_dns_cluster.map(|cluster| {
             format!("DNS of {cluster} has no record for any name: does the agent have a `default` token that may read them?")
         })
@@ -163,7 +163,7 @@ impl AnswerFacts {
         self.by_text.iter().filter(|(text, _)| !other.by_text.contains_key(*text)).collect()
     }
 
-    fn count_significant(&self) -> usize {
+    fn count_non_exempt(&self) -> usize {
         self.by_text.values().filter(|fact| fact.exemption.is_none()).count()
     }
 }

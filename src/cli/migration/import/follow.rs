@@ -21,10 +21,10 @@ use tokio::time::sleep;
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
-use crate::cli::migration::import::plan::{CopyPlan, plan_copies};
+use crate::cli::migration::import::plan::{CopyPlan, plan_import_writes};
 use crate::cli::migration::{
-    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, check_can_read,
-    check_can_read_all,
+    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_resources,
+    ensure_token_reads_all,
 };
 use crate::cli::output::Output;
 use crate::cli::session::CliSession;
@@ -47,10 +47,10 @@ pub(super) async fn copy_continuously(
     new: &AgentClient,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    check_can_read_all(old, OLD_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
-    check_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    ensure_token_reads_all(old, OLD_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    ensure_token_reads_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
     let mut signals = SignalListener::install()?;
-    let mut session = open_session(new).await?;
+    let mut session = create_import_session(new).await?;
     let mut copier = CatalogCopier { old, new, output, index: 0, warnings: BTreeSet::new() };
     tokio::select! {
         // A signal interrupts the current round.
@@ -59,17 +59,17 @@ pub(super) async fn copy_continuously(
         never = copier.run(&mut session) => match never {},
     }
     // If the release fails, the session expires by itself.
-    let _ = tokio::time::timeout(RELEASE_TIMEOUT, release_lock(new, &session)).await;
+    let _ = tokio::time::timeout(RELEASE_TIMEOUT, release_import_lock(new, &session)).await;
     output.print_text("Stopped. The copies stay until `lictor import -remove`")
 }
 
 /// Removes all copied nodes. Fails if a copier is running.
-pub(super) async fn remove_copies(new: &AgentClient, output: &mut Output) -> Result<(), CliError> {
-    check_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
-    let session = open_session(new).await?;
+pub(super) async fn remove_imported_nodes(new: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+    ensure_token_reads_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    let session = create_import_session(new).await?;
     let removed = async {
-        acquire_lock(new, &session, 0).await?;
-        let removals = fetch_and_plan(new, &CatalogDump::default()).await?.removals;
+        acquire_import_lock(new, &session, 0).await?;
+        let removals = plan_writes_to_new_cluster(new, &CatalogDump::default()).await?.removals;
         for body in &removals {
             put_json(new, DEREGISTER_PATH, body).await?;
         }
@@ -93,10 +93,10 @@ impl<'a> CatalogCopier<'a> {
                 never = self.copy_loop(session) => match never {},
             }
             *session = loop {
-                if let Ok(next) = open_session(self.new).await {
+                if let Ok(next) = create_import_session(self.new).await {
                     // The old session may have survived an outage, and would then still hold the
                     // lock.
-                    let _ = release_lock(self.new, session).await;
+                    let _ = release_import_lock(self.new, session).await;
                     break next;
                 }
                 sleep(RETRY_DELAY).await;
@@ -124,10 +124,10 @@ impl<'a> CatalogCopier<'a> {
     /// Waits up to `BLOCKING_WAIT` for a change, then updates the copies. Returns the warnings of
     /// this round.
     async fn sync_once(&mut self, session: &CliSession<'_>) -> Result<Vec<String>, CliError> {
-        let (source, index) = self.read_source().await?;
-        let highest = acquire_lock(self.new, session, index).await?;
+        let (source, index) = self.fetch_old_catalog().await?;
+        let highest = acquire_import_lock(self.new, session, index).await?;
         let CopyPlan { registrations, mut removals, missing, mut warnings } =
-            fetch_and_plan(self.new, &source).await?;
+            plan_writes_to_new_cluster(self.new, &source).await?;
         if index < highest {
             removals.clear();
             warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it catches up"));
@@ -135,7 +135,7 @@ impl<'a> CatalogCopier<'a> {
         // An entry may only look deleted: the token may have lost permissions since startup, or
         // have a deny rule for that name.
         for resources in missing.chunks(AUTHORIZE_BATCH_MAX) {
-            if let Err(error) = check_can_read(self.old, OLD_CLUSTER_CONTEXT, resources).await {
+            if let Err(error) = ensure_token_reads_resources(self.old, OLD_CLUSTER_CONTEXT, resources).await {
                 removals.clear();
                 warnings.push(format!("{error}; nothing is removed"));
                 break;
@@ -172,7 +172,7 @@ impl<'a> CatalogCopier<'a> {
         Ok(warnings)
     }
 
-    async fn read_source(&self) -> Result<(CatalogDump, u64), CliError> {
+    async fn fetch_old_catalog(&self) -> Result<(CatalogDump, u64), CliError> {
         // `consistent` makes a quorum confirm the leader, and overrides `discovery_max_stale`.
         let request =
             ApiRequest::get(OLD_CLUSTER_CONTEXT, CatalogDump::PATH).with_param("consistent", None);
@@ -197,14 +197,14 @@ impl<'a> CatalogCopier<'a> {
     }
 }
 
-async fn open_session(new: &AgentClient) -> Result<CliSession<'_>, CliError> {
+async fn create_import_session(new: &AgentClient) -> Result<CliSession<'_>, CliError> {
     CliSession::create(new, NEW_CLUSTER_CONTEXT, "lictor import", SessionBehavior::Release).await
 }
 
 /// Acquires or keeps the lock, and records the current time in the key's flags.
 ///
 /// Returns the highest index that any copier has seen, which is stored as the key's value.
-async fn acquire_lock(
+async fn acquire_import_lock(
     new: &AgentClient,
     session: &CliSession<'_>,
     index: u64,
@@ -228,7 +228,7 @@ async fn acquire_lock(
 
 /// Releases the lock, preserving the key's value and flags. Only destroying the session would block
 /// other copiers for the lock delay.
-async fn release_lock(new: &AgentClient, session: &CliSession<'_>) -> Result<(), CliError> {
+async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Result<(), CliError> {
     let released = async {
         let flags =
             get_json(new, &lock_key_path()).await?.pointer("/0/Flags").map(Value::to_string);
@@ -255,10 +255,10 @@ async fn read_highest_index(new: &AgentClient) -> Result<u64, CliError> {
     Ok(value.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or(0))
 }
 
-async fn fetch_and_plan(new: &AgentClient, source: &CatalogDump) -> Result<CopyPlan, CliError> {
+async fn plan_writes_to_new_cluster(new: &AgentClient, source: &CatalogDump) -> Result<CopyPlan, CliError> {
     let target = CatalogDump::new(&get_json(new, CatalogDump::PATH).await?);
     // Fetch the members after the nodes, so that an agent that joined in between is included.
-    Ok(plan_copies(source, &target, &get_json(new, "/v1/agent/members").await?))
+    Ok(plan_import_writes(source, &target, &get_json(new, "/v1/agent/members").await?))
 }
 
 async fn get_json(new: &AgentClient, path: &str) -> Result<Value, CliError> {

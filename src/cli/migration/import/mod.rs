@@ -37,11 +37,11 @@ pub(in crate::cli) struct Flags {
 }
 
 pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let open = if flags.follow { AgentClient::open } else { AgentClient::open_without_timeout };
+    let open = if flags.follow { AgentClient::new } else { AgentClient::new_without_timeout };
     let new = open(&flags.client, output)?;
     check_is_lictor(&new)?;
     let Some(from) = flags.from.as_ref().filter(|_| !flags.remove) else {
-        return new.block_on(follow::remove_copies(&new, output));
+        return new.block_on(follow::remove_imported_nodes(&new, output));
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
     check_clusters_differ(&open(&old, output)?, &new)?;

@@ -116,7 +116,7 @@ impl CoordinateTracker {
     /// Drops the measurements of agents that are no longer members.
     pub(in crate::gossip) fn retain_members(&mut self, members: &[Member]) {
         let names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
-        self.vivaldi.retain(|agent| names.contains(agent));
+        self.vivaldi.retain_member_latencies(|agent| names.contains(agent));
         if let Some(peers) = &mut self.peers {
             peers.retain(|agent, _| names.contains(agent));
         }

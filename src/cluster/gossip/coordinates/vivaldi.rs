@@ -46,7 +46,7 @@ impl Vivaldi {
         other: &Coordinate,
         round_trip: Duration,
     ) -> bool {
-        if ROUND_TRIP_MAX < round_trip || !is_plausible(&other.values()) {
+        if ROUND_TRIP_MAX < round_trip || !is_plausible_coordinate(&other.values()) {
             return false;
         }
         let secs = self.filter_latency(agent, round_trip.as_secs_f64()).max(ZERO_THRESHOLD);
@@ -60,7 +60,7 @@ impl Vivaldi {
     }
 
     /// Drops the latencies of agents that are no longer members.
-    pub(in crate::gossip) fn retain(&mut self, is_member: impl Fn(&NodeName) -> bool) {
+    pub(in crate::gossip) fn retain_member_latencies(&mut self, is_member: impl Fn(&NodeName) -> bool) {
         self.latencies.retain(|agent, _| is_member(agent));
     }
 
@@ -140,7 +140,7 @@ impl Vivaldi {
 
 /// Returns whether a peer's coordinate is within realistic bounds. A bogus one would distort the
 /// coordinates of other agents.
-fn is_plausible(values: &CoordinateValues) -> bool {
+fn is_plausible_coordinate(values: &CoordinateValues) -> bool {
     let CoordinateValues { vec, error, adjustment, height } = values;
     let farthest = ROUND_TRIP_MAX.as_secs_f64();
     magnitude(vec) <= farthest

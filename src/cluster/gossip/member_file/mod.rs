@@ -82,7 +82,7 @@ impl MemberFileWriter {
 
     /// Writes the final member list on shutdown. The list is cleared if the agent has left and is
     /// not configured to rejoin.
-    pub(in crate::gossip) async fn finish(&mut self, members: Vec<SavedMember>, has_left: bool) {
+    pub(in crate::gossip) async fn write_on_shutdown(&mut self, members: Vec<SavedMember>, has_left: bool) {
         while self.writing.join_next().await.is_some() {}
         let should_clear = has_left && !self.file.rejoins_after_leave;
         self.write(if should_clear { Vec::new() } else { members });

@@ -68,16 +68,16 @@ async fn members_persist_until_agent_leaves() {
     let members = vec![saved_member("b", "10.0.0.2:8301"), saved_member("c", "[::1]:8301")];
     let (mut writer, none) = open_writer(&path, "dc1");
     assert_eq!(none, []);
-    writer.finish(members.clone(), false).await;
+    writer.write_on_shutdown(members.clone(), false).await;
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     let (mut writer, read) = open_writer(&path, "dc1");
     assert_eq!(read, members);
-    writer.finish(members.clone(), true).await;
+    writer.write_on_shutdown(members.clone(), true).await;
     let (mut writer, read) = open_writer(&path, "dc1");
     assert_eq!(read, []);
     writer.file.rejoins_after_leave = true;
-    writer.finish(members.clone(), true).await;
+    writer.write_on_shutdown(members.clone(), true).await;
     assert_eq!(open_writer(&path, "dc1").1, members);
 }
 
@@ -85,5 +85,5 @@ async fn members_persist_until_agent_leaves() {
 async fn missing_dir_is_not_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, _) = open_writer(&dir.path().join("gone/members.json"), "dc1");
-    writer.finish(vec![saved_member("b", "10.0.0.2:8301")], false).await;
+    writer.write_on_shutdown(vec![saved_member("b", "10.0.0.2:8301")], false).await;
 }

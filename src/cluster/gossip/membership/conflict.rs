@@ -97,7 +97,7 @@ impl Membership {
             && self.local.departed_rival.as_ref() != Some(identity);
         if is_live_rival && (is_superseded || self.local.is_new) {
             let id = self.local_node_id().filter(|id| node_id_tag(tags) == Some(*id)).cloned();
-            self.yield_to_rival(identity, id.map_or(ConflictKind::Name, ConflictKind::Both));
+            self.withdraw_for_conflicting_agent(identity, id.map_or(ConflictKind::Name, ConflictKind::Both));
         } else if is_superseded {
             self.local.renew_above = Some(identity.generation);
         }
@@ -105,7 +105,7 @@ impl Membership {
 
     /// Checks whether a member has this agent's node ID, provided that it is alive and its tags are
     /// known.
-    pub(super) fn check_member_node_id(&mut self, name: &NodeName) {
+    pub(super) fn check_for_duplicate_node_id(&mut self, name: &NodeName) {
         let Some(entry) = self.roster.get(name).filter(|entry| entry.is_active()) else { return };
         if let (Some(swim), Some(tags)) = (&entry.swim, &entry.tags) {
             let (identity, tags) = (swim.id().clone(), tags.clone());
@@ -132,7 +132,7 @@ impl Membership {
         if let Some(id) =
             self.local_node_id().filter(|id| node_id_tag(Some(tags)) == Some(*id)).cloned()
         {
-            self.yield_to_rival(identity, ConflictKind::NodeId(id));
+            self.withdraw_for_conflicting_agent(identity, ConflictKind::NodeId(id));
         }
     }
 
@@ -141,7 +141,7 @@ impl Membership {
     }
 
     /// Withdraws from the pool until the conflicting agent is known to be gone.
-    fn yield_to_rival(&mut self, rival: &MemberIdentity, kind: ConflictKind) {
+    fn withdraw_for_conflicting_agent(&mut self, rival: &MemberIdentity, kind: ConflictKind) {
         if matches!(self.local.state, LocalMemberState::Yielding(_)) {
             return;
         }
@@ -173,7 +173,7 @@ impl Membership {
 
     /// Records whether received member records list the conflicting agent as alive, and picks
     /// witnesses from them if there are none yet.
-    pub(super) fn record_rival_status(&mut self, records: &[MemberRecord]) {
+    pub(super) fn record_conflicting_agent_status(&mut self, records: &[MemberRecord]) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         let alive = records.iter().filter(|record| record.is_alive());
         let (rivals, others): (Vec<_>, Vec<_>) =
@@ -187,7 +187,7 @@ impl Membership {
 
     /// Checks whether the conflicting agent is alive, by querying both the agent itself and a
     /// random other member.
-    pub(super) fn poll_rival(&mut self) {
+    pub(super) fn poll_conflicting_agent(&mut self) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if now < conflict.next_poll {
@@ -222,9 +222,9 @@ impl Membership {
     }
 
     /// Handles the outcome of polling for the conflicting agent, after
-    /// [`record_rival_status`](Self::record_rival_status) has seen the response. `is_direct` is set
+    /// [`record_conflicting_agent_status`](Self::record_conflicting_agent_status) has seen the response. `is_direct` is set
     /// if that agent itself was queried, rather than another member.
-    pub(super) fn finish_rival_poll(&mut self, is_direct: bool, outcome: ExchangeOutcome) {
+    pub(super) fn handle_conflict_poll_outcome(&mut self, is_direct: bool, outcome: ExchangeOutcome) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if std::mem::take(&mut conflict.is_reported_alive) && outcome == ExchangeOutcome::Answered {
@@ -301,7 +301,7 @@ impl Membership {
         }
         let displaced = self.local.displaced_owner.clone().filter(|(_, owner)| *owner == claimant);
         if let Some((kind, _)) = displaced {
-            self.yield_to_rival(other, kind);
+            self.withdraw_for_conflicting_agent(other, kind);
             let now = self.outbox.now;
             if let LocalMemberState::Yielding(conflict) = &mut self.local.state {
                 conflict.answered_at = Some(now);
@@ -327,7 +327,7 @@ impl Membership {
     }
 
     /// Returns the conflicting agent that keeps this agent out of the pool, if any.
-    pub(in crate::gossip) fn rival(&self) -> Option<Claimant> {
+    pub(in crate::gossip) fn conflicting_agent(&self) -> Option<Claimant> {
         match &self.local.state {
             LocalMemberState::Yielding(conflict) => Some(Claimant::from_identity(&conflict.rival)),
             _ => None,
@@ -351,7 +351,7 @@ impl Membership {
 
     /// Asks a member why this agent was declared dead: either by mistake, or because a newer agent
     /// has taken its name.
-    pub(super) fn start_death_inquiry(&mut self, source: Option<SocketAddr>) {
+    pub(super) fn ask_why_declared_dead(&mut self, source: Option<SocketAddr>) {
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
@@ -369,7 +369,7 @@ impl Membership {
 
     /// Rejoins with a new identity if this agent is still declared dead. Had the inquiry found a
     /// newer agent with its name, it would have yielded already.
-    pub(super) fn finish_death_inquiry(&mut self) {
+    pub(super) fn rejoin_if_declared_dead(&mut self) {
         if matches!(self.local.state, LocalMemberState::DeclaredDead) {
             self.renew_identity(0);
         }

@@ -55,12 +55,12 @@ pub(in crate::gossip) enum ExchangeOutcome {
 
 impl Membership {
     /// Returns the member records to send to another agent.
-    pub(in crate::gossip) fn records(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
+    pub(in crate::gossip) fn select_records(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
         let now = self.outbox.now;
         let local = self.local_record().into_iter();
         match filter {
             MemberFilter::One(name) if *name == self.swim.identity().name => local.collect(),
-            MemberFilter::One(name) => local.chain(self.roster.record(name, now)).collect(),
+            MemberFilter::One(name) => local.chain(self.roster.record_by_name(name, now)).collect(),
             MemberFilter::Changes(checksum) if *checksum == self.checksum() => local.collect(),
             MemberFilter::All | MemberFilter::Changes(_) => {
                 local.chain(self.roster.records(now)).collect()
@@ -81,8 +81,8 @@ impl Membership {
 
     /// Returns the records to send in a join request. A new agent sends none until it has checked
     /// for identity conflicts.
-    pub(in crate::gossip) fn join_records(&mut self) -> Vec<MemberRecord> {
-        if self.local.is_new { Vec::new() } else { self.records(&MemberFilter::All) }
+    pub(in crate::gossip) fn records_for_join_request(&mut self) -> Vec<MemberRecord> {
+        if self.local.is_new { Vec::new() } else { self.select_records(&MemberFilter::All) }
     }
 
     /// Merges another agent's records, and returns the records for the response.
@@ -94,9 +94,9 @@ impl Membership {
         now: Now,
     ) -> Result<Vec<MemberRecord>, DatagramError> {
         self.refute_implicit_suspicion(filter, &records);
-        self.merge(records, now)?;
+        self.merge_records(records, now)?;
         self.check_sender_conflict(sender);
-        Ok(self.records(filter))
+        Ok(self.select_records(filter))
     }
 
     /// Raises this agent's incarnation if an exchange is a liveness check that lists it as alive.
@@ -121,7 +121,7 @@ impl Membership {
     }
 
     /// Merges the member records received from another agent.
-    pub(in crate::gossip) fn merge(
+    pub(in crate::gossip) fn merge_records(
         &mut self,
         records: Vec<MemberRecord>,
         now: Now,
@@ -130,7 +130,7 @@ impl Membership {
         // the pool's state.
         let local = &self.swim.identity().name;
         let is_from_peer = records.iter().any(|record| record.identity.name != *local);
-        self.merge_partial(records, now)?;
+        self.merge_record_chunk(records, now)?;
         if is_from_peer && matches!(self.local.state, LocalMemberState::Active) {
             self.local.is_new = false;
         }
@@ -138,7 +138,7 @@ impl Membership {
     }
 
     /// Merges one chunk of another agent's member records.
-    pub(in crate::gossip) fn merge_partial(
+    pub(in crate::gossip) fn merge_record_chunk(
         &mut self,
         records: Vec<MemberRecord>,
         now: Now,
@@ -146,7 +146,7 @@ impl Membership {
         self.outbox.now = now;
         self.outbox.timers.compensate_for_pause(now);
         self.refresh_roster();
-        self.check_capacity(records.iter().map(|record| &record.identity.name))?;
+        self.enforce_member_limit(records.iter().map(|record| &record.identity.name))?;
         for record in &records {
             let tags = record.tags.as_ref();
             let state = if record.is_alive() { record.state } else { State::Down };
@@ -155,8 +155,8 @@ impl Membership {
                 self.detect_node_id_conflict(&record.identity, tags);
             }
         }
-        self.record_rival_status(&records);
-        if self.local.is_new && self.rival().is_some() {
+        self.record_conflicting_agent_status(&records);
+        if self.local.is_new && self.conflicting_agent().is_some() {
             // A new agent with an identity conflict stays out of the pool.
             return Ok(());
         }
@@ -164,7 +164,7 @@ impl Membership {
         // rebroadcast it.
         let is_joining = self.swim.num_members() == 0;
         let event_time = records.iter().filter_map(|record| record.event_time).max();
-        self.user_events.witness_time(event_time.unwrap_or_default(), now);
+        self.user_events.observe_lamport_time(event_time.unwrap_or_default(), now);
         let mut updates = Vec::new();
         let mut broadcasts = Vec::new();
         let mut gone = Vec::new();
@@ -180,7 +180,7 @@ impl Membership {
             }
             let MemberRecord { identity: MemberIdentity { name, .. }, tags, left, .. } = record;
             broadcasts.extend(
-                left.map(|generation| MemberBroadcast::leave_notice(&name, generation, false)),
+                left.map(|generation| MemberBroadcast::leave_announcement(&name, generation, false)),
             );
             broadcasts.extend(tags.map(|tags| MemberBroadcast::tags_update(&name, tags)));
         }
@@ -196,7 +196,7 @@ impl Membership {
         self.process_swim_events(None);
         self.notify_declared_dead(&disputed);
         for record in gone {
-            self.roster.adopt_reap_deadline(&record, now);
+            self.roster.merge_removal_deadline(&record, now);
         }
         Ok(applied?)
     }
@@ -211,7 +211,7 @@ impl Membership {
             let is_local = record.identity.name == self.swim.identity().name;
             let is_suspicion = record.state == State::Suspect;
             let is_self_suspected = is_suspicion && record.identity == *self.swim.identity();
-            return !is_local || is_self_suspected && self.rival().is_none();
+            return !is_local || is_self_suspected && self.conflicting_agent().is_none();
         };
         *swim != record.to_swim_member()
     }
@@ -234,9 +234,9 @@ impl Membership {
                     &mut self.outbox,
                 );
             }
-            ExchangePurpose::DeathInquiry => self.finish_death_inquiry(),
-            ExchangePurpose::Rival(_) => self.finish_rival_poll(true, outcome),
-            ExchangePurpose::Witness => self.finish_rival_poll(false, outcome),
+            ExchangePurpose::DeathInquiry => self.rejoin_if_declared_dead(),
+            ExchangePurpose::Rival(_) => self.handle_conflict_poll_outcome(true, outcome),
+            ExchangePurpose::Witness => self.handle_conflict_poll_outcome(false, outcome),
         }
         self.process_swim_events(None);
     }
@@ -247,7 +247,7 @@ impl Membership {
         filter: MemberFilter,
         purpose: ExchangePurpose,
     ) {
-        let records = if self.local.is_new { Vec::new() } else { self.records(&filter) };
+        let records = if self.local.is_new { Vec::new() } else { self.select_records(&filter) };
         self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
     }
 
@@ -282,7 +282,7 @@ impl Membership {
     /// Contacts a few members of the previous run while this agent is alone. Afterwards `reconnect`
     /// contacts the rest periodically, because the pool may have split if all of its agents
     /// restarted at once.
-    pub(super) fn rejoin(&mut self) {
+    pub(super) fn contact_saved_members(&mut self) {
         if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.backoff() {
             return;
         }
@@ -294,7 +294,7 @@ impl Membership {
 
     /// Contacts a member that has failed, or has not been seen since this agent started. A failed
     /// member learns from the exchange that it was declared dead.
-    pub(super) fn reconnect(&mut self) {
+    pub(super) fn reconnect_to_failed_member(&mut self) {
         self.outbox.schedule(TimerEvent::Reconnect, self.timing.reconnect_period);
         let mut failed = self.addresses_with_status(MemberStatus::Failed);
         failed.extend(self.previous.pending_addresses(&self.roster, self.outbox.now));
@@ -315,13 +315,13 @@ impl Membership {
 
     /// Starts a liveness check, unless one is running.
     pub(super) fn start_liveness_check(&mut self, identity: &MemberIdentity) {
-        if self.detector.start_check(identity) {
+        if self.detector.register_liveness_check(identity) {
             self.send_liveness_check(identity);
         }
     }
 
     pub(super) fn retry_liveness_check(&mut self, name: &NodeName) {
-        if let Some(identity) = self.detector.recheck(name, &self.swim) {
+        if let Some(identity) = self.detector.identity_to_recheck(name, &self.swim) {
             self.send_liveness_check(&identity);
         }
     }
@@ -337,8 +337,8 @@ impl Membership {
         self.start_exchange(identity.address, MemberFilter::One(identity.name.clone()), purpose);
     }
 
-    pub(super) fn expire_suspicion(&mut self, suspected: &foca::Member<MemberIdentity>) {
-        if self.detector.expire_suspicion(suspected, &mut self.swim, &mut self.outbox) {
+    pub(super) fn handle_suspicion_timeout(&mut self, suspected: &foca::Member<MemberIdentity>) {
+        if self.detector.declare_dead_unless_refuted(suspected, &mut self.swim, &mut self.outbox) {
             // Notify the member, so that it can refute this if it is alive.
             self.notify_declared_dead(std::slice::from_ref(suspected.id()));
         }
@@ -348,7 +348,7 @@ impl Membership {
     /// the ones that really are dead.
     fn notify_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
-            self.send_down_notices(members, &Message::TurnUndead, MemberIdentity::clone, None);
+            self.send_member_down_updates(members, &Message::TurnUndead, MemberIdentity::clone, None);
         }
     }
 
@@ -362,7 +362,7 @@ impl Membership {
     /// Requests the tags of live members whose tags are still unknown.
     pub(super) fn fetch_tags(&mut self) {
         self.is_tag_fetch_scheduled = false;
-        let missing: Vec<_> = self.roster.without_tags().cloned().collect();
+        let missing: Vec<_> = self.roster.live_members_without_tags().cloned().collect();
         if TAG_FETCHES_MAX < missing.len() {
             // When hundreds of agents join at once, a sync with any member provides most of their
             // tags.

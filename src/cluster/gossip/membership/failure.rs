@@ -68,7 +68,7 @@ impl FailureDetector {
     }
 
     /// Registers a liveness check. Returns `false` if one is already running for this identity.
-    pub(super) fn start_check(&mut self, identity: &MemberIdentity) -> bool {
+    pub(super) fn register_liveness_check(&mut self, identity: &MemberIdentity) -> bool {
         let running = self.checks.get(&identity.name);
         if running.is_some_and(|check| check.identity == *identity) {
             return false;
@@ -80,7 +80,7 @@ impl FailureDetector {
 
     /// Returns the identity to check again. Ends the check if the member is down or has a new
     /// identity.
-    pub(super) fn recheck(&mut self, name: &NodeName, swim: &Swim) -> Option<MemberIdentity> {
+    pub(super) fn identity_to_recheck(&mut self, name: &NodeName, swim: &Swim) -> Option<MemberIdentity> {
         let identity = self.checks.get(name)?.identity.clone();
         if find_member(swim, &identity).is_some_and(|member| member.state() != State::Down) {
             return Some(identity);
@@ -124,19 +124,19 @@ impl FailureDetector {
                     return;
                 }
                 if refused_for.is_none() {
-                    self.suspect(identity, swim, outbox);
+                    self.mark_suspect(identity, swim, outbox);
                 }
             }
             ExchangeOutcome::Silent => {
                 check.refused_since = None;
-                self.suspect(identity, swim, outbox);
+                self.mark_suspect(identity, swim, outbox);
             }
         }
         outbox.schedule(TimerEvent::Recheck(identity.name.clone()), RECHECK_PERIOD);
     }
 
     /// Marks a member as suspect, unless SWIM has already done so.
-    fn suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut SwimOutbox) {
+    fn mark_suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut SwimOutbox) {
         if find_member(swim, identity).is_some_and(|member| member.state() == State::Alive) {
             self.set_member_state(identity, State::Suspect, swim, outbox);
             let suspected = find_member(swim, identity).cloned();
@@ -148,7 +148,7 @@ impl FailureDetector {
 
     /// Declares a suspected member dead, unless it has refuted the suspicion by raising its
     /// incarnation. Returns whether the member was declared dead.
-    pub(super) fn expire_suspicion(
+    pub(super) fn declare_dead_unless_refuted(
         &self,
         suspected: &foca::Member<MemberIdentity>,
         swim: &mut Swim,

@@ -85,7 +85,7 @@ impl TcpFallback {
         let needs_tcp_for_all = is_isolated || is_leave_overdue;
         for action in &actions {
             if let GossipAction::Send { to, datagram } = action {
-                self.route_datagram(*to, datagram, needs_tcp_for_all);
+                self.duplicate_over_tcp_if_needed(*to, datagram, needs_tcp_for_all);
             }
         }
         actions.append(&mut self.actions);
@@ -126,7 +126,7 @@ impl TcpFallback {
 
     /// Schedules the next round of test probes if any of `members` needs one, and returns the
     /// members to probe now, least recently tested first.
-    pub(super) fn schedule_tests(
+    pub(super) fn schedule_udp_probe_round(
         &mut self,
         mut members: Vec<MemberIdentity>,
         outbox: &mut SwimOutbox,
@@ -142,7 +142,7 @@ impl TcpFallback {
     }
 
     /// Sends a test probe over UDP, and also over TCP until the path is known to be blocked.
-    pub(super) fn send_test(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
+    pub(super) fn send_udp_test_probe(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
         let Some(path) = self.paths.get_mut(&to) else { return };
         path.tested_at = Some(now);
         if !path.is_blocked() {
@@ -152,7 +152,7 @@ impl TcpFallback {
     }
 
     /// Removes the paths of members that are down, and returns the members that need TCP.
-    pub(super) fn prune_paths(&mut self, roster: &MemberRoster) -> Vec<MemberIdentity> {
+    pub(super) fn refresh_tcp_only_members(&mut self, roster: &MemberRoster) -> Vec<MemberIdentity> {
         let mut before = std::mem::take(&mut self.paths);
         let mut members = Vec::new();
         for member in roster.with_status(MemberStatus::Alive) {
@@ -166,12 +166,12 @@ impl TcpFallback {
     }
 
     /// Returns whether the last [`GossipAction::UdpBlocked`] listed any member.
-    pub(super) fn has_reported_blocked(&self) -> bool {
+    pub(super) fn has_reported_blocked_udp(&self) -> bool {
         !self.reported.is_empty()
     }
 
     /// Returns the members that reply only over TCP, if they have changed since the last call.
-    pub(super) fn take_blocked(&mut self) -> Option<Vec<SocketAddr>> {
+    pub(super) fn blocked_members_if_changed(&mut self) -> Option<Vec<SocketAddr>> {
         let blocked = self.paths.iter().filter(|(_, path)| path.is_blocked());
         let blocked: Vec<SocketAddr> = blocked.map(|(address, _)| *address).collect();
         if blocked == self.reported {
@@ -182,14 +182,14 @@ impl TcpFallback {
     }
 
     /// Records whether a member runs a version without the fallback.
-    pub(super) fn set_legacy(&mut self, member: SocketAddr, is_legacy: bool) {
+    pub(super) fn set_tcp_gossip_unsupported(&mut self, member: SocketAddr, is_legacy: bool) {
         if let Some(path) = self.paths.get_mut(&member) {
             path.is_legacy = is_legacy;
         }
     }
 
     /// Inspects a datagram that is sent over UDP, and sends a copy over TCP if necessary.
-    fn route_datagram(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
+    fn duplicate_over_tcp_if_needed(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
         let path = self.paths.get(&to);
         let needs_tcp = needs_tcp_for_all || path.is_some_and(PathState::needs_tcp);
         let is_copied = match ProbeMessage::from_datagram(datagram) {
@@ -218,7 +218,7 @@ impl TcpFallback {
         }
     }
 
-    pub(super) fn close_stream(&mut self, to: SocketAddr) {
+    pub(super) fn record_stream_closed(&mut self, to: SocketAddr) {
         if let Some(open) = self.streams.remove(&to).filter(|open| 1 < *open) {
             self.streams.insert(to, open - 1);
         }

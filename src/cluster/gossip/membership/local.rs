@@ -161,7 +161,7 @@ impl Membership {
             if self.roster.apply_broadcast(&broadcast, self.outbox.now) {
                 self.is_list_dirty = true;
                 self.queue_broadcast(&broadcast);
-                self.check_member_node_id(&broadcast.name);
+                self.check_for_duplicate_node_id(&broadcast.name);
             }
             return;
         }
@@ -201,7 +201,7 @@ impl Membership {
     /// [`finish_leave`](Self::finish_leave).
     pub(in crate::gossip) fn start_leave(&mut self, now: Now) {
         self.outbox.now = now;
-        if self.rival().is_some() {
+        if self.conflicting_agent().is_some() {
             // Leave silently: for the other members, this identity belongs to the conflicting
             // agent.
             return self.finish_leave(now);
@@ -220,8 +220,8 @@ impl Membership {
         let members: Vec<MemberIdentity> =
             entries.filter_map(|entry| Some(entry.swim.as_ref()?.id().clone())).collect();
         let local = self.swim.identity().clone();
-        let broadcast = MemberBroadcast::leave_notice(&local.name, local.generation, false);
-        self.send_down_notices(&members, &Message::Gossip, |_| local.clone(), Some(&broadcast));
+        let broadcast = MemberBroadcast::leave_announcement(&local.name, local.generation, false);
+        self.send_member_down_updates(&members, &Message::Gossip, |_| local.clone(), Some(&broadcast));
         self.outbox.schedule(TimerEvent::AnnounceLeave, LEAVE_RETRY_PERIOD);
     }
 
@@ -283,7 +283,7 @@ impl Membership {
             }
             Some((swim, MemberStatus::Failed | MemberStatus::Left)) => {
                 let broadcast =
-                    MemberBroadcast::leave_notice(name, swim.id().generation, is_pruned);
+                    MemberBroadcast::leave_announcement(name, swim.id().generation, is_pruned);
                 self.handle_broadcast(broadcast);
                 Ok(())
             }
@@ -299,12 +299,12 @@ impl Membership {
         let (src, src_incarnation) = (self.swim.identity().clone(), self.local_incarnation());
         let mut bytes = Vec::new();
         SwimCodec.encode_header(&Header { src, src_incarnation, dst, message }, &mut bytes).ok()?;
-        Some(self.outbox.datacenter_hash().wrap_message(&bytes))
+        Some(self.outbox.datacenter_hash().build_datagram(&bytes))
     }
 
     /// Sends each member a notice that an identity is down, bypassing foca. `down_identity` selects
     /// either the recipient or this agent.
-    pub(super) fn send_down_notices(
+    pub(super) fn send_member_down_updates(
         &mut self,
         members: &[MemberIdentity],
         message: &Message<MemberIdentity>,

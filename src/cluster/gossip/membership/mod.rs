@@ -207,7 +207,7 @@ impl Membership {
         now: Now,
     ) {
         self.outbox.now = now;
-        self.fallback.close_stream(to);
+        self.fallback.record_stream_closed(to);
         let is_legacy = match reply {
             FallbackReply::Datagrams(datagrams) => {
                 for datagram in datagrams {
@@ -222,7 +222,7 @@ impl Membership {
             }
             FallbackReply::Failed => return,
         };
-        self.fallback.set_legacy(to, is_legacy);
+        self.fallback.set_tcp_gossip_unsupported(to, is_legacy);
     }
 
     fn handle_datagram(
@@ -235,7 +235,7 @@ impl Membership {
         self.outbox.timers.compensate_for_pause(now);
         let datagram = GossipDatagram::decode(bytes, self.outbox.datacenter_hash())?;
         let names = datagram.updates.iter().map(|record| &record.identity.name);
-        self.check_capacity(names.chain([&datagram.source.name]))?;
+        self.enforce_member_limit(names.chain([&datagram.source.name]))?;
         for record in &datagram.updates {
             self.detect_name_conflict(&record.identity, record.state, None);
         }
@@ -244,7 +244,7 @@ impl Membership {
         if datagram.is_ack {
             self.fallback.record_ack(transport, datagram.source.address, &mut self.outbox);
         }
-        if self.rival().is_some() || self.local.is_leaving() {
+        if self.conflicting_agent().is_some() || self.local.is_leaving() {
             // Bypass foca, which would refute reports that this agent is suspect or down.
             return Ok(());
         }
@@ -277,7 +277,7 @@ impl Membership {
 
     /// Returns all members, this agent first, or `None` if the list has not changed since the last
     /// call.
-    pub(in crate::gossip) fn take_members(&mut self) -> Option<Vec<Member>> {
+    pub(in crate::gossip) fn members_if_changed(&mut self) -> Option<Vec<Member>> {
         if !std::mem::take(&mut self.is_list_dirty) {
             return None;
         }
@@ -301,7 +301,7 @@ impl Membership {
             TimerEvent::Swim(timer) if self.should_skip_timer(&timer) => {}
             TimerEvent::Swim(Timer::ChangeSuspectToDown { member_id, incarnation, .. }) => {
                 let suspected = foca::Member::new(member_id, incarnation, State::Suspect);
-                self.expire_suspicion(&suspected);
+                self.handle_suspicion_timeout(&suspected);
             }
             TimerEvent::Swim(timer) => {
                 if matches!(timer, Timer::SendIndirectProbe { .. }) {
@@ -313,14 +313,14 @@ impl Membership {
             }
             TimerEvent::Sync => self.run_periodic_sync(),
             TimerEvent::CatchUp => self.sync_with_random_member(),
-            TimerEvent::Reconnect => self.reconnect(),
+            TimerEvent::Reconnect => self.reconnect_to_failed_member(),
             TimerEvent::Recheck(name) => self.retry_liveness_check(&name),
-            TimerEvent::SuspicionTimeout(member) => self.expire_suspicion(&member),
-            TimerEvent::TestUdp => self.test_udp(),
+            TimerEvent::SuspicionTimeout(member) => self.handle_suspicion_timeout(&member),
+            TimerEvent::TestUdp => self.probe_tcp_only_members(),
             TimerEvent::FetchTags => self.fetch_tags(),
-            TimerEvent::PollRival => self.poll_rival(),
+            TimerEvent::PollRival => self.poll_conflicting_agent(),
             TimerEvent::AnnounceLeave => self.announce_leave(),
-            TimerEvent::Rejoin => self.rejoin(),
+            TimerEvent::Rejoin => self.contact_saved_members(),
             TimerEvent::SaveMembers => self.save_members(),
             TimerEvent::Reap => self.reap_members(),
         }
@@ -332,7 +332,7 @@ impl Membership {
         let is_defunct = std::mem::take(&mut self.outbox.is_defunct);
         match self.local.renew_above.take() {
             Some(generation) => self.renew_identity(generation),
-            None if is_defunct => self.start_death_inquiry(source),
+            None if is_defunct => self.ask_why_declared_dead(source),
             None => {}
         }
         for suspect in std::mem::take(&mut self.outbox.suspects) {
@@ -366,7 +366,7 @@ impl Membership {
         let members = self.swim.iter_membership_state().filter(|member| is_selected(member.id()));
         let members = members.filter(|member| member.id().name != *local);
         for name in self.roster.refresh(members, self.outbox.now) {
-            self.check_member_node_id(&name);
+            self.check_for_duplicate_node_id(&name);
             if self.roster.get(&name).is_some_and(|entry| entry.tags.is_none()) {
                 self.schedule_tag_fetch(TAGS_WAIT);
             }
@@ -379,7 +379,7 @@ impl Membership {
 
     /// Returns an error if adding `names` would exceed `MEMBERS_MAX`, so that remote hosts cannot
     /// exhaust memory.
-    fn check_capacity<'a>(
+    fn enforce_member_limit<'a>(
         &self,
         names: impl Iterator<Item = &'a NodeName>,
     ) -> Result<(), DatagramError> {
@@ -391,24 +391,24 @@ impl Membership {
     /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a
     /// large pool to distinguish a blocked port from packet loss, or to notice that the port is
     /// open again.
-    fn test_udp(&mut self) {
-        let members = self.fallback.prune_paths(&self.roster);
-        let was_blocked = self.fallback.has_reported_blocked();
-        if let Some(blocked) = self.fallback.take_blocked() {
+    fn probe_tcp_only_members(&mut self) {
+        let members = self.fallback.refresh_tcp_only_members(&self.roster);
+        let was_blocked = self.fallback.has_reported_blocked_udp();
+        if let Some(blocked) = self.fallback.blocked_members_if_changed() {
             if !was_blocked {
                 // Updates may have been lost before the fallback started.
                 self.sync_with_random_member();
             }
             self.outbox.actions.push(GossipAction::UdpBlocked(blocked));
         }
-        let members = self.fallback.schedule_tests(members, &mut self.outbox);
+        let members = self.fallback.schedule_udp_probe_round(members, &mut self.outbox);
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
         for member in members {
             let to = member.address;
             if let Some(datagram) = self.encode_header_only(member, Message::Ping(TEST_PROBE)) {
-                self.fallback.send_test(to, datagram, self.outbox.now);
+                self.fallback.send_udp_test_probe(to, datagram, self.outbox.now);
             }
         }
     }
@@ -421,8 +421,8 @@ impl Membership {
 
     fn reap_members(&mut self) {
         self.outbox.schedule(TimerEvent::Reap, REAP_PERIOD);
-        self.fallback.prune_paths(&self.roster);
-        for identity in self.roster.reap(self.outbox.now) {
+        self.fallback.refresh_tcp_only_members(&self.roster);
+        for identity in self.roster.remove_expired(self.outbox.now) {
             self.is_list_dirty = true;
             let _ = self.swim.handle_timer(Timer::RemoveDown(identity), &mut self.outbox);
         }

@@ -102,7 +102,7 @@ impl Runtime<MemberIdentity> for SwimOutbox {
     fn send_to(&mut self, to: MemberIdentity, message: &[u8]) {
         self.actions.push(GossipAction::Send {
             to: to.address,
-            datagram: self.datacenter_hash.wrap_message(message),
+            datagram: self.datacenter_hash.build_datagram(message),
         });
     }
 

@@ -172,7 +172,7 @@ impl MemberRoster {
 
     /// Adopts another agent's removal deadline for a member that was already down when this agent
     /// learned of it.
-    pub(super) fn adopt_reap_deadline(&mut self, record: &MemberRecord, now: Now) {
+    pub(super) fn merge_removal_deadline(&mut self, record: &MemberRecord, now: Now) {
         let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {
             let deadline = now.after(Duration::from_secs(secs));
@@ -181,7 +181,7 @@ impl MemberRoster {
     }
 
     /// Removes expired entries. Returns the identities that must also be removed from SWIM.
-    pub(super) fn reap(&mut self, now: Now) -> Vec<MemberIdentity> {
+    pub(super) fn remove_expired(&mut self, now: Now) -> Vec<MemberIdentity> {
         let mut reaped = Vec::new();
         self.entries.retain(|_, entry| {
             let is_expired = entry.reap_at.is_some_and(|deadline| deadline <= now);
@@ -203,7 +203,7 @@ impl MemberRoster {
         })
     }
 
-    pub(super) fn record(&self, name: &NodeName, now: Now) -> Option<MemberRecord> {
+    pub(super) fn record_by_name(&self, name: &NodeName, now: Now) -> Option<MemberRecord> {
         self.entries.get(name)?.to_record(now)
     }
 
@@ -216,7 +216,7 @@ impl MemberRoster {
     }
 
     /// Returns the live members whose tags are unknown.
-    pub(super) fn without_tags(&self) -> impl Iterator<Item = &MemberIdentity> {
+    pub(super) fn live_members_without_tags(&self) -> impl Iterator<Item = &MemberIdentity> {
         let entries = self.entries.values();
         let entries = entries.filter(|entry| entry.is_active() && entry.tags.is_none());
         entries.filter_map(|entry| Some(entry.swim.as_ref()?.id()))

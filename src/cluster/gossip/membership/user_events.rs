@@ -40,7 +40,7 @@ impl EventHistory {
     }
 
     /// Advances the clock to the Lamport time reported by another agent.
-    pub(super) fn witness_time(&mut self, time: u64, now: Now) {
+    pub(super) fn observe_lamport_time(&mut self, time: u64, now: Now) {
         if !self.is_plausible_time(time) {
             return;
         }

@@ -130,7 +130,7 @@ fn closed_witness_ports_do_not_free_a_name() {
         network.agents[agent].state = ProcessState::Killed;
     }
     network.run_for(Duration::from_secs(5));
-    assert!(network.with_membership(newcomer, |membership, _| membership.rival().is_some()));
+    assert!(network.with_membership(newcomer, |membership, _| membership.conflicting_agent().is_some()));
 }
 
 #[test]

@@ -13,12 +13,12 @@ use crate::gossip::wire::{MemberFilter, MemberRecord};
 fn large_pool(count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::large(1, count);
     let local_records = |agent| {
-        network.with_membership(agent, |membership, _| membership.records(&MemberFilter::All))
+        network.with_membership(agent, |membership, _| membership.select_records(&MemberFilter::All))
     };
     let records: Vec<MemberRecord> = (0..count).flat_map(local_records).collect();
     for agent in 0..count {
         let records = records.clone();
-        network.with_membership(agent, |membership, now| membership.merge(records, now)).unwrap();
+        network.with_membership(agent, |membership, now| membership.merge_records(records, now)).unwrap();
     }
     network
 }
@@ -43,7 +43,7 @@ fn time_to_propagate(
         network.run_for(step);
         pending.retain(|agent| {
             let records =
-                network.with_membership(*agent, |membership, _| membership.records(&filter));
+                network.with_membership(*agent, |membership, _| membership.select_records(&filter));
             !records.iter().any(|record| {
                 record.identity.name == network.agents[member].name && is_updated(record)
             })

@@ -246,7 +246,7 @@ impl GossipNetwork {
     }
 
     pub(super) fn join(&mut self, agent: usize, seed: usize) {
-        let records = self.agents[agent].membership.join_records();
+        let records = self.agents[agent].membership.records_for_join_request();
         let to = self.agents[seed].address;
         self.start_exchange(agent, to, MemberFilter::All, records, ExchangePurpose::Sync);
     }
@@ -374,7 +374,7 @@ impl GossipNetwork {
                 );
             }
             NetworkEvent::ExchangeResponse { records, purpose, .. } => {
-                membership.merge(records, now).unwrap();
+                membership.merge_records(records, now).unwrap();
                 let is_replaced = names.iter().any(|name| purpose.is_wrong_responder(name));
                 let outcome =
                     if is_replaced { ExchangeOutcome::Replaced } else { ExchangeOutcome::Answered };
@@ -428,7 +428,7 @@ impl GossipNetwork {
     pub(super) fn refresh_members(&mut self, agent: usize) {
         let now = self.now;
         let agent_state = &mut self.agents[agent];
-        if let Some(members) = agent_state.membership.take_members() {
+        if let Some(members) = agent_state.membership.members_if_changed() {
             for member in &members {
                 let before = agent_state.members.get(&member.name).map(|member| member.status);
                 if before != Some(member.status) {

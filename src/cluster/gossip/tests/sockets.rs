@@ -142,7 +142,7 @@ async fn datagrams_use_the_socket_of_their_address_family() {
     for socket in [&ipv4, &ipv6] {
         socket.writable().await.unwrap();
     }
-    let sockets = PoolSockets::per_family(vec![ipv4, ipv6], TcpListeners::new(vec![tcp])).datagrams;
+    let sockets = PoolSockets::from_dual_stack_sockets(vec![ipv4, ipv6], TcpListeners::new(vec![tcp])).datagrams;
     for address in addresses {
         sockets.send(b"ping", address);
         let readable = std::future::poll_fn(|context| sockets.poll_readable(context));
@@ -304,7 +304,7 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
         b.address
     );
     log.expect_line(&warning).await;
-    assert_eq!(a.pool.blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
+    assert_eq!(a.pool.watch_blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
 
     // User events are sent only in datagrams, so this exercises the TCP fallback.
     b.pool
@@ -316,7 +316,7 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
     is_blocked.store(false, Ordering::Relaxed);
     log.expect_line(&format!("port {port} no longer needs TCP: no live member has UDP blocked"))
         .await;
-    assert_eq!(*a.pool.blocked_udp().borrow(), None);
+    assert_eq!(*a.pool.watch_blocked_udp().borrow(), None);
 
     is_blocked.store(true, Ordering::Relaxed);
     b.pool.leave().await;

@@ -31,7 +31,7 @@ impl MemberBroadcast {
         Self { name: name.clone(), tags: Some(tags), left: None, is_pruned: false }
     }
 
-    pub(in crate::gossip) fn leave_notice(
+    pub(in crate::gossip) fn leave_announcement(
         name: &NodeName,
         generation: u64,
         is_pruned: bool,

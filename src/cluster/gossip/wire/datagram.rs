@@ -56,7 +56,7 @@ impl DatacenterHash {
     }
 
     /// Builds a datagram by prefixing a foca message with the version byte and the datacenter hash.
-    pub(in crate::gossip) fn wrap_message(self, message: &[u8]) -> Vec<u8> {
+    pub(in crate::gossip) fn build_datagram(self, message: &[u8]) -> Vec<u8> {
         let mut datagram = Vec::with_capacity(HEADER_BYTES + message.len());
         datagram.push(VERSION_BYTE);
         datagram.extend_from_slice(&self.0.to_be_bytes());

@@ -15,7 +15,7 @@ use crate::leader::reconcile::{register_health_check, serf_health_check};
 /// nodes. Returns `None` while the importer is active, or if all nodes are already marked. The
 /// nodes keep their health status.
 #[must_use]
-pub fn mark_stale_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
+pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
     let updated = Now(lock.flags);
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {

@@ -20,7 +20,7 @@ use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::is_in_datacenter;
-pub use crate::leader::reconcile::copies::mark_stale_copies;
+pub use crate::leader::reconcile::copies::mark_imported_nodes_stale;
 pub use crate::leader::reconcile::orphans::reap_orphaned_nodes;
 
 /// Returns the commands that bring the catalog in line with the gossip members. They must be
@@ -32,7 +32,7 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
         match member.status {
             MemberStatus::Alive => reconcile_alive_member(member, entry, &mut commands),
-            MemberStatus::Failed => mark_failed(member, entry, &mut commands),
+            MemberStatus::Failed => mark_node_failed(member, entry, &mut commands),
             MemberStatus::Left if entry.is_some() => commands.push(deregister_node(&member.name)),
             // A leaving member is still responding, and this left member is already deregistered.
             MemberStatus::Leaving | MemberStatus::Left => {}
@@ -54,10 +54,10 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     {
         // Gossip allows one node per name, so the previous owner is gone. Mark it as failed first,
         // because the catalog only reassigns the name of a node that is not alive.
-        mark_failed(member, Some(entry), commands);
+        mark_node_failed(member, Some(entry), commands);
         node_info = Some(node_attributes(member, id));
     }
-    let service = consul_service(member);
+    let service = build_consul_service(member);
     let before = entry.and_then(|entry| entry.services.get(CONSUL_SERVICE));
     let is_service_current = match (&service, before) {
         (None, _) => true,
@@ -98,7 +98,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     }
 }
 
-fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
+fn mark_node_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     // A node that is not in the catalog needs no failing check.
     let Some(entry) = entry else { return };
     let Ok(failed) = serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
@@ -137,7 +137,7 @@ fn node_attributes(member: &Member, id: &str) -> NodeAttributes {
 
 /// Builds a server's `consul` service, so that `consul.service.consul` resolves to the servers.
 /// Returns `None` for a client agent.
-fn consul_service(member: &Member) -> Option<Service> {
+fn build_consul_service(member: &Member) -> Option<Service> {
     let tag = |key: &str| member.tags.get(key).cloned();
     if !member.is_server() {
         return None;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lictor_base::model::check::awaiting_agent_output;
+use lictor_base::model::check::format_awaiting_agent_output;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::RESTORED_NODE_GRACE;
 use lictor_base::model::member::Member;
@@ -77,7 +77,7 @@ fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command
     else {
         return;
     };
-    if let Ok(awaited) = serf_health_check(status, &awaiting_agent_output(until))
+    if let Ok(awaited) = serf_health_check(status, &format_awaiting_agent_output(until))
         && !has_matching_check(entry, &awaited)
     {
         commands.push(register_health_check(name, awaited));

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::replication::{
-    PrimaryAcls, ReplicatedAcl, replica_description, replicated_revision,
+    PrimaryAcls, ReplicatedAcl, add_replication_suffix, replicated_revision,
 };
 use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
@@ -19,7 +19,7 @@ use lictor_state::catalog::{Command, View};
 /// as local, since they were never valid elsewhere. The anonymous token and the configured
 /// `initial_management` token are unchanged.
 #[must_use]
-pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
+pub fn delete_or_localize_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
     let mut tokens = view.acl_tokens();
     tokens.retain(|it| !it.is_local && !it.is_anonymous() && Some(&it.secret) != initial);
     let commands = tokens.iter().map(|token| {
@@ -72,7 +72,7 @@ fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
     let holder = view.acl_policy_by_name(&original.name);
     let mut replica = AclPolicy {
         name: replica_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
-        description: replica_description(&original.description, original.modify_revision),
+        description: add_replication_suffix(&original.description, original.modify_revision),
         ..original.clone()
     };
     let is_current = view.acl_policy(&original.id).is_some_and(|stored| {
@@ -87,7 +87,7 @@ fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     let holder = view.acl_role_by_name(&original.name);
     let mut replica = AclRole {
         name: replica_name(&original.name, &original.id, holder.map(|it| &it.id)),
-        description: replica_description(&original.description, original.modify_revision),
+        description: add_replication_suffix(&original.description, original.modify_revision),
         ..original.clone()
     };
     let is_current = view.acl_role(&original.id).is_some_and(|stored| {

@@ -9,7 +9,7 @@ use lictor_state::acl::stored::{AclPolicy, AclToken};
 use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
-use super::{release_global_tokens, replicate_acls};
+use super::{delete_or_localize_global_tokens, replicate_acls};
 
 fn uuid(number: u8) -> UuidText {
     UuidText::new(&format!("10000000-0000-0000-0000-{number:012}")).unwrap()
@@ -78,12 +78,12 @@ fn locally_created_global_token_becomes_local() {
         apply_command(&mut catalog, &Command::AclTokenSet(Box::new(token)));
     }
     let initial = TokenSecret::new("initial");
-    for command in release_global_tokens(&View::new(catalog.clone()), Some(&initial)) {
+    for command in delete_or_localize_global_tokens(&View::new(catalog.clone()), Some(&initial)) {
         apply_command(&mut catalog, &command);
     }
     assert_eq!(
         [1, 2].map(|number| catalog.acl_token(&uuid(number)).unwrap().is_local),
         [true, false]
     );
-    assert_eq!(release_global_tokens(&View::new(catalog), Some(&initial)), []);
+    assert_eq!(delete_or_localize_global_tokens(&View::new(catalog), Some(&initial)), []);
 }

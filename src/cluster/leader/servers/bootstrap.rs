@@ -29,7 +29,7 @@ pub enum BootstrapReadiness {
 /// `bootstrap_expect` must agree on its value; the other voters are included in the new cluster
 /// too.
 #[must_use]
-pub fn bootstrap_readiness(
+pub fn check_bootstrap_readiness(
     expect: u32,
     members: &[Member],
     datacenter: &Datacenter,

@@ -118,7 +118,7 @@ impl ClusterBinding {
     /// Returns the time at which [`ClusterBinding::update`] must be called even if the members have
     /// not changed.
     #[must_use]
-    pub fn deadline(&self) -> Option<Now> {
+    pub fn next_update_deadline(&self) -> Option<Now> {
         self.contested_since.map(|since| since.after(POOL_MERGE_MAX))
     }
 
@@ -192,7 +192,7 @@ impl ClusterBinding {
 
     /// Returns the live servers of other clusters, if no server of the bound cluster is alive.
     #[must_use]
-    pub fn ignored_servers(&self, members: &[Member]) -> Vec<NodeName> {
+    pub fn ignored_foreign_servers(&self, members: &[Member]) -> Vec<NodeName> {
         let alive: Vec<_> =
             members.iter().filter(|it| is_alive(it)).filter_map(parse_server_tags).collect();
         match self.bound_cluster() {

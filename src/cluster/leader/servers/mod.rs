@@ -21,7 +21,7 @@ use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};
 
 use crate::leader::is_in_datacenter;
-pub use crate::leader::servers::bootstrap::{BootstrapReadiness, bootstrap_readiness};
+pub use crate::leader::servers::bootstrap::{BootstrapReadiness, check_bootstrap_readiness};
 pub use crate::leader::servers::identity::{ClusterBinding, ClusterTag, MissingCluster};
 
 /// Plans changes to the set of servers, tracking how long each has been healthy or failed.
@@ -52,7 +52,7 @@ impl AutopilotPlanner {
         let health = cluster.health(local, members, settings);
         let healthy =
             cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
-        track_since(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
+        update_first_seen_times(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
         let servers: Vec<TaggedServer> = members
             .iter()
             .filter(|member| is_in_datacenter(member, datacenter))
@@ -63,16 +63,16 @@ impl AutopilotPlanner {
                 .iter()
                 .any(|server| server.peer.id == peer.id && server.status == MemberStatus::Failed)
         });
-        track_since(&mut self.failed_since, now, failed.map(|peer| peer.id).collect());
+        update_first_seen_times(&mut self.failed_since, now, failed.map(|peer| peer.id).collect());
         self.refused_at.retain(|id, _| servers.iter().any(|server| server.peer.id == *id));
         let is_eligible = |server: &&TaggedServer| {
             let refused_at = self.refused_at.get(&server.peer.id);
             refused_at.is_none_or(|at| REFUSAL_RETRY_DELAY <= now.since(*at))
         };
-        remove_departed_server(cluster, local, &servers)
-            .or_else(|| add_new_server(cluster, servers.iter().filter(is_eligible)))
-            .or_else(|| self.promote_or_demote(now, cluster, &servers, settings))
-            .or_else(|| self.remove_dead_server(now, cluster, settings))
+        plan_departed_server_removal(cluster, local, &servers)
+            .or_else(|| plan_server_addition(cluster, servers.iter().filter(is_eligible)))
+            .or_else(|| self.plan_promotion_or_demotion(now, cluster, &servers, settings))
+            .or_else(|| self.plan_dead_server_removal(now, cluster, settings))
     }
 
     /// Records that a server refused to join this cluster. Returns `true` for its first refusal.
@@ -82,7 +82,7 @@ impl AutopilotPlanner {
 
     /// Promotes a non-voter that has been healthy for long enough, or demotes a voter that is
     /// tagged `nonvoter`.
-    fn promote_or_demote(
+    fn plan_promotion_or_demotion(
         &self,
         now: Now,
         cluster: &ClusterStatus,
@@ -102,7 +102,7 @@ impl AutopilotPlanner {
     }
 
     /// Removes a server that has been failed for `DEAD_AFTER`, provided that enough servers remain.
-    fn remove_dead_server(
+    fn plan_dead_server_removal(
         &self,
         now: Now,
         cluster: &ClusterStatus,
@@ -153,7 +153,7 @@ fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
 
 /// Removes a server that will not return: it has left, or its node has lost its data and now has a
 /// different Raft ID.
-fn remove_departed_server(
+fn plan_departed_server_removal(
     cluster: &ClusterStatus,
     local: &NodeName,
     servers: &[TaggedServer],
@@ -174,7 +174,7 @@ fn remove_departed_server(
 }
 
 /// Adds a live server that is not yet in the cluster, or whose name or address has changed.
-fn add_new_server<'a>(
+fn plan_server_addition<'a>(
     cluster: &ClusterStatus,
     servers: impl Iterator<Item = &'a TaggedServer>,
 ) -> Option<PeerChange> {
@@ -192,7 +192,7 @@ fn add_new_server<'a>(
 
 /// Records `now` for each ID that is not yet in `since`, and removes the entries that are not in
 /// `ids`.
-fn track_since(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
+fn update_first_seen_times(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
     since.retain(|id, _| ids.contains(id));
     for id in ids {
         since.entry(id).or_insert(now);

@@ -227,7 +227,7 @@ fn moved_server_is_updated_and_others_are_ignored() {
 fn bootstrap_is_ready_once_expected_servers_are_alive() {
     let dc = Datacenter::new("dc1").unwrap();
     let expecting = |id, expect: &str| server_member(id, ALIVE, &[&format!("expect={expect}")]);
-    let readiness = |members: &[Member]| bootstrap_readiness(3, members, &dc);
+    let readiness = |members: &[Member]| check_bootstrap_readiness(3, members, &dc);
     assert_eq!(readiness(&[expecting(3, "3"), expecting(2, "3")]), BootstrapReadiness::Waiting(2));
     let replica = server_member(4, ALIVE, &["nonvoter=1"]);
     assert_eq!(
@@ -319,7 +319,7 @@ fn client_agent_restarted_in_another_pool_rebinds() {
         [0; 0]
     );
     assert_eq!(called_server_ids(&mut binding, 60, &[foreign_server()]), [0; 0]);
-    assert_eq!(binding.deadline(), Some(Now(65_000)));
+    assert_eq!(binding.next_update_deadline(), Some(Now(65_000)));
     assert_eq!(called_server_ids(&mut binding, 65, &[foreign_server()]), [9]);
 }
 

@@ -40,7 +40,7 @@ impl TombstoneReaper {
             self.samples.pop_front();
         }
         // Avoid a needless disk write if no tombstone has expired.
-        let oldest = view.oldest_tombstone()?;
+        let oldest = view.oldest_tombstone_revision()?;
         let revision = self.reapable_revision;
         (oldest <= revision).then_some(Command::ReapTombstones(ReapTombstones { revision }))
     }

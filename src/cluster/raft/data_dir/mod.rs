@@ -116,7 +116,7 @@ impl DataDir {
             db.write_node_id(marks.node_id).map_err(open_error)?;
             meta.node_id = Some(marks.node_id);
         }
-        verify_watermark(&marks, &meta, &extent).map_err(corruption_error)?;
+        verify_log_against_watermark(&marks, &meta, &extent).map_err(corruption_error)?;
         let node_id = marks.node_id;
         let committed = marks.committed;
         meta.committed = meta.committed.max(committed);
@@ -178,7 +178,7 @@ pub(in crate::raft) fn random_node_id() -> u64 {
 }
 
 /// Returns an error if the log lacks entries or a vote that the watermark records as durable.
-pub(in crate::raft) fn verify_watermark(
+pub(in crate::raft) fn verify_log_against_watermark(
     marks: &DurableMarks,
     meta: &LogMeta,
     extent: &LogExtent,

@@ -6,7 +6,7 @@ use std::path::Path;
 use expect_test::{Expect, expect};
 use fs_err as fs;
 
-use crate::raft::data_dir::{DataDir, verify_watermark};
+use crate::raft::data_dir::{DataDir, verify_log_against_watermark};
 use crate::raft::log::backend::{CommitGroup, LogBackend};
 use crate::raft::log::disk::{LogExtent, LogMeta};
 use crate::raft::state_machine::mirror::CatalogMirror;
@@ -176,7 +176,7 @@ fn check_watermark(marks: (u64, u64), log: (u64, u64), expected: &Expect) {
     let at = marks.last.map(|mark| id((log.0, mark.index)));
     let at_watermark = at.filter(|at| found.is_some_and(|found| at.index <= found.index));
     let extent = LogExtent { first: Some(0), last: found, at_watermark, bytes: 0 };
-    let result = match verify_watermark(&marks, &meta, &extent) {
+    let result = match verify_log_against_watermark(&marks, &meta, &extent) {
         Ok(()) => "whole".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -220,7 +220,7 @@ fn vote_older_than_watermark_is_rejected() {
     let result = |expected: Option<Vote>, vote: Option<Vote>| {
         let marks = DurableMarks { node_id: 1, vote: expected, ..DurableMarks::default() };
         let meta = LogMeta { node_id: Some(1), vote, ..LogMeta::default() };
-        verify_watermark(&marks, &meta, &LogExtent::default()).map_err(|error| error.to_string())
+        verify_log_against_watermark(&marks, &meta, &LogExtent::default()).map_err(|error| error.to_string())
     };
     let (older, newer) = (Vote::new(1, 1), Vote::new_committed(2, 1));
     assert_eq!(result(None, None), Ok(()));

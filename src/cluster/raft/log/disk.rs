@@ -63,10 +63,10 @@ impl LogDatabase {
 
     pub(in crate::raft) fn read_meta(&self) -> Result<LogMeta, CorruptionError> {
         Ok(LogMeta {
-            node_id: meta::get(&self.0.meta, NODE_ID_KEY)?,
-            vote: meta::get(&self.0.meta, VOTE_KEY)?,
-            committed: meta::get(&self.0.meta, COMMITTED_KEY)?,
-            purged: meta::get(&self.0.meta, PURGED_KEY)?,
+            node_id: meta::read_value(&self.0.meta, NODE_ID_KEY)?,
+            vote: meta::read_value(&self.0.meta, VOTE_KEY)?,
+            committed: meta::read_value(&self.0.meta, COMMITTED_KEY)?,
+            purged: meta::read_value(&self.0.meta, PURGED_KEY)?,
         })
     }
 
@@ -86,7 +86,7 @@ impl LogDatabase {
         let mut extent = LogExtent { last: purged, ..LogExtent::default() };
         let start = purged.map_or(0, |id| id.index + 1);
         for row in self.0.rows.iter() {
-            let (index, bytes) = split_row(row)?;
+            let (index, bytes) = parse_log_row(row)?;
             extent.first = extent.first.or(Some(index));
             extent.bytes += bytes.len() as u64;
             if index < start {
@@ -110,7 +110,7 @@ impl LogDatabase {
         &self,
     ) -> Result<Option<StoredMembership>, CorruptionError> {
         for row in self.0.rows.iter().rev() {
-            let (index, bytes) = split_row(row)?;
+            let (index, bytes) = parse_log_row(row)?;
             let entry = entry::decode(index, &bytes)?;
             if let EntryPayload::Membership(membership) = entry.payload {
                 return Ok(Some(StoredMembership::new(Some(entry.log_id), membership)));
@@ -123,7 +123,7 @@ impl LogDatabase {
     pub(in crate::raft) fn replace_membership(&self, membership: &Membership) -> io::Result<()> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
         for row in self.0.rows.iter() {
-            let (index, bytes) = split_row(row).map_err(io::Error::other)?;
+            let (index, bytes) = parse_log_row(row).map_err(io::Error::other)?;
             let mut entry = entry::decode(index, &bytes).map_err(io::Error::other)?;
             if let EntryPayload::Membership(stored) = &mut entry.payload {
                 stored.clone_from(membership);
@@ -143,7 +143,7 @@ impl LogDatabase {
         let mut entries = Vec::new();
         let mut bytes_read = 0;
         for (expected, row) in (range.start..).zip(self.0.rows.range(key_range(&range))) {
-            let (index, bytes) = split_row(row).map_err(io::Error::other)?;
+            let (index, bytes) = parse_log_row(row).map_err(io::Error::other)?;
             if index != expected {
                 return Err(io::Error::other(CorruptionError::Gap { expected, found: index }));
             }
@@ -289,7 +289,7 @@ fn key_range(range: &Range<u64>) -> (Bound<[u8; 8]>, Bound<[u8; 8]>) {
     (Bound::Included(range.start.to_be_bytes()), Bound::Excluded(range.end.to_be_bytes()))
 }
 
-fn split_row(row: fjall::Guard) -> Result<(u64, fjall::Slice), CorruptionError> {
+fn parse_log_row(row: fjall::Guard) -> Result<(u64, fjall::Slice), CorruptionError> {
     let (key, bytes) = row.into_inner().map_err(|source| CorruptionError::Read { source })?;
     let key: [u8; 8] =
         (*key).try_into().map_err(|_| CorruptionError::MetaChecksum("a key of the log"))?;

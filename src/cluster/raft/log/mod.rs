@@ -137,7 +137,7 @@ impl LogStore {
             // count as stalled.
             self.health
                 .stalls
-                .track(ended, STALL_THRESHOLD_MIN.max(4 * self.write_latency()))
+                .await_with_stall_detection(ended, STALL_THRESHOLD_MIN.max(4 * self.write_latency()))
                 .await;
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }

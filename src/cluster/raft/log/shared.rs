@@ -76,7 +76,7 @@ pub(in crate::raft) struct SharedLogState {
 impl SharedLogState {
     /// Dequeues the jobs to write with one sync, stopping at `GROUP_BYTES_MAX` or before a
     /// truncation. A truncation is always executed alone.
-    pub(in crate::raft) fn take_group(&mut self) -> LogOperation {
+    pub(in crate::raft) fn dequeue_next_operation(&mut self) -> LogOperation {
         let mut bytes = 0;
         let mut count = 0;
         for job in &self.jobs {
@@ -111,7 +111,7 @@ impl SharedLogState {
 
     /// Takes the jobs that the log thread was writing, and records the write latency. Returns an
     /// empty list if they were already taken.
-    pub(in crate::raft) fn take_in_flight(&mut self) -> Vec<LogJob> {
+    pub(in crate::raft) fn take_in_flight_jobs(&mut self) -> Vec<LogJob> {
         if let Some(since) = self.in_flight_since.take() {
             self.write_latencies.push_front(since.elapsed());
             self.write_latencies.truncate(LATENCY_SAMPLES);
@@ -122,7 +122,7 @@ impl SharedLogState {
     /// Closes the queue, and returns all in-flight and queued jobs.
     pub(in crate::raft) fn close(&mut self) -> Vec<LogJob> {
         self.is_closed = true;
-        let mut waiting = self.take_in_flight();
+        let mut waiting = self.take_in_flight_jobs();
         waiting.extend(self.jobs.drain(..));
         waiting
     }
@@ -150,7 +150,7 @@ impl SharedLogState {
 
     /// Evicts the oldest entries from memory until the tail fits its size limit. Entries after
     /// `durable` are not on disk yet, and are never evicted.
-    pub(in crate::raft) fn evict_durable(&mut self, durable: Option<LogId>) {
+    pub(in crate::raft) fn evict_durable_entries(&mut self, durable: Option<LogId>) {
         let Some(durable) = durable else { return };
         while self.tail_bytes_max < self.tail_bytes {
             let Some(first) = self.tail.first_entry() else { return };

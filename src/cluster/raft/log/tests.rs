@@ -189,7 +189,7 @@ fn only_durable_entries_are_evicted() {
     let mut state = shared.lock();
     state.tail_bytes_max = 100;
     (0..4).for_each(|index| state.push(command_entry(index), 100));
-    state.evict_durable(Some(command_entry(1).log_id));
+    state.evict_durable_entries(Some(command_entry(1).log_id));
     let (missing, read) = state.read_tail(0..4);
     assert_eq!((missing, read.len()), (0..2, 2));
 }

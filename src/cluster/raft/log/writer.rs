@@ -88,14 +88,14 @@ impl<J: LogBackend> LogWriter<J> {
         while let Some(operation) = self.next_operation() {
             number += 1;
             self.shared.current_operation.store(number, Ordering::Release);
-            let result = self.execute_checked(operation);
+            let result = self.execute_if_disk_healthy(operation);
             self.shared.current_operation.store(0, Ordering::Release);
             self.complete_jobs(&result);
         }
     }
 
     /// Executes an operation unless the disk has already failed, and records any new failure.
-    pub(in crate::raft) fn execute_checked(&mut self, operation: LogOperation) -> io::Result<()> {
+    pub(in crate::raft) fn execute_if_disk_healthy(&mut self, operation: LogOperation) -> io::Result<()> {
         let result = match self.health.failure() {
             Some(reason) => Err(io::Error::other(reason)),
             None => catch_io_panic(|| self.execute(operation)),
@@ -109,8 +109,8 @@ impl<J: LogBackend> LogWriter<J> {
     pub(in crate::raft) fn complete_jobs(&self, result: &io::Result<()>) {
         let written = {
             let mut state = self.shared.lock();
-            state.evict_durable(self.backend.watermark().last);
-            state.take_in_flight()
+            state.evict_durable_entries(self.backend.watermark().last);
+            state.take_in_flight_jobs()
         };
         for job in written {
             job.complete(clone_result(result));
@@ -128,7 +128,7 @@ impl<J: LogBackend> LogWriter<J> {
                 // Let other threads add jobs first, because a larger group still needs only one
                 // sync.
                 thread::yield_now();
-                return Some(shared.lock().take_group());
+                return Some(shared.lock().dequeue_next_operation());
             }
             if state.is_closed {
                 return None;

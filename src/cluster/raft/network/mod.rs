@@ -71,7 +71,7 @@ impl PeerNetwork {
     }
 
     /// Binds the network to the timing and the log of a new openraft instance.
-    pub(in crate::raft) fn for_run(self, timing: RaftTiming, log: LogStore) -> Self {
+    pub(in crate::raft) fn with_timing_and_log(self, timing: RaftTiming, log: LogStore) -> Self {
         Self { timing, log: Some(log), ..self }
     }
 
@@ -306,7 +306,7 @@ mod tests {
         let mut log = LogStore::in_memory();
         log.save_vote(&Vote::new_committed(5, 1)).await.unwrap();
         let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(NullTransport))
-            .for_run(RaftTiming::new(1), log);
+            .with_timing_and_log(RaftTiming::new(1), log);
         let mut follower = network.new_client(2, &PeerNode::default()).await;
         for (term, is_suppressed) in [(3, true), (5, false)] {
             let vote = Vote::new_committed(term, 1);

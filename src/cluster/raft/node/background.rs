@@ -20,8 +20,8 @@ use crate::raft::health::DiskRecovery;
 use crate::raft::node::command_queue::{CommandReceiver, submit_queued_commands};
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::failover::{campaign, election_delay, run_failover};
-use crate::raft::node::shedding::shed_while_impaired;
-use crate::raft::node::start::{activate, open_storage_async};
+use crate::raft::node::shedding::hand_off_during_disk_problems;
+use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
 use crate::raft::node::{RaftNode, RaftNodeInner};
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::telemetry::count_state_changes;
@@ -48,9 +48,9 @@ impl RaftNode {
     pub(super) fn spawn_background_tasks(&self) {
         let mut tasks = lock(&self.inner.tasks);
         tasks.spawn(in_current_process(supervise_consensus(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_process(poll_peer_reports(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_process(run_failover(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_process(shed_while_impaired(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(hand_off_during_disk_problems(Arc::downgrade(&self.inner))));
     }
 
     /// Stops the old openraft instance and starts a new one from disk, discarding in-memory state
@@ -63,12 +63,12 @@ impl RaftNode {
         let Some(data_dir) = lock(&inner.data_dir).clone() else { return Ok(()) };
         inner.health.clear_failure();
         let storage = open_storage_async(data_dir, &inner.health).await?;
-        inner.contact.reset_committed();
+        inner.contact.reset_leader_commit_index();
         let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
         let timing = self.consensus().timing;
         let consensus = Consensus::start(storage, network, publisher, timing).await?;
         inner.consensus.store(Arc::new(consensus));
-        activate(self).await
+        initialize_and_enable_elections(self).await
     }
 
     /// Adapts the Raft timing to the measured latency.
@@ -104,7 +104,7 @@ impl RaftNode {
         }
         let _guard = inner.restart_lock.lock().await;
         let running = self.consensus();
-        if inner.is_stopping() || inner.health.is_impaired() || running.stopped.is_cancelled() {
+        if inner.is_stopping() || inner.health.is_failed_or_stalled() || running.stopped.is_cancelled() {
             return;
         }
         tracing::info!(
@@ -131,7 +131,7 @@ impl RaftNode {
         let running = self.consensus();
         // An error means that openraft has stopped again. Its next instance then starts publishing.
         if published_index == 0 || running.start_publishing().await.is_err() {
-            self.inner.contact.publish_when_current(&self.consensus());
+            self.inner.contact.publish_when_caught_up(&self.consensus());
         }
         running.enable_elections(&self.inner.membership_lock);
         let node = self.clone();
@@ -148,7 +148,7 @@ impl RaftNode {
 
 /// Periodically polls the other servers for their status, so that every server can report on the
 /// whole cluster.
-async fn poll_peer_reports(inner: Weak<RaftNodeInner>) {
+async fn poll_peer_statuses(inner: Weak<RaftNodeInner>) {
     let mut stable_since = None;
     loop {
         let Some(inner) = inner.upgrade() else { return };
@@ -177,7 +177,7 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         };
         consensus.stopped.cancelled().await;
         drop(consensus);
-        let was_full = health.recovery() == Some(DiskRecovery::FreeSpace);
+        let was_full = health.required_recovery() == Some(DiskRecovery::FreeSpace);
         if was_full {
             health.wait_for_space().await;
         }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::rpc_handler::rejection;
+use crate::raft::node::rpc_handler::refused_error;
 use crate::raft::types::PeerNode;
 
 /// Decides which cluster this server belongs to: it either bootstraps one, or joins the cluster of
@@ -147,7 +147,7 @@ impl ClusterBootstrapper {
                 let cluster = self.network.cluster.id();
                 if *phase == BootstrapPhase::Bootstrapped || cluster == Some(self.network.local_id)
                 {
-                    return Err(rejection(format!("{name} has already bootstrapped a cluster")));
+                    return Err(refused_error(format!("{name} has already bootstrapped a cluster")));
                 }
                 if *phase == BootstrapPhase::CollectingPromises {
                     *phase = BootstrapPhase::Idle;
@@ -155,7 +155,7 @@ impl ClusterBootstrapper {
                 Ok(())
             }
             BootstrapMessage::Promise { .. } if self.is_member(consensus) => {
-                Err(rejection(format!("{name} already belongs to a cluster")))
+                Err(refused_error(format!("{name} already belongs to a cluster")))
             }
             BootstrapMessage::Promise { founder: address } => {
                 self.transition_to(
@@ -186,7 +186,7 @@ impl ClusterBootstrapper {
                     "refused a server of another cluster; it can join this one with an empty data dir"
                 );
             }
-            return Err(rejection(format!(
+            return Err(refused_error(format!(
                 "{name} belongs to cluster {local}, not to cluster {remote_cluster}"
             )));
         }
@@ -208,7 +208,7 @@ impl ClusterBootstrapper {
             return Ok(local);
         }
         self.transition_to(cluster, 0, BootstrapPhase::Joined(cluster)).await?;
-        local.get_or_persist(cluster).await.map_err(rejection)
+        local.get_or_persist(cluster).await.map_err(refused_error)
     }
 
     /// Moves to phase `next` unless this server is bound to a different cluster or initiator.
@@ -230,15 +230,15 @@ impl ClusterBootstrapper {
                         (*initiator, *address)
                     }
                     BootstrapPhase::Joined(joined) if *joined != cluster => {
-                        return Err(rejection(format!("{name} belongs to cluster {joined}")));
+                        return Err(refused_error(format!("{name} belongs to cluster {joined}")));
                     }
                     BootstrapPhase::Bootstrapped => {
-                        return Err(rejection(format!(
+                        return Err(refused_error(format!(
                             "{name} has already bootstrapped a cluster"
                         )));
                     }
                     BootstrapPhase::CollectingPromises if self.network.local_id < rank => {
-                        return Err(rejection(format!("{name} is bootstrapping its own cluster")));
+                        return Err(refused_error(format!("{name} is bootstrapping its own cluster")));
                     }
                     BootstrapPhase::Idle
                     | BootstrapPhase::Promised { .. }
@@ -251,7 +251,7 @@ impl ClusterBootstrapper {
                 if other < rank {
                     let reason =
                         format!("{name} is waiting for server {other} to bootstrap a cluster");
-                    return Err(rejection(reason));
+                    return Err(refused_error(reason));
                 }
                 (other, address)
             };
@@ -259,7 +259,7 @@ impl ClusterBootstrapper {
             let yielded = self.network.call::<_, ()>((other, address), call, message).await;
             yielded.map_err(|error| {
                 let reason = "has promised to bootstrap a cluster with server";
-                rejection(format!("{name} {reason} {other}, which does not yield: {error}"))
+                refused_error(format!("{name} {reason} {other}, which does not yield: {error}"))
             })?;
             let mut phase = lock(&self.state);
             if *phase == (BootstrapPhase::Promised { initiator: other, address }) {

@@ -69,7 +69,7 @@ impl Consensus {
             tokio::time::sleep(LEADER_LEASE).await;
         }
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
-        let network = network.for_run(timing, log.clone());
+        let network = network.with_timing_and_log(timing, log.clone());
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);
         let built = Raft::build(id, config, network, log.clone(), machine).await;
@@ -121,7 +121,7 @@ impl Consensus {
         // Flush the log, because a new openraft instance assumes that all existing entries are
         // durable.
         let flushed =
-            self.mirror_writer.health().stalls.track(self.log.flush(), STALL_THRESHOLD_MIN).await;
+            self.mirror_writer.health().stalls.await_with_stall_detection(self.log.flush(), STALL_THRESHOLD_MIN).await;
         flushed.map_err(consensus_error)?;
         let (log, mirror_writer) = (self.log.clone(), Arc::clone(&self.mirror_writer));
         let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_replica());

@@ -65,14 +65,14 @@ impl ContactTracker {
     }
 
     /// Records that a quorum acknowledged this server as leader at the time `now - ago`.
-    pub(super) fn record_quorum(&self, ago: Duration) {
+    pub(super) fn record_quorum_ack(&self, ago: Duration) {
         let ms = self.uptime().saturating_sub(ago).as_millis();
         self.acknowledged_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Returns the time since the last leader contact or quorum acknowledgement, or since startup
     /// if there was neither.
-    pub(super) fn time_since_confirmation(&self) -> Duration {
+    pub(super) fn time_since_leader_or_quorum(&self) -> Duration {
         let acknowledged = Duration::from_millis(self.acknowledged_ms.load(Ordering::Relaxed));
         self.uptime().saturating_sub(self.last_contact().max(acknowledged))
     }
@@ -88,7 +88,7 @@ impl ContactTracker {
 
     /// Clears the recorded commit index, so that a reloaded catalog must catch up again before it
     /// is published.
-    pub(super) fn reset_committed(&self) {
+    pub(super) fn reset_leader_commit_index(&self) {
         self.committed.send_replace(None);
     }
 
@@ -100,12 +100,12 @@ impl ContactTracker {
     pub(super) fn schedule_publishing(&self, consensus: &Consensus, has_state: bool) {
         *lock(&self.publish_deadline) =
             has_state.then(|| Instant::now() + LEADERLESS_PUBLISH_DELAY);
-        self.publish_when_current(consensus);
+        self.publish_when_caught_up(consensus);
     }
 
     /// Continues [`ContactTracker::schedule_publishing`] on the current openraft instance. The
     /// deadline is not extended, because DNS queries are waiting for the catalog.
-    pub(super) fn publish_when_current(&self, consensus: &Consensus) {
+    pub(super) fn publish_when_caught_up(&self, consensus: &Consensus) {
         // `consensus` owns the task, so the task must not hold a reference to it.
         let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());
         let mut committed = self.committed.subscribe();
@@ -171,14 +171,14 @@ mod tests {
         contact.record_contact(Instant::now(), &Vote::new_committed(2, 1), None);
         tokio::time::advance(secs(1)).await;
         // Simulate a new leader that no quorum has acknowledged yet.
-        contact.record_quorum(Duration::MAX);
-        assert_eq!(contact.time_since_confirmation(), secs(1));
+        contact.record_quorum_ack(Duration::MAX);
+        assert_eq!(contact.time_since_leader_or_quorum(), secs(1));
         tokio::time::advance(secs(3_600)).await;
-        contact.record_quorum(secs(1));
+        contact.record_quorum_ack(secs(1));
         // The server has stepped down, and has had no contact with the new leader.
         tokio::time::advance(secs(1)).await;
         assert_eq!(
-            (contact.time_since_confirmation(), contact.time_since_contact()),
+            (contact.time_since_leader_or_quorum(), contact.time_since_contact()),
             (secs(2), secs(3_602))
         );
     }

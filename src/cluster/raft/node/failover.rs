@@ -12,7 +12,7 @@ use crate::raft::network::PeerNetwork;
 use crate::raft::node::RaftNodeInner;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
-use crate::raft::node::monitor::request_report;
+use crate::raft::node::monitor::request_status_report;
 use crate::raft::types::Vote;
 
 /// Attempts a failover each time the connection to the leader is lost.
@@ -36,7 +36,7 @@ async fn fail_over_if_unreachable(
     let Some((leader, node)) = consensus.load().remote_leader(network.local_id) else { return };
     let timing = consensus.load().timing;
     let (vote, last_contact) = (consensus.load().metrics().vote, contact.last_contact());
-    if request_report(network, (leader, node.address), timing.heartbeat_interval()).await.is_ok() {
+    if request_status_report(network, (leader, node.address), timing.heartbeat_interval()).await.is_ok() {
         return;
     }
     let lease = timing.election_timeout_max().saturating_sub(contact.time_since_contact());

@@ -85,7 +85,7 @@ impl LeaderRequest for BarrierRequest {
                 | LinearizableReadError::QuorumNotEnough(_),
             )) => Ok(LeaderResponse::NotLeader),
             Err(RaftError::Fatal(_)) if node.inner.is_restarting() => Ok(LeaderResponse::NotLeader),
-            Err(RaftError::Fatal(fatal)) => Err(node.fatal_to_error(&fatal)),
+            Err(RaftError::Fatal(fatal)) => Err(node.fatal_to_propose_error(&fatal)),
         }
     }
 }
@@ -141,24 +141,24 @@ impl RaftNode {
     }
 
     /// Waits until the published `View` is recent enough for a lease read or a linearizable read.
-    pub(super) async fn confirm_read(&self, is_linearizable: bool) -> Result<(), ProposeError> {
+    pub(super) async fn wait_for_read_barrier(&self, is_linearizable: bool) -> Result<(), ProposeError> {
         let inner = &self.inner;
         if inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
         // Nothing can be committed without a sole voter, so its published catalog is current even
         // after its disk has failed.
-        if self.is_stopped_sole_voter() || (!is_linearizable && inner.holds_lease()) {
+        if self.is_unwritable_sole_voter() || (!is_linearizable && inner.holds_lease()) {
             return Ok(());
         }
         match self.send_to_leader(&BarrierRequest { is_linearizable }).await {
             // The disk may have failed while the request was running.
-            Err(_) if self.is_stopped_sole_voter() => Ok(()),
+            Err(_) if self.is_unwritable_sole_voter() => Ok(()),
             confirmed => confirmed,
         }
     }
 
-    fn is_stopped_sole_voter(&self) -> bool {
+    fn is_unwritable_sole_voter(&self) -> bool {
         let inner = &self.inner;
         let is_sole = || {
             let consensus = inner.consensus.load();

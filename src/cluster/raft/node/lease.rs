@@ -24,10 +24,10 @@ impl RaftNodeInner {
     /// doubt, this returns `false` and the caller must query openraft.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
-        self.holds_lease_with(&consensus, &consensus.metrics_rx.borrow_watched())
+        self.holds_lease_given_metrics(&consensus, &consensus.metrics_rx.borrow_watched())
     }
 
-    fn holds_lease_with(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
+    fn holds_lease_given_metrics(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
         if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
             return false;
         }
@@ -57,9 +57,9 @@ impl RaftNodeInner {
         let contact_timeout = consensus.timing.election_timeout_max();
         let has_leader =
             is_running && metrics.current_leader.is_some() && last_contact < contact_timeout;
-        let has_lease = is_running && self.holds_lease_with(&consensus, &metrics);
+        let has_lease = is_running && self.holds_lease_given_metrics(&consensus, &metrics);
         if metrics.state == ServerState::Leader {
-            self.contact.record_quorum(last_contact);
+            self.contact.record_quorum_ack(last_contact);
         }
         let last_contact = if has_lease { Duration::ZERO } else { self.catalog_age(&metrics) };
         LeaderContact { has_leader, last_contact, has_lease }
@@ -80,7 +80,7 @@ impl RaftNodeInner {
         if self.health.has_failed() {
             return last_contact;
         }
-        let age = last_contact.min(self.contact.time_since_confirmation());
+        let age = last_contact.min(self.contact.time_since_leader_or_quorum());
         if self.shedding.is_active() {
             // Count the disk stall as staleness: heartbeats still arrive, but the other servers
             // commit entries that this one cannot store.

@@ -37,7 +37,7 @@ impl PeerCommandLevels {
     }
 
     /// Downgrades the command to the lowest level that `servers` support, if necessary.
-    pub(super) fn downgrade_for<'a>(
+    pub(super) fn downgrade_for_servers<'a>(
         &self,
         encoded: EncodedCommand,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
@@ -73,7 +73,7 @@ fn downgrade_to_lowest_level<'a>(
     match levels.min() {
         Some((level, name)) if level < encoded.command().level() => {
             let command =
-                encoded.command().downgrade(level).ok_or_else(|| outdated_server_error(name))?;
+                encoded.command().downgrade_to_level(level).ok_or_else(|| outdated_server_error(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),

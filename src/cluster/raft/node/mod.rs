@@ -224,7 +224,7 @@ impl RaftNode {
     /// Subscribes to whether client agents should switch to another server. The value is `true`
     /// while this server's disk is stalled or has failed and another voter is healthy.
     #[must_use]
-    pub fn subscribe_shedding(&self) -> watch::Receiver<bool> {
+    pub fn subscribe_client_redirect(&self) -> watch::Receiver<bool> {
         self.inner.shedding.subscribe()
     }
 
@@ -302,10 +302,10 @@ impl RaftNode {
     }
 
     /// Builds the status report that this server sends to peers that poll it.
-    fn local_report(&self) -> PeerReport {
+    fn local_status_report(&self) -> PeerReport {
         let multiplier = self.inner.monitor.local_timing(&self.consensus()).multiplier();
         let report = self.collect_status().local_report(self.inner.id);
-        let is_sound = report.is_sound && !self.inner.health.is_impaired();
+        let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         PeerReport { is_sound, pace: multiplier, ..report }
     }
 
@@ -327,7 +327,7 @@ impl RaftNodeInner {
     fn can_restart(&self) -> bool {
         self.is_on_disk
             && !self.is_stopping()
-            && self.health.recovery() != Some(DiskRecovery::Restart)
+            && self.health.required_recovery() != Some(DiskRecovery::Restart)
     }
 
     /// Returns whether openraft has stopped and is about to be restarted.
@@ -359,10 +359,10 @@ impl Proposer for RaftNode {
         Box::pin(async move {
             match consistency {
                 ReadConsistency::Stale => Ok(()),
-                ReadConsistency::Lease => self.confirm_read(false).await,
+                ReadConsistency::Lease => self.wait_for_read_barrier(false).await,
                 ReadConsistency::Linearizable => {
                     let started = Instant::now();
-                    let confirmed = self.confirm_read(true).await;
+                    let confirmed = self.wait_for_read_barrier(true).await;
                     record_consistent_read(started.elapsed());
                     confirmed
                 }

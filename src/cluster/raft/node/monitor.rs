@@ -107,7 +107,7 @@ impl PeerMonitor {
         let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
         let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
-        self.levels.downgrade_for(encoded, others())
+        self.levels.downgrade_for_servers(encoded, others())
     }
 
     /// Requests a server's report, and records the round-trip time and the server's command level.
@@ -117,7 +117,7 @@ impl PeerMonitor {
         server: (u64, SocketAddr),
     ) -> Result<PeerReport, RpcError> {
         let started = Instant::now();
-        let report = request_report(&self.network, server, REPORT_TIMEOUT).await;
+        let report = request_status_report(&self.network, server, REPORT_TIMEOUT).await;
         if report.is_ok() {
             self.timing.record_round_trip(server.0, started.elapsed());
         }
@@ -136,7 +136,7 @@ impl PeerMonitor {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ReportRequest {}
 
-pub(super) async fn request_report(
+pub(super) async fn request_status_report(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
     timeout: Duration,

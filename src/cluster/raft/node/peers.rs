@@ -17,7 +17,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use crate::raft::health::restart_required_error;
 use crate::raft::node::RaftNode;
 use crate::raft::node::leader_request::{LeaderRequest, LeaderResponse};
-use crate::raft::node::monitor::request_report;
+use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::shedding::choose_successor;
 use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
@@ -57,7 +57,7 @@ impl RaftNode {
     /// Returns a human-readable reason if the server belongs to another cluster or its Raft ID has
     /// changed.
     pub async fn check_can_join(&self, peer: &RaftPeer) -> Result<(), String> {
-        match request_report(&self.inner.network, (peer.id, peer.address), JOIN_CHECK_TIMEOUT).await
+        match request_status_report(&self.inner.network, (peer.id, peer.address), JOIN_CHECK_TIMEOUT).await
         {
             Err(RpcError::Refused(reason)) if peer.id != self.inner.id => Err(reason),
             _ => Ok(()),
@@ -137,7 +137,7 @@ impl RaftNode {
 
     /// Transfers the leadership if this server is the leader and the other voters form a healthy
     /// quorum. Returns whether a transfer was attempted.
-    pub(super) async fn shed_leadership(&self, time_limit: Duration) -> bool {
+    pub(super) async fn transfer_to_healthy_voter(&self, time_limit: Duration) -> bool {
         let Some(successor) = choose_successor(&self.collect_status()) else { return false };
         tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
         // The transfer times out if openraft is blocked on the disk. Its heartbeats then stop too,

@@ -39,7 +39,7 @@ impl LeaderRequest for CommandRequest {
 
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
-        node.admit_command(&monitor.downgrade_for_peers(consensus, self.command.clone()).await?)
+        node.reserve_capacity_and_commit(&monitor.downgrade_for_peers(consensus, self.command.clone()).await?)
             .await
     }
 }
@@ -77,7 +77,7 @@ impl RaftNode {
     }
 
     /// Commits a command once it fits within the in-flight limit and the free disk space.
-    async fn admit_command(
+    async fn reserve_capacity_and_commit(
         &self,
         encoded: &EncodedCommand,
     ) -> Result<LeaderResponse<Reply>, ProposeError> {
@@ -167,7 +167,7 @@ impl RaftNode {
     /// uncertain, because the command may have been replicated or persisted.
     async fn dropped_command_error(&self, consensus: &Consensus) -> ProposeError {
         let error = match consensus.raft.with_raft_state(|_| ()).await {
-            Err(fatal) => self.fatal_to_error(&fatal),
+            Err(fatal) => self.fatal_to_propose_error(&fatal),
             Ok(()) if self.inner.is_stopping() => ProposeError::Stopping,
             Ok(()) => {
                 let storage_error = self.inner.health.write_error();
@@ -183,7 +183,7 @@ impl RaftNode {
     }
 
     /// Converts a fatal openraft error into the error for a request that openraft never received.
-    pub(super) fn fatal_to_error(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
+    pub(super) fn fatal_to_propose_error(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
         if self.inner.is_stopping() {
             return ProposeError::Stopping;
         }

@@ -36,7 +36,7 @@ impl RpcHandler for RaftNode {
                 RpcMethod::Heartbeat | RpcMethod::Append | RpcMethod::InstallSnapshot
                     if self.inner.health.stalls.is_hung() =>
                 {
-                    Err(rejection(hang_message()))
+                    Err(refused_error(hang_message()))
                 }
                 RpcMethod::PreVote => {
                     let request = self.decode_request(&body).await?;
@@ -53,7 +53,7 @@ impl RpcHandler for RaftNode {
                 RpcMethod::Append => {
                     let message: AppendMessage = self.decode_request(&body).await?;
                     let append =
-                        async |request| raft.append_entries(request).await.map_err(rejection);
+                        async |request| raft.append_entries(request).await.map_err(refused_error);
                     self.handle_append(message, append).await
                 }
                 RpcMethod::InstallSnapshot => {
@@ -62,7 +62,7 @@ impl RpcHandler for RaftNode {
                 }
                 RpcMethod::TransferLeadership => {
                     let request = self.decode_request(&body).await?;
-                    Ok(encode(&raft.handle_transfer_leader(request).await.map_err(rejection)?))
+                    Ok(encode(&raft.handle_transfer_leader(request).await.map_err(refused_error)?))
                 }
                 RpcMethod::Bootstrap => {
                     let RaftEnvelope { from, body, .. } = self.decode_envelope(&body)?;
@@ -77,7 +77,7 @@ impl RpcHandler for RaftNode {
                 RpcMethod::Barrier => self.handle_forwarded::<BarrierRequest>(&body).await,
                 RpcMethod::Progress => {
                     let ReportRequest {} = self.decode_request(&body).await?;
-                    Ok(encode(&self.local_report()))
+                    Ok(encode(&self.local_status_report()))
                 }
                 RpcMethod::ClientRequest
                 | RpcMethod::Subscribe
@@ -85,7 +85,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::SubscribePrimary
                 | RpcMethod::Diagnostics
                 | RpcMethod::SubscribeCrossDc => {
-                    Err(rejection("Raft does not handle requests from client agents"))
+                    Err(refused_error("Raft does not handle requests from client agents"))
                 }
             }
         })
@@ -98,11 +98,11 @@ impl RaftNode {
         &self,
         body: &[u8],
     ) -> Result<RaftEnvelope<T>, RpcError> {
-        let envelope: RaftEnvelope<T> = decode(body).map_err(rejection)?;
+        let envelope: RaftEnvelope<T> = decode(body).map_err(refused_error)?;
         let (name, id) = (&self.inner.local_node.name, self.inner.id);
         if envelope.to != id {
             let message = "has a new data dir, and therefore a different Raft ID";
-            return Err(rejection(format!("{name} {message}: {id}, not {}", envelope.to)));
+            return Err(refused_error(format!("{name} {message}: {id}, not {}", envelope.to)));
         }
         Ok(envelope)
     }
@@ -134,7 +134,7 @@ impl RaftNode {
         if !is_member && request.last_log_id < *members.log_id() {
             return Ok(encode(&VoteReply::Removed));
         }
-        Ok(encode(&VoteReply::Counted(vote(request).await.map_err(rejection)?)))
+        Ok(encode(&VoteReply::Counted(vote(request).await.map_err(refused_error)?)))
     }
 
     /// Handles appended entries or a heartbeat, and records the contact with the leader.
@@ -146,7 +146,7 @@ impl RaftNode {
         ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError>,
     ) -> Result<Bytes, RpcError> {
         let received = Instant::now();
-        let request = message.into_request().map_err(rejection)?;
+        let request = message.into_request().map_err(refused_error)?;
         let (vote, committed) = (request.vote, request.leader_commit);
         let response = append(request).await?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -182,14 +182,14 @@ impl RaftNode {
             entries: Vec::new(),
             leader_commit: last,
         };
-        match raft.append_entries(commit).await.map_err(rejection)? {
+        match raft.append_entries(commit).await.map_err(refused_error)? {
             AppendEntriesResponse::Success => return Ok(SnapshotResponse::new(vote)),
             AppendEntriesResponse::HigherVote(higher) => return Ok(SnapshotResponse::new(higher)),
             AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {}
         }
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         let snapshot = Snapshot { meta, snapshot: received };
-        raft.install_full_snapshot(vote, snapshot).await.map_err(rejection)
+        raft.install_full_snapshot(vote, snapshot).await.map_err(refused_error)
     }
 }
 
@@ -212,13 +212,13 @@ async fn handle_heartbeat(
     tokio::pin!(appended);
     tokio::select! {
         biased;
-        response = &mut appended => response.map_err(rejection),
+        response = &mut appended => response.map_err(refused_error),
         Ok(true) = has_same_vote => Ok(AppendEntriesResponse::Success),
-        else => Err(rejection("Raft has stopped")),
+        else => Err(refused_error("Raft has stopped")),
     }
 }
 
-pub(super) fn rejection(reason: impl Display) -> RpcError {
+pub(super) fn refused_error(reason: impl Display) -> RpcError {
     RpcError::Refused(reason.to_string())
 }
 

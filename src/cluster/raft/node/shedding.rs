@@ -12,7 +12,7 @@ use crate::raft::health::DiskHealth;
 use crate::raft::node::{RaftNode, RaftNodeInner};
 
 /// Tracks whether client agents should switch to another server. See
-/// [`RaftNode::subscribe_shedding`].
+/// [`RaftNode::subscribe_client_redirect`].
 pub(super) struct LoadShedding {
     is_active: watch::Sender<bool>,
 }
@@ -59,7 +59,7 @@ impl LoadShedding {
 
 /// Enables load shedding and transfers the leadership whenever the disk is stalled or has failed.
 /// Runs until the node is dropped.
-pub(super) async fn shed_while_impaired(inner: Weak<RaftNodeInner>) {
+pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
         tokio::select! {
@@ -70,14 +70,14 @@ pub(super) async fn shed_while_impaired(inner: Weak<RaftNodeInner>) {
         let mut transfer_at = Instant::now() + TRANSFER_DELAY;
         loop {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
-            let is_impaired = health.is_impaired();
+            let is_impaired = health.is_failed_or_stalled();
             let is_shedding =
                 is_impaired && healthy_voters(&node.collect_status()).next().is_some();
             node.inner.shedding.set_active(is_shedding);
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.shed_leadership(TRANSFER_DELAY).await {
+            if transfer_at <= Instant::now() && node.transfer_to_healthy_voter(TRANSFER_DELAY).await {
                 transfer_at = Instant::now() + TRANSFER_DELAY;
             }
             drop(node);

@@ -6,7 +6,7 @@ use lictor_base::model::lock::lock;
 use lictor_state::cluster::RpcError;
 
 use crate::raft::network::message::SnapshotChunk;
-use crate::raft::node::rpc_handler::rejection;
+use crate::raft::node::rpc_handler::refused_error;
 use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::state_machine::state::SnapshotDecoder;
 use crate::raft::types::{LogId, Vote};
@@ -37,11 +37,11 @@ impl SnapshotReceiver {
         }
         let matching = snapshot.filter(|snapshot| snapshot.is_next_chunk(chunk));
         let mut snapshot =
-            matching.ok_or_else(|| rejection("the preceding snapshot chunks are missing"))?;
-        snapshot.decoder.push(&chunk.bytes).map_err(rejection)?;
+            matching.ok_or_else(|| refused_error("the preceding snapshot chunks are missing"))?;
+        snapshot.decoder.push(&chunk.bytes).map_err(refused_error)?;
         snapshot.next_chunk += 1;
         if chunk.is_last {
-            return snapshot.decoder.finish().map(Some).map_err(rejection);
+            return snapshot.decoder.finish().map(Some).map_err(refused_error);
         }
         *partial = Some(snapshot);
         Ok(None)

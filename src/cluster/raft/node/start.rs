@@ -51,7 +51,7 @@ pub async fn start(
     let path = data_dir.as_ref().map(|data_dir| data_dir.path().to_owned());
     let health = Arc::new(DiskHealth::new(path, FREE_BYTES_MIN));
     let storage = match data_dir {
-        None => memory_storage(&health),
+        None => create_memory_storage(&health),
         Some(data_dir) => open_storage_async(apply_peers_file(data_dir).await?, &health).await?,
     };
     Box::pin(start_with_storage(options, publisher, health, storage)).await
@@ -69,7 +69,7 @@ pub(in crate::raft) struct RaftStorage {
     pub(in crate::raft) mirror_writer: Arc<MirrorWriter>,
 }
 
-fn memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
+fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
     let mirror_writer = Arc::new(MirrorWriter::new(None, Replica::default(), Arc::clone(health)));
     let (log, state) = (LogStore::in_memory(), Replica::default());
     RaftStorage {
@@ -188,7 +188,7 @@ pub(in crate::raft) async fn start_with_storage(
             terminated: CancellationToken::new(),
         }),
     };
-    let result = activate(&node).await;
+    let result = initialize_and_enable_elections(&node).await;
     if result.is_err() && node.shutdown().await.is_err() {
         tracing::warn!("cannot close the Raft files after a failed start");
     }
@@ -201,7 +201,7 @@ pub(in crate::raft) async fn start_with_storage(
 /// publishes the catalog.
 ///
 /// Timeout-driven elections are enabled last, so that they cannot disrupt the initial election.
-pub(super) async fn activate(node: &RaftNode) -> Result<(), RaftNodeError> {
+pub(super) async fn initialize_and_enable_elections(node: &RaftNode) -> Result<(), RaftNodeError> {
     let running = node.consensus();
     let result = initialize_and_publish(node, &running).await;
     running.enable_elections(&node.inner.membership_lock);
@@ -245,7 +245,7 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
         // openraft stopped because the disk failed, but previously committed data can still be
         // served.
         Err(_) if node.inner.health.has_failed() => {
-            node.inner.publisher.replace(running.mirror_writer.latest_replica().view());
+            node.inner.publisher.publish_and_wake_all(running.mirror_writer.latest_replica().view());
             Ok(())
         }
         Err(error) => Err(consensus_error(error)),

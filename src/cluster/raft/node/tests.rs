@@ -482,11 +482,11 @@ async fn hung_disk_rejects_writes_until_it_recovers() {
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
     assert_eq!(reader.load().keys().count(), 3);
     assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
-    assert!(!*node.subscribe_shedding().borrow(), "client agents have no other server");
+    assert!(!*node.subscribe_client_redirect().borrow(), "client agents have no other server");
     tokio::time::resume();
     drop(release);
     let recovered = async {
-        while node.inner.health.is_impaired() {
+        while node.inner.health.is_failed_or_stalled() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

@@ -160,7 +160,7 @@ impl MirrorWriter {
     }
 
     /// Writes the pending changes to the database and syncs it.
-    pub(in crate::raft) async fn persist(self: &Arc<Self>) -> io::Result<()> {
+    pub(in crate::raft) async fn flush_and_sync(self: &Arc<Self>) -> io::Result<()> {
         self.with_mirror(|writer, mirror| {
             let mirror = writer.write_pending(mirror)?;
             mirror.sync()?;
@@ -179,12 +179,12 @@ impl MirrorWriter {
     ) -> io::Result<()> {
         let changes = Changes { is_full_reset: true, ..Changes::default() };
         self.record_applied(state, changes, 0, 0);
-        self.persist().await
+        self.flush_and_sync().await
     }
 
     /// Persists the pending changes, unless the disk has failed, and closes the database.
     pub(in crate::raft) async fn close(self: &Arc<Self>) -> io::Result<()> {
-        let result = if self.health.has_failed() { Ok(()) } else { self.persist().await };
+        let result = if self.health.has_failed() { Ok(()) } else { self.flush_and_sync().await };
         if !self.is_on_disk {
             return result;
         }
@@ -223,7 +223,7 @@ impl MirrorWriter {
                 return;
             }
             uncompacted_since.get_or_insert_with(Instant::now);
-            if self.take_purge_due() && raft.trigger().snapshot().await.is_err() {
+            if self.reset_counters_if_purge_due() && raft.trigger().snapshot().await.is_err() {
                 return;
             }
         }
@@ -233,7 +233,7 @@ impl MirrorWriter {
         self.purge_entries <= pending.entries_in_log || self.purge_bytes <= pending.bytes_in_log
     }
 
-    fn take_purge_due(&self) -> bool {
+    fn reset_counters_if_purge_due(&self) -> bool {
         let mut pending = lock(&self.pending);
         let should_purge = self.should_purge(&pending);
         if should_purge {
@@ -250,7 +250,7 @@ impl MirrorWriter {
         F: FnOnce(&Self, CatalogMirror) -> io::Result<CatalogMirror> + Send + 'static,
     {
         if !self.is_on_disk {
-            lock(&self.pending).take_dirty();
+            lock(&self.pending).take_dirty_rows();
             return self.health.failure().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
         }
         let writer = Arc::clone(self);
@@ -262,7 +262,7 @@ impl MirrorWriter {
                 return Err(io::Error::other(reason));
             }
             let Some(mirror) = slot.take() else {
-                lock(&writer.pending).take_dirty();
+                lock(&writer.pending).take_dirty_rows();
                 return Ok(());
             };
             let mirror = catch_io_panic(|| operation(&writer, mirror)).inspect_err(|error| {
@@ -275,14 +275,14 @@ impl MirrorWriter {
         };
         // Allow enough time to rewrite the whole catalog.
         let bytes = || self.latest_replica().catalog.estimated_bytes();
-        let done = self.health.stalls.track_bulk(spawn_blocking(locked), bytes).await;
+        let done = self.health.stalls.await_large_write(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
     }
 
     fn write_pending(&self, mirror: CatalogMirror) -> io::Result<CatalogMirror> {
         let (state, dirty) = {
             let mut pending = lock(&self.pending);
-            let dirty = pending.take_dirty();
+            let dirty = pending.take_dirty_rows();
             (pending.state.clone(), dirty)
         };
         mirror.write(&state, &dirty, &self.health)
@@ -295,7 +295,7 @@ impl MirrorWriter {
 
 impl PendingChanges {
     /// Takes the dirty rows and resets the flush counters.
-    fn take_dirty(&mut self) -> DirtyRows {
+    fn take_dirty_rows(&mut self) -> DirtyRows {
         (self.entries, self.bytes) = (0, 0);
         std::mem::take(&mut self.dirty)
     }
@@ -369,7 +369,7 @@ mod tests {
             has_entered.await.unwrap();
             let mut tasks = tokio::task::JoinSet::new();
             let persisting = Arc::clone(&writer);
-            tasks.spawn(async move { persisting.persist().await });
+            tasks.spawn(async move { persisting.flush_and_sync().await });
             tokio::task::yield_now().await;
             drop(release);
             tasks.join_next().await.unwrap().unwrap()

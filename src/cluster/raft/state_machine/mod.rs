@@ -79,7 +79,7 @@ impl StateMachine {
     /// Publishes the current catalog, and enables publishing for all later entries.
     pub(in crate::raft) fn start_publishing(&mut self) {
         self.is_publishing = true;
-        self.publisher.replace(self.state.view());
+        self.publisher.publish_and_wake_all(self.state.view());
         self.update_published_index();
     }
 
@@ -193,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.mirror_writer.install_snapshot(state.clone()).await?;
         self.state = state;
         if self.is_publishing {
-            self.publisher.replace(self.state.view());
+            self.publisher.publish_and_wake_all(self.state.view());
             self.update_published_index();
         }
         Ok(())
@@ -219,7 +219,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CatalogSnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         // The on-disk catalog may be newer than this snapshot, but must never be older.
-        self.mirror_writer.persist().await?;
+        self.mirror_writer.flush_and_sync().await?;
         self.mirror_writer.snapshot_built.notify_one();
         Ok(self.state.clone().into_snapshot())
     }

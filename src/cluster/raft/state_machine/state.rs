@@ -81,7 +81,7 @@ pub(in crate::raft) struct SnapshotDecoder {
 
 impl SnapshotDecoder {
     pub(in crate::raft) fn new() -> Self {
-        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::with_staged() }
+        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::with_pending_restore() }
     }
 
     /// Decodes the next bytes of the snapshot, which may be split at any offset.

@@ -30,7 +30,7 @@ pub(in crate::raft) struct JournalScan {
 /// Truncates the newest journal at its first torn batch, and returns the extent of the intact
 /// batches.
 pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
-    let Some(path) = newest_path(database)? else { return Ok(JournalScan::default()) };
+    let Some(path) = newest_journal_path(database)? else { return Ok(JournalScan::default()) };
     let JournalScan { last_seqno, end_offset } = scan(&path, u64::MAX)?;
     let mut journal = File::open(&path)?;
     journal.seek(io::SeekFrom::Start(end_offset))?;
@@ -50,7 +50,7 @@ pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
 /// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync
 /// writes them (Rebello et al., USENIX ATC 2020). Tables need no rewrite, because fjall references
 /// a table only after its sync has succeeded.
-pub(super) fn rewrite_all(database: &Path, end_offset: u64) -> io::Result<()> {
+pub(super) fn rewrite_journals(database: &Path, end_offset: u64) -> io::Result<()> {
     let mut journals = list_journals(database)?;
     if let Some(newest) = journals.pop() {
         rewrite_file(&newest, end_offset)?;
@@ -118,7 +118,7 @@ pub(in crate::raft) fn scan(path: &Path, seqno_limit: u64) -> io::Result<Journal
 }
 
 /// Returns the path of the active journal, if any.
-pub(in crate::raft) fn newest_path(database: &Path) -> io::Result<Option<PathBuf>> {
+pub(in crate::raft) fn newest_journal_path(database: &Path) -> io::Result<Option<PathBuf>> {
     Ok(list_journals(database)?.pop())
 }
 

@@ -54,15 +54,15 @@ pub(in crate::raft) struct FjallStore {
 impl FjallStore {
     /// Opens or creates the database.
     pub(in crate::raft) fn open(options: StoreOptions) -> Result<Self, fjall::Error> {
-        dir_swap::recover(&options.path)?;
+        dir_swap::recover_interrupted_swap(&options.path)?;
         if !options.path.exists() {
-            Self::create(&options, |_new| Ok(()))?;
-            dir_swap::commit(&options.path)?;
+            Self::create_replacement(&options, |_new| Ok(()))?;
+            dir_swap::commit_replacement(&options.path)?;
         }
         let JournalScan { last_seqno: last, end_offset: end } =
             journal::truncate_torn_write(&options.path)?;
         if !options.path.join(CLOSED_FILE).exists() {
-            journal::rewrite_all(&options.path, end)?;
+            journal::rewrite_journals(&options.path, end)?;
         }
         // Sync the parent directory, in case an earlier replacement failed between its rename and
         // its sync.
@@ -85,12 +85,12 @@ impl FjallStore {
         fill: impl FnOnce(&Self, &Self) -> Result<(), fjall::Error>,
     ) -> Result<Self, fjall::Error> {
         let options = self.options.clone();
-        Self::create(&options, |new| fill(&self, new)).inspect_err(|_| {
+        Self::create_replacement(&options, |new| fill(&self, new)).inspect_err(|_| {
             // Remove the partial database to free its disk space.
-            let _ = dir_swap::prepare(&options.path);
+            let _ = dir_swap::prepare_replacement(&options.path);
         })?;
         drop(self);
-        dir_swap::commit(&options.path)?;
+        dir_swap::commit_replacement(&options.path)?;
         Self::open_database(options)
     }
 
@@ -112,11 +112,11 @@ impl FjallStore {
 
     /// Creates a database in the replacement directory (`NAME.new`), then fills, syncs and closes
     /// it.
-    fn create(
+    fn create_replacement(
         options: &StoreOptions,
         fill: impl FnOnce(&Self) -> Result<(), fjall::Error>,
     ) -> Result<(), fjall::Error> {
-        let path = dir_swap::prepare(&options.path)?;
+        let path = dir_swap::prepare_replacement(&options.path)?;
         create_private_dir(&path).map_err(io::Error::other)?;
         let new = Self::open_database(StoreOptions { path: path.clone(), ..options.clone() })?;
         fill(&new)?;

@@ -177,7 +177,7 @@ fn sealed_journal_is_rewritten_completely() {
     fs::write(&sealed, "sealed").unwrap();
     fs::write(&newest, "newest").unwrap();
     fs::hard_link(&sealed, &old).unwrap();
-    journal::rewrite_all(dir.path(), 3).unwrap();
+    journal::rewrite_journals(dir.path(), 3).unwrap();
     fs::write(old, "lost").unwrap();
     assert_eq!([sealed, newest].map(|path| fs::read_to_string(path).unwrap()), ["sealed", "new"]);
 }
@@ -189,7 +189,7 @@ fn sealed_journal_is_rewritten_completely() {
 fn fjall_journal_format_matches_parser() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_store(dir.path()).unwrap();
-    let path = journal::newest_path(&dir.path().join("store")).unwrap().unwrap();
+    let path = journal::newest_journal_path(&dir.path().join("store")).unwrap().unwrap();
     let (mut start, mut batches) = (0, Vec::new());
     let mut parse = |name: &str, write: &dyn Fn()| {
         let number = store.database.seqno();

@@ -44,7 +44,7 @@ impl ExcerptStore {
     ///
     /// Returns `None` if the cached excerpt is no longer at `base`, because the delta cannot be
     /// applied then.
-    pub fn put(
+    pub fn apply_update(
         &mut self,
         key: &ExcerptKey,
         base: Revision,
@@ -75,7 +75,7 @@ impl ExcerptStore {
             cached.nodes.insert(node.node.name.clone(), node);
         }
         let mut changes = self.rebuild_nodes(&touched, excerpt.revision);
-        changes.merge(self.rebuild_grants(key));
+        changes.merge(self.rebuild_token_permissions(key));
         Some(changes)
     }
 
@@ -83,7 +83,7 @@ impl ExcerptStore {
         let Some(removed) = self.entries.remove(key) else { return Changes::default() };
         self.names.remove(key);
         let mut changes = self.rebuild_nodes(&removed.nodes.into_keys().collect(), Revision(0));
-        changes.merge(self.rebuild_grants(key));
+        changes.merge(self.rebuild_token_permissions(key));
         changes
     }
 
@@ -94,25 +94,25 @@ impl ExcerptStore {
 
     /// Marks every excerpt as older than any server response, because revisions of different
     /// clusters are not comparable.
-    pub(super) fn make_provisional(&mut self) {
+    pub(super) fn mark_all_unconfirmed(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }
 
     /// Returns whether an excerpt has yet to be confirmed by the servers. Empty excerpts are
     /// excluded, because servers use the `PROVISIONAL` revision for those that were always empty.
-    pub(super) fn is_provisional(&self, key: &ExcerptKey) -> bool {
+    pub(super) fn is_unconfirmed(&self, key: &ExcerptKey) -> bool {
         let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
         cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
     }
 
     /// Returns the revision to send in a subscription request. Zero requests the full excerpt.
     pub(super) fn confirmed_revision(&self, key: &ExcerptKey) -> Revision {
-        if self.is_provisional(key) { Revision(0) } else { self.revision(key) }
+        if self.is_unconfirmed(key) { Revision(0) } else { self.revision(key) }
     }
 
     /// Returns whether the cached data for any node in `excerpt` is newer than `catalog`, the
     /// revision of the sending server.
-    pub(super) fn has_newer_than(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
+    pub(super) fn has_newer_node_data(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
             let name = &node.node.name;
             let node_excerpt = self.revision(&ExcerptKey::Node(name.clone()));
@@ -183,7 +183,7 @@ impl ExcerptStore {
         let mut changes = Changes::default();
         for name in touched {
             let after = self.merge_node(name);
-            changes.merge(apply::put_node_excerpt(
+            changes.merge(apply::update_cached_node(
                 &mut self.catalog,
                 revision,
                 name,
@@ -197,7 +197,7 @@ impl ExcerptStore {
     }
 
     /// Updates a token's permissions in the catalog. Does nothing if `key` is not a token.
-    fn rebuild_grants(&mut self, key: &ExcerptKey) -> Changes {
+    fn rebuild_token_permissions(&mut self, key: &ExcerptKey) -> Changes {
         let ExcerptKey::Token(secret) = key else { return Changes::default() };
         let grants = self.entries.get(key).and_then(|cached| cached.grants.as_ref());
         let revision = self.catalog.tables().applied;

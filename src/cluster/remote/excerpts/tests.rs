@@ -22,7 +22,7 @@ fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey)
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);
     if newest <= server.tables().applied && known != server.excerpt_revision(key) {
-        excerpts.put(key, known, server.excerpt(key, known), Now(0)).unwrap();
+        excerpts.apply_update(key, known, server.excerpt(key, known), Now(0)).unwrap();
     }
 }
 

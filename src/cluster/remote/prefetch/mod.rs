@@ -69,7 +69,7 @@ impl PrefetchState {
 
     /// Returns a message for the operator if prefetching is enabled but not possible.
     #[must_use]
-    pub fn notice(self) -> Option<String> {
+    pub fn warning_message(self) -> Option<String> {
         let reason = match self {
             Self::Loading | Self::Complete | Self::Off => return None,
             Self::TooManyInstances => "there are more instances than `dns_config.prefetch_limit`",
@@ -116,7 +116,7 @@ impl Prefetcher {
 
     /// Sets the scope. Returns `None` if the rules and the limit are unchanged, so that the pending
     /// request stays valid.
-    pub(super) fn set_scope(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
+    pub(super) fn configure(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
             .is_some_and(|it| it.rules == scope.rules && it.instances_max == scope.instances_max)
@@ -178,7 +178,7 @@ impl Prefetcher {
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
         if !self.store.apply_page(page.clone()) {
             tracing::debug!("the prefetched services differ from the catalog; fetching all again");
-            return self.restart();
+            return self.refetch_all_services();
         }
         if PREFETCH_BYTES_MAX < self.store.size_bytes() {
             return self.suspend(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
@@ -187,18 +187,18 @@ impl Prefetcher {
             self.state = PrefetchState::Complete;
             let bytes = std::mem::take(&mut self.pass_bytes);
             if has_changes {
-                self.due = Instant::now() + delay_after_pass(agent_count, bytes);
+                self.due = Instant::now() + delay_before_next_update(agent_count, bytes);
             }
         }
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
     /// Starts a full pass over all services. The old copies are kept until they are replaced.
-    pub(super) fn restart(&mut self) -> PrefetchChange {
+    pub(super) fn refetch_all_services(&mut self) -> PrefetchChange {
         if self.store.newest_revision() == Revision(0) {
             return PrefetchChange::None;
         }
-        self.store.restart();
+        self.store.reset_fetch_progress();
         self.pass_bytes = 0;
         PrefetchChange::Reset
     }
@@ -206,7 +206,7 @@ impl Prefetcher {
     /// Pauses prefetching for `retry`, and drops the copy so that it cannot silently become stale.
     fn suspend(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
-        if is_new && let Some(notice) = state.notice() {
+        if is_new && let Some(notice) = state.warning_message() {
             tracing::warn!("{notice}");
         }
         (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
@@ -216,7 +216,7 @@ impl Prefetcher {
 
 /// Returns the delay before the next pass. It limits the combined call rate and bandwidth of all
 /// agents.
-fn delay_after_pass(agent_count: u32, bytes: usize) -> Duration {
+fn delay_before_next_update(agent_count: u32, bytes: usize) -> Duration {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     let cost = DELAY_PER_CALL + DELAY_PER_BYTE * bytes;
     cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)

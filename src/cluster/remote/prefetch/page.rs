@@ -101,7 +101,7 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
             |node: &NodeName| sent_until < Some(node) && view.has_node_changed(node, known);
         let (name, revision) = (service.name.clone(), revision_of(service));
         let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
-        for excerpt in service.node_excerpts(is_wanted) {
+        for excerpt in service.instances_by_node(is_wanted) {
             let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
             // Skip a row that is too large for any message. The service's other nodes are still
             // useful.

@@ -42,12 +42,12 @@ impl PrefetchStore {
         let is_changed = self.rules.as_ref() != Some(&rules);
         if is_changed {
             self.rules = Some(rules);
-            self.restart();
+            self.reset_fetch_progress();
         }
         is_changed
     }
 
-    pub(super) fn restart(&mut self) {
+    pub(super) fn reset_fetch_progress(&mut self) {
         (self.known, self.pass) = (Revision(0), None);
     }
 
@@ -55,7 +55,7 @@ impl PrefetchStore {
     pub(super) fn clear(&mut self) -> bool {
         let was_used = self.known != Revision(0) || !self.services.is_empty();
         self.services.clear();
-        self.restart();
+        self.reset_fetch_progress();
         was_used
     }
 
@@ -101,7 +101,7 @@ impl PrefetchStore {
     }
 
     /// Deserializes a service into the excerpt that a server would send.
-    pub(in crate::remote) fn service_excerpt(&self, name: &ServiceName) -> Option<Excerpt> {
+    pub(in crate::remote) fn decode_service(&self, name: &ServiceName) -> Option<Excerpt> {
         let rows = self.services.get(name)?.nodes.iter();
         let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;
         let revision = self.service_revision(name)?;
@@ -109,7 +109,7 @@ impl PrefetchStore {
     }
 
     /// Returns a node with the instances of the first service that runs on it.
-    pub(in crate::remote) fn node_excerpt(&self, name: &NodeName) -> Option<NodeExcerpt> {
+    pub(in crate::remote) fn decode_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
         self.services.values().find_map(|service| {
             let index = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;
             decode_message(&service.nodes.get(index)?.1).ok()

@@ -102,10 +102,10 @@ impl ServerRoute {
                 self.mark_reachable(server);
             }
             Err(RpcError::Unsent { .. }) if started.elapsed() < CONNECT_TIMEOUT => {
-                self.mark_lost(server, ConnectionFailure::Refused);
+                self.mark_unreachable(server, ConnectionFailure::Refused);
             }
             Err(RpcError::Unsent { .. } | RpcError::Unanswered { .. }) => {
-                self.mark_lost(server, ConnectionFailure::TimedOut);
+                self.mark_unreachable(server, ConnectionFailure::TimedOut);
             }
         }
         result.inspect_err(|_| self.fail_over(server))
@@ -117,7 +117,7 @@ impl ServerRoute {
         });
     }
 
-    fn mark_lost(&self, server: SocketAddr, failure: ConnectionFailure) {
+    fn mark_unreachable(&self, server: SocketAddr, failure: ConnectionFailure) {
         self.update_state(|state| {
             if state.servers.contains(&server) {
                 state.lost.insert(server, failure);
@@ -145,7 +145,7 @@ impl ServerRoute {
     /// The timeout exists to bridge a server restart, so it counts from the loss of the last
     /// server. Up to `OUTAGE_TIMEOUT` always remains, to find a server that has recovered.
     #[must_use]
-    pub fn effective_timeout(&self, normal_timeout: Duration) -> Duration {
+    pub fn timeout_adjusted_for_outage(&self, normal_timeout: Duration) -> Duration {
         let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
         normal_timeout.saturating_sub(outage).max(normal_timeout.min(OUTAGE_TIMEOUT))
     }

@@ -155,23 +155,23 @@ async fn slow_servers_are_not_marked_lost() {
 async fn timeout_counts_from_start_of_outage() {
     let (pool, route) = FakeServers::new(ServerBehavior::Refuse);
     let hold_timeout = Duration::from_secs(7);
-    assert_eq!(route.effective_timeout(hold_timeout), hold_timeout);
+    assert_eq!(route.timeout_adjusted_for_outage(hold_timeout), hold_timeout);
     for _ in 0..2 {
         pool.timed_request(&route).await;
         sleep(Duration::from_secs(2)).await;
     }
-    let left = route.effective_timeout(hold_timeout).as_millis();
+    let left = route.timeout_adjusted_for_outage(hold_timeout).as_millis();
     assert!((2_700..3_000).contains(&left), "{left}");
     for _ in 0..2 {
         sleep(Duration::from_secs(2)).await;
         pool.timed_request(&route).await;
     }
     assert_eq!(
-        route.effective_timeout(hold_timeout),
+        route.timeout_adjusted_for_outage(hold_timeout),
         OUTAGE_TIMEOUT,
         "some time remains to find a recovered server"
     );
     // A new server does not count as lost until a call to it fails.
     route.set_servers(&server_addresses(3..=4));
-    assert_eq!(route.effective_timeout(hold_timeout), hold_timeout);
+    assert_eq!(route.timeout_adjusted_for_outage(hold_timeout), hold_timeout);
 }

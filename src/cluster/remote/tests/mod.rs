@@ -75,7 +75,7 @@ impl FakeCluster {
     fn new() -> Arc<Self> {
         let server = |number| {
             let ((publisher, reader), is_up) = (view_channel(), watch::Sender::new(true));
-            publisher.replace(View::new(Catalog::default()));
+            publisher.publish_and_wake_all(View::new(Catalog::default()));
             (server_address(number), FakeServer { publisher, reader, is_up })
         };
         let servers = BTreeMap::from([server(1), server(2)]);

@@ -27,7 +27,7 @@ impl FakeCluster {
         scope: PrefetchScope,
     ) -> TestClientAgent {
         let agent = self.start_agent(file, Now(0));
-        agent.cache.set_prefetch_scope(scope);
+        agent.cache.configure_prefetch(scope);
         sleep(Duration::from_secs(5)).await;
         agent
     }
@@ -41,7 +41,7 @@ impl TestClientAgent {
     /// Returns the names of a service's nodes in the prefetched copy.
     fn prefetched_nodes(&self, name: &str) -> Vec<String> {
         let state = self.cache.shared.state.lock().unwrap();
-        let excerpt = state.prefetcher.store.service_excerpt(&ServiceName::new(name).unwrap());
+        let excerpt = state.prefetcher.store.decode_service(&ServiceName::new(name).unwrap());
         excerpt.into_iter().flat_map(|it| it.nodes).map(|it| it.node.name.to_string()).collect()
     }
 
@@ -54,7 +54,7 @@ impl TestClientAgent {
             let copy = state
                 .prefetcher
                 .store
-                .service_excerpt(&name)
+                .decode_service(&name)
                 .map(|it| it.nodes)
                 .unwrap_or_default();
             assert_eq!(copy, catalog.excerpt(&ExcerptKey::Service(name), Revision(0)).nodes);
@@ -130,7 +130,7 @@ async fn multi_page_service_converges_while_changing() {
         cluster.register(&format!("n{number}"), "web", "passing");
     }
     let agent = cluster.start_agent(None, Now(0));
-    agent.cache.set_prefetch_scope(scope_with_limit(10_000));
+    agent.cache.configure_prefetch(scope_with_limit(10_000));
     for number in 0..30 {
         sleep(Duration::from_millis(10)).await;
         cluster.deregister(&format!("n{}", number * 100), "web");
@@ -159,7 +159,7 @@ async fn only_services_visible_to_token_are_prefetched() {
     }
     let agent = cluster.start_prefetching_agent(None, scope_with_prefix("w")).await;
     assert_eq!((agent.prefetched_nodes("web").len(), agent.prefetched_nodes("db").len()), (1, 0));
-    agent.cache.set_prefetch_scope(scope_with_prefix("d"));
+    agent.cache.configure_prefetch(scope_with_prefix("d"));
     wait_for_updates().await;
     assert_eq!((agent.prefetched_nodes("web").len(), agent.prefetched_nodes("db").len()), (0, 100));
 }
@@ -187,7 +187,7 @@ async fn prefetch_is_dropped_while_it_cannot_be_updated() {
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     cluster.ignores_prefetch.store(false, Ordering::Relaxed);
     check(PrefetchState::Complete, &["n2"]).await;
-    agent.cache.set_prefetch_scope(scope_with_limit(0));
+    agent.cache.configure_prefetch(scope_with_limit(0));
     check(PrefetchState::Off, &[]).await;
 }
 
@@ -249,7 +249,7 @@ async fn lagging_server_cannot_deny_prefetched_service() {
     let agent = cluster.start_prefetching_agent(None, scope_with_limit(10)).await;
     cluster.set_servers_up(false);
     wait_for_updates().await;
-    cluster.servers.values().for_each(|server| server.publisher.replace(before.clone()));
+    cluster.servers.values().for_each(|server| server.publisher.publish_and_wake_all(before.clone()));
     cluster.set_servers_up(true);
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
 }
@@ -259,7 +259,7 @@ async fn superseded_prefetched_service_is_not_used() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "passing");
     let agent = cluster.start_agent(None, Now(0));
-    agent.cache.set_prefetch_scope(PrefetchScope { agent_count: 5_000, ..scope_with_limit(10) });
+    agent.cache.configure_prefetch(PrefetchScope { agent_count: 5_000, ..scope_with_limit(10) });
     wait_for_updates().await;
     cluster.register("n1", "web", "passing");
     cluster.deregister("own", "web");

@@ -8,7 +8,7 @@ async fn lagging_server_causes_failover() {
     let agent = cluster.start_agent(None, Now(0));
     let revision = cluster.register("n1", "web", "passing");
     let behind = agent.cache.shared.route.current().unwrap();
-    cluster.servers[&behind].publisher.replace(View::new(Catalog::default()));
+    cluster.servers[&behind].publisher.publish_and_wake_all(View::new(Catalog::default()));
     assert_eq!(
         agent.cache.refresh(&service_key("web"), revision).await,
         Ok(SubscribeOutcome::Cached)
@@ -67,10 +67,10 @@ async fn excerpt_older_than_cached_node_is_rejected() {
     wait_for_updates().await;
     let server = &cluster.servers[&agent.cache.shared.route.current().unwrap()];
     let now = server.reader.load_full();
-    server.publisher.replace(before);
+    server.publisher.publish_and_wake_all(before);
     let (key, catches_up) = (service_key("web"), async {
         sleep(Duration::from_millis(100)).await;
-        server.publisher.replace((*now).clone());
+        server.publisher.publish_and_wake_all((*now).clone());
     });
     assert_eq!(
         tokio::join!(agent.cache.subscribe(&key), catches_up).0,

@@ -114,13 +114,13 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
             match timeout_at(send_deadline, &mut pending.response).await {
                 Ok(Ok(response)) => return response,
                 Err(_) if pending.has_connection() => {}
-                Ok(Err(_)) | Err(_) => return Err(pending.expire()),
+                Ok(Err(_)) | Err(_) => return Err(pending.abandon_after_timeout()),
             }
             match timeout_at(deadline, &mut pending.response).await {
                 Ok(Ok(response)) => response,
                 // The call timed out. The sender is dropped without a response only when the
                 // process exits.
-                Ok(Err(_)) | Err(_) => Err(pending.expire()),
+                Ok(Err(_)) | Err(_) => Err(pending.abandon_after_timeout()),
             }
         })
     }

@@ -139,7 +139,7 @@ impl CallQueue {
 
     /// Fails the queued client agent calls after a refused connection, so that they can try another
     /// server immediately. Server-to-server calls stay queued until the peer is back.
-    pub(super) fn fail_client_calls(&self, reason: &str) {
+    pub(super) fn fail_client_agent_calls(&self, reason: &str) {
         let refused = {
             let mut state = self.lock();
             let queued = std::mem::take(&mut state.queued).into_iter();
@@ -191,7 +191,7 @@ impl PendingCall {
     }
 
     /// Abandons the call after a timeout, and returns the error to report.
-    pub(super) fn expire(&self) -> RpcError {
+    pub(super) fn abandon_after_timeout(&self) -> RpcError {
         let mut state = self.queue.lock();
         // Dequeue the call now, so that the connection task cannot send a call that was reported as
         // unsent.
@@ -227,7 +227,7 @@ mod tests {
         let queue = Arc::new(CallQueue::new(server_address(1)));
         let pending = queue.enqueue(test_call("once"), Instant::now() + Duration::from_secs(1));
         assert!(!queue.is_empty());
-        assert!(matches!(pending.expire(), RpcError::Unsent { .. }));
+        assert!(matches!(pending.abandon_after_timeout(), RpcError::Unsent { .. }));
         assert!(queue.is_empty());
         drop(pending);
     }

@@ -96,9 +96,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
                 // batches as many frames as possible.
                 biased;
                 Some(answer) = self.calls.next_response() => self.framed.queue_frame(answer),
-                permit = acquire_bytes(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
+                permit = reserve_call_memory(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
                 progress = self.framed.drive_io(!needs_permit) => self.record_progress(progress?),
-                _ = self.ticks.tick(), if is_busy => self.on_tick(needs_permit)?,
+                _ = self.ticks.tick(), if is_busy => self.on_liveness_tick(needs_permit)?,
                 () = stop.cancelled(), if !is_stopping => {}
             }
         }
@@ -144,7 +144,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
     /// Cancels expired calls, sends a keepalive if one is due, and fails if the peer has stalled in
     /// either direction. While `is_read_paused` is set, an incomplete frame does not count as a
     /// stall.
-    fn on_tick(&mut self, is_read_paused: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
+    fn on_liveness_tick(&mut self, is_read_paused: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.calls.cancel_expired();
         self.silent_ticks += 1;
         if SILENT_TICKS_MAX <= self.silent_ticks && self.framed.is_flushed() {
@@ -163,7 +163,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
 
 /// Reserves `bytes` from the lane's memory budget. If cancelled and called again, it keeps its
 /// position in the queue.
-async fn acquire_bytes(
+async fn reserve_call_memory(
     lane_budget: &mut PollSemaphore,
     bytes: usize,
 ) -> Option<OwnedSemaphorePermit> {

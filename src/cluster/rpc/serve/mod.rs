@@ -149,8 +149,8 @@ impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for RpcTcpL
     type Stream = (TcpStream, AgentTls);
     type Peer = SocketAddr;
 
-    async fn accept(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
-        let (stream, peer) = self.0.accept().await?;
+    async fn run_accept_loop(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
+        let (stream, peer) = self.0.run_accept_loop().await?;
         configure_socket(&stream)?;
         Ok(((stream, self.1.clone()), peer))
     }

@@ -2,7 +2,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::forward_config::Recursor;
 
-use super::{ResolverContext, name_servers, resolve_recursors};
+use super::{ResolverContext, parse_name_servers, resolve_recursors};
 use crate::forward::error::ForwardError;
 
 fn addr(text: &str) -> SocketAddr {
@@ -98,7 +98,7 @@ fn resolv_conf_is_parsed_like_libc() {
         ("\u{fffd}\0nameserver\nnameservers 192.0.2.1\n", &[]),
     ];
     for (text, expected) in cases {
-        let found: Vec<_> = name_servers(text, scope).iter().map(ToString::to_string).collect();
+        let found: Vec<_> = parse_name_servers(text, scope).iter().map(ToString::to_string).collect();
         assert_eq!(found, expected, "{text:?}");
     }
 }

@@ -97,7 +97,7 @@ impl ForwardCache {
             }
             Some(CacheEntry::Answer(cached)) => {
                 let is_paused = cached.failed_at.is_some_and(|at| is_recent(at, RECHECK_AFTER));
-                cached.to_lookup(
+                cached.to_lookup_result(
                     now,
                     if is_paused { FailureRecheck::Later } else { FailureRecheck::Due },
                 )
@@ -143,7 +143,7 @@ impl ForwardCache {
         now: Now,
     ) {
         let entry = match self.entries.peek(&query) {
-            Some(CacheEntry::Answer(cached)) if cached.is_servable(now) => {
+            Some(CacheEntry::Answer(cached)) if cached.is_within_stale_period(now) => {
                 CacheEntry::Answer(CachedAnswer { failed_at: Some(now), ..cached })
             }
             _ => CacheEntry::Failed(failure, now),
@@ -152,18 +152,18 @@ impl ForwardCache {
     }
 
     /// Returns the number of entries and their total size in bytes.
-    pub(in crate::forward) fn usage(&self) -> (usize, u64) {
+    pub(in crate::forward) fn entry_count_and_bytes(&self) -> (usize, u64) {
         (self.entries.len(), self.entries.weight())
     }
 }
 
 impl CachedAnswer {
-    fn to_lookup(&self, now: Now, recheck: FailureRecheck) -> CacheLookup {
+    fn to_lookup_result(&self, now: Now, recheck: FailureRecheck) -> CacheLookup {
         let age = now.since(self.cached_at);
         if age < self.lifetime {
             return CacheLookup::Fresh(with_remaining_ttls(&self.answer, age));
         }
-        if !self.is_servable(now) {
+        if !self.is_within_stale_period(now) {
             return CacheLookup::Missing;
         }
         CacheLookup::Stale(
@@ -172,7 +172,7 @@ impl CachedAnswer {
         )
     }
 
-    fn is_servable(&self, now: Now) -> bool {
+    fn is_within_stale_period(&self, now: Now) -> bool {
         now.since(self.cached_at) < self.lifetime.saturating_add(FORWARD_STALE_MAX)
     }
 }

@@ -298,14 +298,14 @@ fn random_names_do_not_evict_hot_entries() {
                 _ => cache.insert_failure(random, UpstreamError::Useless, Now(0)),
             }
         }
-        assert!(cache.usage().1 <= BYTES_MAX, "{:?}", cache.usage());
+        assert!(cache.entry_count_and_bytes().1 <= BYTES_MAX, "{:?}", cache.entry_count_and_bytes());
     }
     // Expect one miss per name, plus a few while the cache warms up.
     assert!(misses <= 240, "{misses} of 40,000 lookups for 200 names missed the cache");
     assert!(
-        BYTES_MAX / 2 < cache.usage().1,
+        BYTES_MAX / 2 < cache.entry_count_and_bytes().1,
         "the flood should fill the cache: {:?}",
-        cache.usage()
+        cache.entry_count_and_bytes()
     );
 }
 
@@ -319,5 +319,5 @@ fn oversized_answer_is_not_cached() {
         Now(0),
     );
     assert_eq!(format_lookup(&cache.lookup(&a_query("a."), Now(0))), "missing");
-    assert_eq!(cache.usage(), (0, 0));
+    assert_eq!(cache.entry_count_and_bytes(), (0, 0));
 }

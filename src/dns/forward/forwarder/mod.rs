@@ -147,7 +147,7 @@ impl Forwarder {
             Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX))
         };
         shared.upstreams.store(Arc::new(Upstreams::new(config.clone(), hosts, addresses, cache)));
-        shared.spawn(prober::probe_all(Arc::clone(shared)));
+        shared.spawn(prober::probe_all_recursors(Arc::clone(shared)));
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl Forwarder {
             CacheLookup::Missing => None,
         };
         let completion = match join_or_start_fetch(&self.shared, &upstreams, &query) {
-            Ok(pending) => pending.completion(),
+            Ok(pending) => pending.wait_for_result(),
             Err(failure) => return stale_or_failure(stale, failure),
         };
         let Some(stale) = stale else {
@@ -238,7 +238,7 @@ impl Forwarder {
         let Some(recursor) = lock(&self.shared.probes).mark_returned(nonce, now) else {
             return false;
         };
-        if lock(&self.shared.upstreams.load().selector).set_path(recursor, ForwardingPath::Loop) {
+        if lock(&self.shared.upstreams.load().selector).set_forwarding_path(recursor, ForwardingPath::Loop) {
             tracing::warn!(
                 %recursor,
                 "the recursor forwards to this agent and is no longer queried; remove one of the two from the other's configuration"
@@ -250,7 +250,7 @@ impl Forwarder {
     #[must_use]
     pub fn stats(&self) -> ForwarderStats {
         let upstreams = self.shared.upstreams.load();
-        let (cached, cached_bytes) = upstreams.cache.usage();
+        let (cached, cached_bytes) = upstreams.cache.entry_count_and_bytes();
         let recursors = lock(&upstreams.selector).statuses(self.shared.clock.now());
         ForwarderStats { recursors, cached, cached_bytes, in_flight: upstreams.in_flight_count() }
     }

@@ -76,7 +76,7 @@ impl LoopProbes {
 ///
 /// # Errors
 /// Does not fail in practice, because the name is always short enough.
-pub(in crate::forward) fn probe_query(nonce: u64) -> Result<UpstreamQuery, ProtoError> {
+pub(in crate::forward) fn build_probe_query(nonce: u64) -> Result<UpstreamQuery, ProtoError> {
     let first = format!("{nonce:0NONCE_CHARS$x}");
     let mut labels = vec![first.as_bytes()];
     labels.extend(PROBE_SUFFIX);

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use hickory_proto::rr::Name;
 use lictor_base::model::time::Now;
 
-use super::{LoopProbes, PROBES_MAX, ProbeStatus, parse_nonce, probe_query};
+use super::{LoopProbes, PROBES_MAX, ProbeStatus, parse_nonce, build_probe_query};
 
 fn recursor(port: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], port))
@@ -12,13 +12,13 @@ fn recursor(port: u16) -> SocketAddr {
 #[test]
 fn probe_name_is_recognized_in_any_case() {
     for number in [0, 1, 0xfedc_ba98_7654_3210, u64::MAX] {
-        let name = probe_query(number).unwrap().name;
+        let name = build_probe_query(number).unwrap().name;
         assert_eq!(parse_nonce(&name), Some(number));
         let upper = Name::from_ascii(name.to_ascii().to_uppercase()).unwrap();
         assert_eq!(parse_nonce(&upper), Some(number));
     }
     assert_eq!(
-        probe_query(0xab).unwrap().name.to_ascii(),
+        build_probe_query(0xab).unwrap().name.to_ascii(),
         "00000000000000ab.lictor-loop-probe.example.com."
     );
 }

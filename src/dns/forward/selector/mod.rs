@@ -85,7 +85,7 @@ impl RecursorSelector {
 
     /// Returns the recursors in the order to query them: healthy ones first, then failing ones by
     /// the end of their backoff.
-    pub(in crate::forward) fn candidates(
+    pub(in crate::forward) fn candidates_in_query_order(
         &self,
         now: Now,
         rng: &mut fastrand::Rng,
@@ -181,7 +181,7 @@ impl RecursorSelector {
     }
 
     /// Records whether a recursor is looping. Returns `true` if this is a change.
-    pub(in crate::forward) fn set_path(
+    pub(in crate::forward) fn set_forwarding_path(
         &mut self,
         address: SocketAddr,
         path: ForwardingPath,
@@ -195,7 +195,7 @@ impl RecursorSelector {
     }
 
     /// Returns whether there is at least one recursor and all of them forward back to this agent.
-    pub(in crate::forward) fn is_all_looping(&self) -> bool {
+    pub(in crate::forward) fn are_all_recursors_looping(&self) -> bool {
         !self.recursors.is_empty()
             && self.recursors.iter().all(|recursor| recursor.path == ForwardingPath::Loop)
     }

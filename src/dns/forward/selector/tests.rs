@@ -17,7 +17,7 @@ fn three_recursors(strategy: RecursorStrategy) -> RecursorSelector {
 
 fn ports_in_order(selector: &RecursorSelector, seconds: u64) -> Vec<u16> {
     let mut rng = fastrand::Rng::with_seed(seconds);
-    let order = selector.candidates(Now(seconds * 1_000), &mut rng);
+    let order = selector.candidates_in_query_order(Now(seconds * 1_000), &mut rng);
     order.iter().map(|candidate| candidate.address.port()).collect()
 }
 
@@ -52,7 +52,7 @@ fn random_strategy_puts_failed_recursor_last() {
     let mut first = [0; 4];
     for seed in 0..300 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let order = selector.candidates(Now(1), &mut rng);
+        let order = selector.candidates_in_query_order(Now(1), &mut rng);
         assert_eq!((order.len(), order[2].address), (3, address(2)));
         first[usize::from(order[0].address.port())] += 1;
     }
@@ -62,18 +62,18 @@ fn random_strategy_puts_failed_recursor_last() {
 #[test]
 fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
-    assert!(!selector.is_all_looping());
-    assert!(selector.set_path(address(2), ForwardingPath::Loop), "the path changed");
-    assert!(!selector.set_path(address(2), ForwardingPath::Loop), "the path is unchanged");
+    assert!(!selector.are_all_recursors_looping());
+    assert!(selector.set_forwarding_path(address(2), ForwardingPath::Loop), "the path changed");
+    assert!(!selector.set_forwarding_path(address(2), ForwardingPath::Loop), "the path is unchanged");
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
-    selector.set_path(address(1), ForwardingPath::Loop);
-    selector.set_path(address(3), ForwardingPath::Loop);
-    assert!(selector.is_all_looping());
+    selector.set_forwarding_path(address(1), ForwardingPath::Loop);
+    selector.set_forwarding_path(address(3), ForwardingPath::Loop);
+    assert!(selector.are_all_recursors_looping());
     assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
-    assert!(selector.set_path(address(3), ForwardingPath::Onward));
+    assert!(selector.set_forwarding_path(address(3), ForwardingPath::Onward));
     assert_eq!(ports_in_order(&selector, 0), [3]);
-    assert!(!selector.set_path(address(9), ForwardingPath::Loop), "unknown recursors are ignored");
-    assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).is_all_looping());
+    assert!(!selector.set_forwarding_path(address(9), ForwardingPath::Loop), "unknown recursors are ignored");
+    assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).are_all_recursors_looping());
     assert_eq!(
         ports_in_order(&RecursorSelector::new(&[], RecursorStrategy::Random), 0),
         [0_u16; 0]
@@ -85,7 +85,7 @@ fn recursor_capabilities_are_remembered() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     selector.disable_case_randomization(address(1));
     selector.disable_edns(address(2));
-    let order = selector.candidates(Now(0), &mut fastrand::Rng::with_seed(0));
+    let order = selector.candidates_in_query_order(Now(0), &mut fastrand::Rng::with_seed(0));
     let formats: Vec<_> =
         order.iter().map(|candidate| (candidate.format.case, candidate.format.edns)).collect();
     let expected = [
@@ -113,7 +113,7 @@ fn probe_detects_recovery() {
     assert!(selector.record_probe_response(address(1), true), "it has recovered");
     assert_eq!(ports_in_order(&selector, 1), [1, 2, 3]);
     assert!(!selector.is_any_unhealthy());
-    let candidate = selector.candidates(Now(0), &mut fastrand::Rng::with_seed(0))[0];
+    let candidate = selector.candidates_in_query_order(Now(0), &mut fastrand::Rng::with_seed(0))[0];
     assert_eq!(candidate.format.edns, EdnsMode::Edns);
 }
 
@@ -121,7 +121,7 @@ fn probe_detects_recovery() {
 fn statuses_report_each_recursor() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     selector.record_failure(address(1), Now(0));
-    selector.set_path(address(2), ForwardingPath::Loop);
+    selector.set_forwarding_path(address(2), ForwardingPath::Loop);
     let status = |now| selector.statuses(now).into_iter().map(|(_, s)| s).collect::<Vec<_>>();
     assert_eq!(status(Now(0)), [RecursorStatus::Lame, RecursorStatus::Loops, RecursorStatus::Good]);
     let later = Now(0).after(Duration::from_secs(2));

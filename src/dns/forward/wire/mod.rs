@@ -289,7 +289,7 @@ fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswe
     let message =
         message.maybe_strip_dnssec_records(sent_query.dnssec_ok || sent_query.qtype.is_any());
     let data_records = |records: Vec<Record>| -> Vec<Record> {
-        let is_data = |record: &Record| record.dns_class == DNSClass::IN && !is_meta(record);
+        let is_data = |record: &Record| record.dns_class == DNSClass::IN && !is_meta_record(record);
         records.into_iter().filter(is_data).collect()
     };
     UpstreamAnswer {
@@ -302,7 +302,7 @@ fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswe
 }
 
 /// Returns whether a record describes the message rather than zone data (RFC 6895 §3.1).
-fn is_meta(record: &Record) -> bool {
+fn is_meta_record(record: &Record) -> bool {
     match &record.data {
         // A SIG(0) record has 0 as its covered type (RFC 2931 §3).
         RData::Unknown { code: RecordType::SIG, rdata } => rdata.anything.starts_with(&[0, 0]),

@@ -28,7 +28,7 @@ pub(super) fn is_well_formed(value: &[u8]) -> bool {
 }
 
 /// Generates the response cookie for a client whose COOKIE option was `value`.
-pub(super) fn generate(
+pub(super) fn generate_cookie(
     value: &[u8],
     source: IpAddr,
     now: Now,

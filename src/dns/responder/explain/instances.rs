@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, maintenance_reason, output_headline};
+use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::explanation::{InstanceReport, InstanceVerdict};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
@@ -13,7 +13,7 @@ use lictor_state::catalog::Instance;
 
 use crate::responder::answer::AnswerContext;
 use crate::responder::eligibility::{self, evaluate_instance, is_visible};
-use crate::responder::explain::data_key;
+use crate::responder::explain::rdata_comparison_key;
 use crate::responder::instances::{InstanceOutcome, ServiceDnsSettings};
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::text;
@@ -44,14 +44,14 @@ pub(super) fn evaluate_instances(
         }
         _ => Vec::new(),
     };
-    evaluate_with(answer_context, eligible, (name, viewer), |instance| {
+    evaluate_instances_by_rule(answer_context, eligible, (name, viewer), |instance| {
         let (verdict, reason) = match evaluate_instance(
             instance,
             tag,
             answer_context.config(),
             answer_context.context.acl,
         ) {
-            eligibility::Eligibility::Hidden => (InstanceVerdict::Hidden, hidden_reason()),
+            eligibility::Eligibility::Hidden => (InstanceVerdict::Hidden, acl_denied_reason()),
             eligibility::Eligibility::Eligible => {
                 (InstanceVerdict::Eligible, eligible_reason(instance))
             }
@@ -80,7 +80,7 @@ pub(super) struct InstanceEvaluation {
 
 /// Applies `rule` to each instance of a service that `viewer` may read. `eligible` lists the
 /// instances that pass the rule, in catalog order.
-pub(super) fn evaluate_with(
+pub(super) fn evaluate_instances_by_rule(
     answer_context: &AnswerContext<'_>,
     eligible: Vec<EligibleInstance<'_>>,
     (service, viewer): (&str, &Authorizer),
@@ -150,7 +150,7 @@ pub(super) fn trace_instance_outcomes<'k>(
 ) -> Vec<EligibleInstance<'k>> {
     let mut events: Vec<(Arc<Instance>, InstanceOutcome)> = Vec::with_capacity(instances.len());
     let all = instances.iter().copied();
-    let answer = answer_context.observed_instances_answer(
+    let answer = answer_context.instances_answer_with_observer(
         all,
         settings,
         usize::MAX,
@@ -160,7 +160,7 @@ pub(super) fn trace_instance_outcomes<'k>(
     );
     let record = |index: usize| {
         let entry = answer.answers.get(index);
-        entry.map(|entry| data_key(&entry.record.data.to_rdata())).unwrap_or_default()
+        entry.map(|entry| rdata_comparison_key(&entry.record.data.to_rdata())).unwrap_or_default()
     };
     let first = answer.answers.first();
     let is_cname = first.is_some_and(|entry| entry.record.data.cname_target().is_some());
@@ -205,7 +205,7 @@ fn cname_conflict_verdict(instance: &Instance) -> (InstanceVerdict, String) {
     (InstanceVerdict::AliasBesideAddresses, reason)
 }
 
-pub(super) fn hidden_reason() -> String {
+pub(super) fn acl_denied_reason() -> String {
     "the agent's token may not read its node or its service".to_owned()
 }
 
@@ -238,12 +238,12 @@ fn tag_mismatch_reason(instance: &Instance) -> String {
 
 /// Lists the tags of an instance, truncating long ones.
 pub(super) fn describe_tags(tags: &[Tag]) -> String {
-    let parts: Vec<_> = tags.iter().map(|tag| shorten(tag.as_str())).collect();
+    let parts: Vec<_> = tags.iter().map(|tag| shorten_for_display(tag.as_str())).collect();
     format!("its tags are {}", parts.join(", "))
 }
 
 /// Truncates and sanitizes a tag or id for display, since it may contain arbitrary text.
-pub(super) fn shorten(text: &str) -> String {
+pub(super) fn shorten_for_display(text: &str) -> String {
     let is_truncated = text.chars().nth(DISPLAY_CHARS_MAX).is_some();
     let parts = text.chars().take(DISPLAY_CHARS_MAX);
     parts.map(to_printable).chain(is_truncated.then_some('…')).collect()
@@ -270,7 +270,7 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
     let since = Some(check.status_since).filter(|since| *since != Now::default());
     let since = since.map(|since| format!(" since {since}")).unwrap_or_default();
     let quote = |text: &str| {
-        let text: String = output_headline(text).chars().map(to_printable).collect();
+        let text: String = redacted_first_line(text).chars().map(to_printable).collect();
         if text.is_empty() { text } else { format!(": \"{text}\"") }
     };
     let id = check.id.as_str();
@@ -280,12 +280,12 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
         return format!("{subject} is in maintenance{since}{reason}");
     }
     let scope = if check.service.is_some() { "service" } else { "node" };
-    let (id, status, output) = (shorten(id), check.status, quote(&check.output));
+    let (id, status, output) = (shorten_for_display(id), check.status, quote(&check.output));
     format!("{scope} check `{id}` is {status}{since}{output}")
 }
 
 fn describe_instance(instance: &Instance) -> String {
-    format!("`{}` on `{}`", shorten(instance.service.id.as_str()), instance.node.name.as_str())
+    format!("`{}` on `{}`", shorten_for_display(instance.service.id.as_str()), instance.node.name.as_str())
 }
 
 /// Maximum number of characters shown of a tag or id. It exceeds the length of a DNS label.

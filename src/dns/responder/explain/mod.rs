@@ -19,7 +19,7 @@ mod describe;
 
 mod render;
 
-pub use self::render::render;
+pub use self::render::render_explanation;
 
 use lictor_base::model::explanation::{
     AnswerReport, DnsExplanation, EdnsReport, ExtendedErrorReport, MessageReport, QuestionReport,
@@ -130,7 +130,7 @@ impl LookupTrace {
             out: &out,
             is_truncated,
         };
-        let (message, sent) = written.report();
+        let (message, sent) = written.build_report();
         let limit = written.describe_limit(message.answers);
         let names = names.into_reports_for_message(&sent, &limit);
         DnsExplanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
@@ -243,9 +243,9 @@ struct WrittenMessage<'a> {
 impl WrittenMessage<'_> {
     /// Returns the report for the response, and the `data_key` of each record in its answer
     /// section.
-    fn report(&self) -> (MessageReport, BTreeSet<String>) {
+    fn build_report(&self) -> (MessageReport, BTreeSet<String>) {
         let parsed = Message::from_vec(self.out).unwrap_or_else(|_| Message::query());
-        let budget = self.budget();
+        let budget = self.size_limits();
         let message = MessageReport {
             bytes: self.out.len(),
             bytes_max: budget.bytes,
@@ -256,7 +256,7 @@ impl WrittenMessage<'_> {
             additionals: parsed.additionals.len(),
             left_out: self.describe_omissions(&parsed),
         };
-        (message, parsed.answers.iter().map(|record| data_key(&record.data)).collect())
+        (message, parsed.answers.iter().map(|record| rdata_comparison_key(&record.data)).collect())
     }
 
     fn describe_omissions(&self, parsed: &Message) -> Vec<String> {
@@ -268,7 +268,7 @@ impl WrittenMessage<'_> {
                 omissions.push(format!("{missing} of {least}{all} {section_name}: {reason}"));
             }
         };
-        let bytes = self.budget().bytes;
+        let bytes = self.size_limits().bytes;
         let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
         add("answers", self.encoded.answer_count(), answers, &self.describe_limit(answers));
         let full = format!("the size limit is {bytes} bytes");
@@ -279,13 +279,13 @@ impl WrittenMessage<'_> {
         omissions
     }
 
-    fn budget(&self) -> MessageBudget {
-        MessageBudget::new(self.envelope, self.encoded.limit_offset)
+    fn size_limits(&self) -> MessageBudget {
+        MessageBudget::new(self.envelope, self.encoded.udp_limit_exempt_count)
     }
 
     /// Describes the limit that cut the answer section off after `written` records.
     fn describe_limit(&self, written: usize) -> String {
-        let budget = self.budget();
+        let budget = self.size_limits();
         if written == self.encoded.answers_max {
             let first = self.answer.answers.first();
             return if first.is_some_and(|entry| entry.record.data.cname_target().is_some()) {
@@ -299,7 +299,7 @@ impl WrittenMessage<'_> {
         if written != budget.records {
             format!("the size limit is {} bytes", budget.bytes)
         } else if self.envelope.incoming.transport == DnsTransport::Udp {
-            let cnames = self.encoded.limit_offset.map_or(0, usize::from);
+            let cnames = self.encoded.udp_limit_exempt_count.map_or(0, usize::from);
             format!("`udp_answer_limit` is {}", written - cnames)
         } else {
             format!("the limit is {written} records")
@@ -308,7 +308,7 @@ impl WrittenMessage<'_> {
 }
 
 /// Formats RDATA as a lowercase comparison key, since names in a message may differ in case.
-fn data_key(data: &RData) -> String {
+fn rdata_comparison_key(data: &RData) -> String {
     format!("{} {}", data.record_type(), text::format_rdata(data)).to_lowercase()
 }
 

@@ -90,7 +90,7 @@ impl NameTrace {
 
     /// Returns the reports for a query that produced no response message.
     pub(super) fn into_reports(self) -> Vec<NameReport> {
-        self.finish_with(|_| {})
+        self.into_adjusted_reports(|_| {})
     }
 
     /// Returns the reports, marking each eligible instance as included if one of its records is in
@@ -100,7 +100,7 @@ impl NameTrace {
         sent: &BTreeSet<String>,
         limit: &str,
     ) -> Vec<NameReport> {
-        self.finish_with(|draft| {
+        self.into_adjusted_reports(|draft| {
             if draft.report.verdict != InstanceVerdict::Eligible {
                 return;
             }
@@ -113,7 +113,7 @@ impl NameTrace {
         })
     }
 
-    fn finish_with(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
+    fn into_adjusted_reports(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
         let finish = |(report, drafts): (NameReport, Vec<InstanceReportDraft>)| {
             let instances = drafts.into_iter().map(|mut draft| {
                 change(&mut draft);

@@ -13,7 +13,7 @@ use lictor_state::catalog::{Instance, View};
 use crate::responder::answer::AnswerContext;
 use crate::responder::eligibility::is_visible;
 use crate::responder::explain::instances::{
-    self, InstanceEvaluation, InstanceReportDraft, describe_check, describe_tags, hidden_reason,
+    self, InstanceEvaluation, InstanceReportDraft, describe_check, describe_tags, acl_denied_reason,
 };
 use crate::responder::prepared::{PreparedQueryMatch, query_authorizer};
 use crate::responder::resolve::LookupOutcome;
@@ -45,11 +45,11 @@ pub(super) fn evaluate_instances(
         _ => Vec::new(),
     };
     let service = filter.service.clone();
-    instances::evaluate_with(answer_context, eligible, (&service, viewer), |instance| {
+    instances::evaluate_instances_by_rule(answer_context, eligible, (&service, viewer), |instance| {
         if !is_visible(instance, &acl) {
             return InstanceEvaluation {
                 verdict: InstanceVerdict::Hidden,
-                reason: hidden_reason(),
+                reason: acl_denied_reason(),
             };
         }
         evaluate_instance(instance, &filter)
@@ -104,7 +104,7 @@ fn evaluate_instance(instance: &Instance, filter: &InstanceFilter) -> InstanceEv
 }
 
 fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
-    let ignored = instance.checks().filter(|check| !filter.should_consider(check)).count();
+    let ignored = instance.checks().filter(|check| !filter.considers_check(check)).count();
     let counted = instance.checks().count() - ignored;
     let checks = match (filter.status(instance), counted) {
         (_, 0) => "it has no applicable checks".to_owned(),
@@ -121,6 +121,6 @@ fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
 /// ignores.
 fn describe_deciding_check(instance: &Instance, filter: &InstanceFilter) -> String {
     let status = filter.status(instance);
-    let decides = |check: &&Arc<Check>| filter.should_consider(check) && check.status == status;
+    let decides = |check: &&Arc<Check>| filter.considers_check(check) && check.status == status;
     describe_check(instance.checks().find(decides))
 }

@@ -20,11 +20,11 @@ use lictor_base::model::explanation::{
     QuestionReport, ZoneKind,
 };
 
-use crate::responder::explain::instances::shorten;
+use crate::responder::explain::instances::shorten_for_display;
 
 /// Renders an explanation as text, without a trailing newline.
 #[must_use]
-pub fn render(explanation: &DnsExplanation) -> String {
+pub fn render_explanation(explanation: &DnsExplanation) -> String {
     let mut lines = question_lines(&explanation.question);
     for (number, name) in explanation.names.iter().enumerate() {
         if 0 < number {
@@ -85,7 +85,7 @@ fn instance_lines(instances: &[InstanceReport]) -> Vec<String> {
         } else {
             format!("{address}:{port}")
         };
-        [verdict.as_str().to_owned(), node.clone(), shorten(service_id), location]
+        [verdict.as_str().to_owned(), node.clone(), shorten_for_display(service_id), location]
     };
     let rows: Vec<_> = instances.iter().map(|i| (cells(i), &i.reason)).collect();
     let mut widths = [0; 4];

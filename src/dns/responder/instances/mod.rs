@@ -86,12 +86,12 @@ impl AnswerContext<'_> {
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
     ) -> Answer {
-        self.observed_instances_answer(instances, dns_settings, MESSAGE_BYTES_MAX, &mut |_, _| {})
+        self.instances_answer_with_observer(instances, dns_settings, MESSAGE_BYTES_MAX, &mut |_, _| {})
     }
 
     /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
     /// the outcome for each instance, or for each address of a dual-stack instance.
-    pub(super) fn observed_instances_answer<'i>(
+    pub(super) fn instances_answer_with_observer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
@@ -251,9 +251,9 @@ impl AnswerContext<'_> {
             // different address.
             if let Some(name) = node_name.filter(|_| has_txt) {
                 record.txt_glue =
-                    Some(glue_builder.txt_glue(node, name, matches!(key, SrvTargetKey::Node(_))));
+                    Some(glue_builder.add_txt_glue(node, name, matches!(key, SrvTargetKey::Node(_))));
             }
-            record.address_glue = glue_builder.address_glue(resolved);
+            record.address_glue = glue_builder.add_address_glue(resolved);
             records.push(record);
         }
         Answer {
@@ -334,25 +334,25 @@ struct GlueBuilder<'i> {
     ttl: Ttl,
     sets: Vec<AdditionalSet>,
     /// Maps an SRV target to the index of its address records in `sets`.
-    address_glue: SmallIndexMap<SrvTargetKey<'i>>,
+    add_address_glue: SmallIndexMap<SrvTargetKey<'i>>,
     /// Maps a lowercase node name to the index of its TXT records in `sets`.
-    txt_glue: SmallIndexMap<&'i str>,
+    add_txt_glue: SmallIndexMap<&'i str>,
 }
 
 impl<'i> GlueBuilder<'i> {
     fn new(count: usize, ttl: Ttl) -> Self {
         let sets = Vec::with_capacity(count);
-        Self { ttl, sets, address_glue: SmallIndexMap::new(), txt_glue: SmallIndexMap::new() }
+        Self { ttl, sets, add_address_glue: SmallIndexMap::new(), add_txt_glue: SmallIndexMap::new() }
     }
 
     /// Adds the address records of an SRV target if necessary, and returns a link to them. Returns
     /// `None` if the target has no known addresses.
-    fn address_glue(&mut self, resolved: ResolvedSrvTarget<'i>) -> Option<Glue> {
+    fn add_address_glue(&mut self, resolved: ResolvedSrvTarget<'i>) -> Option<Glue> {
         if resolved.ips.is_empty() {
             return None;
         }
-        let set = self.address_glue.get(resolved.key).unwrap_or_else(|| {
-            self.address_glue.insert(resolved.key, self.sets.len());
+        let set = self.add_address_glue.get(resolved.key).unwrap_or_else(|| {
+            self.add_address_glue.insert(resolved.key, self.sets.len());
             let records = resolved.ips.iter().map(|ip| (self.ttl, RecordData::Address(ip)));
             push_additional_set(&mut self.sets, resolved.name, records)
         });
@@ -360,9 +360,9 @@ impl<'i> GlueBuilder<'i> {
     }
 
     /// Adds the TXT records for a node's metadata if necessary, and returns a link to them.
-    fn txt_glue(&mut self, node: &'i Node, name: WireName, is_for_target: bool) -> Glue {
-        let set = self.txt_glue.get(node.name.folded()).unwrap_or_else(|| {
-            self.txt_glue.insert(node.name.folded(), self.sets.len());
+    fn add_txt_glue(&mut self, node: &'i Node, name: WireName, is_for_target: bool) -> Glue {
+        let set = self.add_txt_glue.get(node.name.folded()).unwrap_or_else(|| {
+            self.add_txt_glue.insert(node.name.folded(), self.sets.len());
             let records = meta_to_txt(&node.meta).map(|data| (self.ttl, data.into()));
             push_additional_set(&mut self.sets, name, records)
         });

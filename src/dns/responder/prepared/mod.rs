@@ -20,7 +20,7 @@ use crate::responder::eligibility::is_visible;
 use crate::responder::instances::{ServiceDnsSettings, sample_instances};
 use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason, UnhealthyCounts};
-use crate::responder::resolve::{DnsClient, LookupOutcome, is_hidden};
+use crate::responder::resolve::{DnsClient, LookupOutcome, is_denied_by_acl};
 use crate::responder::target::InvalidNameReason;
 use crate::responder::upstream::PendingLookup;
 
@@ -107,7 +107,7 @@ fn is_included(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -
 /// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
 /// `_tcp.query.consul` or the parent of a dotted query name.
 fn negative_outcome<'k>(view: &View, name: &str, reason: NxDomainReason) -> LookupOutcome<'k> {
-    if name.starts_with('_') || view.has_prepared_query_below(name) {
+    if name.starts_with('_') || view.has_prepared_query_subdomain(name) {
         return LookupOutcome::NoData;
     }
     LookupOutcome::NxDomain(reason)
@@ -133,7 +133,7 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
     let name = &found.filter.service;
     let service = view.service(name).filter(|service| acl.can_read_service(&service.name));
     let Some(service) = service else {
-        let is_hidden = is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service);
+        let is_hidden = is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service);
         return if is_hidden { NxDomainReason::Hidden } else { NxDomainReason::UnknownService };
     };
     let visible = service.instances.values().filter(|instance| is_visible(instance, acl));

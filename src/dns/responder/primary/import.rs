@@ -17,7 +17,7 @@ use lictor_state::catalog::apply::is_newer_serial;
 use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::primary::update::UNSUPPORTED_TYPES;
-use crate::zone::{Rrset, StaticZone, fold_rdata, folded_name, type_mnemonic};
+use crate::zone::{Rrset, StaticZone, lowercase_rdata_names, folded_name, type_mnemonic};
 
 /// The records of a zone file, validated for import into a dynamic zone.
 #[derive(Debug)]
@@ -75,14 +75,14 @@ impl ZoneImport {
     #[must_use]
     pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
-            Some(zone) => self.into_refill_update(zone, receipt),
-            None => self.into_create_update(receipt),
+            Some(zone) => self.into_update_for_emptied_zone(zone, receipt),
+            None => self.into_update_for_new_zone(receipt),
         }
     }
 
     /// Builds an update that replaces the SOA and NS records of a reset zone, provided that its
     /// serial is unchanged.
-    fn into_refill_update(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
+    fn into_update_for_emptied_zone(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
         for old in reset.records_at(&apex) {
@@ -111,7 +111,7 @@ impl ZoneImport {
         ZoneUpdate { zone: apex, seed: Vec::new(), prerequisites, changes, receipt }
     }
 
-    fn into_create_update(self, receipt: UpdateReceipt) -> ZoneUpdate {
+    fn into_update_for_new_zone(self, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
@@ -144,7 +144,7 @@ fn to_zone_record(
     data.emit(&mut encoder).map_err(|_| ZoneImportError::NameTooLarge(owner.clone()))?;
     Ok((
         owner,
-        ZoneRecord::new(record_type, set.ttl().0, fold_rdata(record_type, &wire).into(), &wire),
+        ZoneRecord::new(record_type, set.ttl().0, lowercase_rdata_names(record_type, &wire).into(), &wire),
     ))
 }
 

@@ -145,7 +145,7 @@ impl LiveZone<'_> {
         for (tag, instances) in self.instances_by_tag(service) {
             let name_kind = NameKind::Service { name: name.into(), tag: tag.map(Into::into) };
             let build_full = |answer_context: &AnswerContext<'_>| {
-                answer_context.observed_instances_answer(
+                answer_context.instances_answer_with_observer(
                     instances.iter().copied(),
                     answer_context.service_settings(service),
                     TRANSFER_RRSET_BYTES_MAX,

@@ -1,7 +1,7 @@
 //! Implements the functions of a primary name server: TSIG verification, zone transfers and dynamic
 //! updates.
 //!
-//! [`admit_request`] checks a message and returns a [`ReplyBuilder`] with a [`PrimaryTask`] or an
+//! [`authorize_request`] checks a message and returns a [`ReplyBuilder`] with a [`PrimaryTask`] or an
 //! error. The caller performs the task, and uses the builder to produce the signed reply.
 //!
 //! # Invariants
@@ -68,24 +68,24 @@ impl PrimaryError {
 /// [`QueryDisposition::ForPrimary`](crate::responder::QueryDisposition::ForPrimary). Returns `None`
 /// if it cannot be parsed.
 #[must_use]
-pub fn admit_request(
+pub fn authorize_request(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Option<(ReplyBuilder, Result<PrimaryTask, PrimaryError>)> {
     let question = question::parse_query(incoming, true).ok()?;
     let mut builder = ReplyBuilder::new(&question, incoming, context);
     let mut check = || {
-        let verify = |at| tsig::verify(incoming.bytes, at, context, &mut builder.signer);
+        let verify = |at| tsig::verify_signature(incoming.bytes, at, context, &mut builder.signer);
         let signed = question.signature_at.map(verify).transpose()?;
-        check_client(context, incoming)?;
+        check_client_allowed(context, incoming)?;
         match signed {
             _ if question.header.opcode == OpCode::Update => {
-                update::admit_update(&question.section, signed, context)
+                update::authorize_update(&question.section, signed, context)
             }
             Some(signed) if !question.section.is_transfer() => {
                 Ok(PrimaryTask::Query(signed.message))
             }
-            _ => transfer::admit_transfer(&question.section, signed.as_ref(), incoming, context),
+            _ => transfer::authorize_transfer(&question.section, signed.as_ref(), incoming, context),
         }
     };
     let task = check();
@@ -96,18 +96,18 @@ pub fn admit_request(
 /// lists deny the sender, returns the error and a reply builder. The builder cannot sign, because
 /// only servers have the keys.
 #[must_use]
-pub fn forwarding_refusal(
+pub fn refuse_if_client_denied(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Option<(ReplyBuilder, PrimaryError)> {
-    let error = check_client(context, incoming).err()?;
+    let error = check_client_allowed(context, incoming).err()?;
     Some((
         ReplyBuilder::new(&question::parse_query(incoming, true).ok()?, incoming, context),
         error,
     ))
 }
 
-fn check_client(
+fn check_client_allowed(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Result<(), PrimaryError> {

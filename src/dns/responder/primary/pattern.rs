@@ -5,7 +5,7 @@
 ///
 /// A pattern is absolute if it ends with a dot or with the labels of the zone, and relative to the
 /// zone otherwise.
-pub(super) fn is_match(pattern: &str, zone: &str, name: &str) -> bool {
+pub(super) fn matches_name_pattern(pattern: &str, zone: &str, name: &str) -> bool {
     if pattern == "@" || pattern == "@." {
         return name == zone;
     }
@@ -103,7 +103,7 @@ fn is_glob_match<S, T>(
 
 #[cfg(test)]
 mod tests {
-    use super::is_match;
+    use super::matches_name_pattern;
 
     #[test]
     fn pattern_is_absolute_or_relative_and_matches_whole_labels() {
@@ -133,7 +133,7 @@ mod tests {
         for (pattern, matching, others) in cases {
             for name in matching.iter().chain(*others) {
                 let owner = format!("{name}.example.dev.");
-                let found = is_match(pattern, "example.dev.", owner.trim_start_matches('.'));
+                let found = matches_name_pattern(pattern, "example.dev.", owner.trim_start_matches('.'));
                 assert_eq!(found, matching.contains(name), "`{pattern}` and `{owner}`");
             }
         }

@@ -57,7 +57,7 @@ impl ReplyBuilder {
     }
 
     /// Builds a reply with an rcode and no records.
-    pub fn rcode_reply(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
+    pub fn build_rcode_reply(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
         self.sign(self.build_message(rcode.into(), 0, &[]), now)
     }
 
@@ -71,7 +71,7 @@ impl ReplyBuilder {
 
     /// Builds one message of a zone transfer. Every message repeats the question, because
     /// compression pointers refer to it.
-    pub(super) fn transfer_message(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
+    pub(super) fn build_transfer_message(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
         self.sign_answer(self.build_message(FLAG_AA, count, records), now)
     }
 

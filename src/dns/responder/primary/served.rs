@@ -97,7 +97,7 @@ impl ServedZones {
 
     /// Returns the zone files whose apex is also in `dns_zones`, by lowercase apex.
     #[must_use]
-    pub fn seed_files(&self, config: &ResponderConfig) -> BTreeMap<String, Arc<StaticZone>> {
+    pub fn dynamic_zone_files(&self, config: &ResponderConfig) -> BTreeMap<String, Arc<StaticZone>> {
         let files = self.files.iter().filter(|(apex, _)| is_dynamic_zone(apex, config));
         files.map(|(apex, zone)| (apex.clone(), Arc::clone(zone))).collect()
     }
@@ -128,19 +128,19 @@ impl ServedZones {
                 return Some(Arc::clone(file));
             }
             (Some(stored), _) => stored.clone(),
-            (None, None) => DynamicZone::new(apex, seed_records(config)),
+            (None, None) => DynamicZone::new(apex, initial_apex_records(config)),
         };
         if !self.copies.contains_key(apex) {
             let zone = Arc::new(StaticZone::from_apex_records(
                 parse_zone_name(apex)?,
-                &seed_records(config),
+                &initial_apex_records(config),
             )?);
             let copy = |()| ZoneCopy { zone: Arc::clone(&zone), source: DynamicZone::default() };
             self.copies.insert(apex.to_owned(), [(); 2].map(copy));
         }
         let [served, idle] = self.copies.get_mut(apex)?;
         if served.source != current {
-            idle.catch_up(current);
+            idle.apply_catalog_changes(current);
             std::mem::swap(served, idle);
         }
         Some(Arc::clone(&served.zone))
@@ -152,7 +152,7 @@ fn is_dynamic_zone(apex: &str, config: &ResponderConfig) -> bool {
 }
 
 impl ZoneCopy {
-    fn catch_up(&mut self, current: DynamicZone) {
+    fn apply_catalog_changes(&mut self, current: DynamicZone) {
         let zone = Arc::make_mut(&mut self.zone);
         for difference in self.source.names.diff(&current.names) {
             let (name, records): (_, &[_]) = match difference {
@@ -171,7 +171,7 @@ impl ZoneCopy {
 
 /// Returns the initial NS and SOA records of a dynamic zone, based on those of the catalog's
 /// domain.
-pub(super) fn seed_records(config: &ResponderConfig) -> Vec<ZoneRecord> {
+pub(super) fn initial_apex_records(config: &ResponderConfig) -> Vec<ZoneRecord> {
     let (domain, SoaTimers { refresh, retry, expire, min_ttl }) =
         (config.main_domain(), config.settings.soa);
     let (server, numbers) = (

@@ -46,7 +46,7 @@ impl<'k> ZoneSource<'k> {
         match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
             Some(MatchedZone::Static(zone)) => Ok(Self::Stored(zone)),
             Some(MatchedZone::Unloaded(_)) => Err(no_catalog()),
-            _ if !context.view.is_ready() || context.is_too_old() => Err(no_catalog()),
+            _ if !context.view.is_ready() || context.is_catalog_too_stale() => Err(no_catalog()),
             Some(MatchedZone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, context })),
             _ => Err(PrimaryError::new(
                 ResponseCode::NotAuth,
@@ -80,7 +80,7 @@ impl<'k> ZoneSource<'k> {
     }
 }
 
-pub(super) fn admit_transfer(
+pub(super) fn authorize_transfer(
     question: &QuestionSection<'_>,
     signed: Option<&VerifiedMessage<'_>>,
     incoming: &IncomingQuery<'_>,
@@ -241,7 +241,7 @@ impl<'a> TransferWriter<'a> {
             messages: self
                 .bodies
                 .into_iter()
-                .map(|(count, body)| builder.transfer_message(count, &body, now))
+                .map(|(count, body)| builder.build_transfer_message(count, &body, now))
                 .collect(),
             warning: self.warning,
         })

@@ -53,7 +53,7 @@ struct TsigRecord {
 
 /// Verifies the TSIG record at `offset`, checking key, MAC, time and truncation in that order (RFC
 /// 8945 §5.2). Stores the signer for the reply in `signer`, even if the request is refused.
-pub(super) fn verify<'k>(
+pub(super) fn verify_signature<'k>(
     bytes: &[u8],
     offset: usize,
     context: &QueryContext<'k>,
@@ -84,7 +84,7 @@ pub(super) fn verify<'k>(
     let mut message = bytes.get(..offset).unwrap_or_default().to_vec();
     adjust_additional_count(&mut message, -1);
     let secret = hmac_key(key);
-    let expected = hmac::sign(&secret, &record.digest_input(&message, &record.variables()));
+    let expected = hmac::sign(&secret, &record.digest_input(&message, &record.encode_variables()));
     let (sent, full) = (record.mac.len(), expected.as_ref().len());
     let length_message = || format!("the MAC has {sent} bytes instead of {full}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
@@ -174,9 +174,9 @@ impl TsigSigner {
             let previous_mac =
                 if previous_mac.is_empty() { previous_mac } else { length_prefixed(&previous_mac) };
             let tail = if std::mem::take(&mut self.is_first) {
-                record.variables()
+                record.encode_variables()
             } else {
-                record.timers()
+                record.encode_timers()
             };
             record.mac =
                 hmac::sign(key, &[previous_mac, record.digest_input(message, &tail)].concat())
@@ -210,7 +210,7 @@ impl TsigRecord {
         let (id, error) = (self.original_id.to_be_bytes(), self.error.to_be_bytes());
         let data = [
             &*canonical_wire_name(&self.algorithm),
-            &self.timers(),
+            &self.encode_timers(),
             &length_prefixed(&self.mac),
             &id,
             &error,
@@ -233,21 +233,21 @@ impl TsigRecord {
     }
 
     /// Returns the fields of this record that the MAC covers (RFC 8945 §4.3.3).
-    fn variables(&self) -> Vec<u8> {
+    fn encode_variables(&self) -> Vec<u8> {
         let (key, algorithm) =
             (canonical_wire_name(&self.key_name), canonical_wire_name(&self.algorithm));
         [
             &*key,
             &CLASS_AND_TTL,
             &algorithm,
-            &self.timers(),
+            &self.encode_timers(),
             &self.error.to_be_bytes(),
             &length_prefixed(&self.other),
         ]
         .concat()
     }
 
-    fn timers(&self) -> Vec<u8> {
+    fn encode_timers(&self) -> Vec<u8> {
         u48_to_be_bytes(self.time).into_iter().chain(self.fudge.to_be_bytes()).collect()
     }
 }

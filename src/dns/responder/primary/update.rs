@@ -16,13 +16,13 @@ use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::QueryContext;
 use crate::responder::cursor::MessageCursor;
-use crate::responder::primary::served::seed_records;
+use crate::responder::primary::served::initial_apex_records;
 use crate::responder::primary::transfer::ZoneSource;
 use crate::responder::primary::tsig::VerifiedMessage;
 use crate::responder::primary::{PrimaryError, PrimaryTask, pattern};
 use crate::responder::question::{CLASS_ANY, CLASS_IN, QuestionSection};
 use crate::zone::{
-    decode_rdata, decompress_rdata, fold_rdata, folded_name, is_valid_rdata, type_mnemonic,
+    decode_rdata, decompress_rdata, lowercase_rdata_names, folded_name, is_valid_rdata, type_mnemonic,
 };
 
 /// A record from the prerequisite or update section. Its class selects the operation.
@@ -34,13 +34,13 @@ struct UpdateRecord {
 
 /// Validates and authorizes an update. Unlike in RFC 2136 §3.3, permissions are checked before
 /// prerequisites, so that an unauthorized client cannot cause a write.
-pub(super) fn admit_update(
+pub(super) fn authorize_update(
     question: &QuestionSection<'_>,
     signed: Option<VerifiedMessage<'_>>,
     context: &QueryContext<'_>,
 ) -> Result<PrimaryTask, PrimaryError> {
     if question.qtype != RecordType::SOA || question.class != CLASS_IN {
-        return Err(format_error("the zone of an update needs the type SOA and the class IN"));
+        return Err(malformed_update_error("the zone of an update needs the type SOA and the class IN"));
     }
     ZoneSource::for_apex(&question.name, context)?;
     let (apex, zone) = (question.name.to_name(), folded_name(&question.name.to_name()));
@@ -57,7 +57,7 @@ pub(super) fn admit_update(
         .ok_or_else(|| refused_error(format!("key `{key_name}` may not update `{zone}`")))?;
     let stored = context.view.dynamic_zone(&zone);
     let [required, updates] =
-        parse_sections(&message, &apex)?.map(|section| match_stored_case(section, stored));
+        parse_sections(&message, &apex)?.map(|section| use_stored_rdata_case(section, stored));
     let (prerequisites, mut changes) = (parse_prerequisites(required)?, Vec::new());
     for updates in updates {
         let UpdateRecord { name, record, .. } = &updates;
@@ -75,7 +75,7 @@ pub(super) fn admit_update(
         key_name,
         Box::new(ZoneUpdate {
             zone,
-            seed: seed_records(context.config),
+            seed: initial_apex_records(context.config),
             prerequisites,
             changes,
             receipt,
@@ -124,7 +124,7 @@ pub fn outcome_to_rcode(
 
 /// Parses the prerequisite section and the update section, and returns them in that order.
 fn parse_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
-    let unreadable = || format_error("a record of the update cannot be read");
+    let unreadable = || malformed_update_error("a record of the update cannot be read");
     let mut cursor = MessageCursor { bytes, offset: 6 };
     let mut header = || {
         Some((
@@ -156,7 +156,7 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
         (cursor.read_name()?, cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?);
     let length = cursor.read_length_prefixed()?.len();
     let wire = decompress_rdata(kind, cursor.bytes, cursor.offset - length..cursor.offset)?;
-    Some((owner, class, ZoneRecord::new(kind, ttl, fold_rdata(kind, &wire).into(), &wire)))
+    Some((owner, class, ZoneRecord::new(kind, ttl, lowercase_rdata_names(kind, &wire).into(), &wire)))
 }
 
 /// Rewrites records to the exact bytes of the stored records that they match case-insensitively.
@@ -164,7 +164,7 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
 /// The catalog compares bytes, and so do older servers. Those lowercase names only in NS, CNAME,
 /// PTR, SOA, MX and SRV data, so they may have stored a NAPTR record, for example, with uppercase
 /// names, even in several case variants.
-fn match_stored_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> Vec<UpdateRecord> {
+fn use_stored_rdata_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> Vec<UpdateRecord> {
     let Some(zone) = zone else { return section };
     let mut unfolded_by_name = BTreeMap::new();
     let mut matched = Vec::with_capacity(section.len());
@@ -173,7 +173,7 @@ fn match_stored_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> 
             let folded = zone
                 .records_at(&name)
                 .iter()
-                .map(|stored| (stored, fold_rdata(stored.kind, &stored.data)));
+                .map(|stored| (stored, lowercase_rdata_names(stored.kind, &stored.data)));
             folded.filter(|(stored, folded)| stored.data != *folded).collect::<Vec<_>>()
         });
         let is_equal =
@@ -209,7 +209,7 @@ fn parse_prerequisites(
             }
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {
-                return Err(format_error(format!(
+                return Err(malformed_update_error(format!(
                     "the prerequisite for `{name}` has an invalid class, TTL or data"
                 )));
             }
@@ -252,7 +252,7 @@ fn parse_change(
             Ok(ZoneChange::DeleteSets(type_unless_any(kind)))
         }
         (CLASS_NONE, 0) if is_parsable => Ok(ZoneChange::DeleteRecord(kind, data)),
-        _ => Err(format_error(format!(
+        _ => Err(malformed_update_error(format!(
             "{} of `{name}` has an invalid class, TTL or data",
             type_mnemonic(kind)
         ))),
@@ -262,7 +262,7 @@ fn parse_change(
 /// Returns whether the key may change `name`.
 fn can_update_name(permission: &UpdatePermission, zone: &str, name: &str) -> bool {
     let patterns = permission.names.as_ref();
-    patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
+    patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::matches_name_pattern(it, zone, name)))
 }
 
 /// Restricts a change to the record types that the key may update, or returns `None` if it is
@@ -291,7 +291,7 @@ fn refused_error(cause: String) -> PrimaryError {
     PrimaryError::new(ResponseCode::Refused, cause)
 }
 
-fn format_error(cause: impl Into<String>) -> PrimaryError {
+fn malformed_update_error(cause: impl Into<String>) -> PrimaryError {
     PrimaryError::new(ResponseCode::FormErr, cause)
 }
 

@@ -124,23 +124,23 @@ impl LookupOutcome<'_> {
     }
 }
 
-pub(super) fn resolve<'k>(
+pub(super) fn resolve_target<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let outcome = resolve_by_zone(question, target, client, context);
+    let outcome = dispatch_by_zone_kind(question, target, client, context);
     match outcome {
         // RFC 8020: NXDOMAIN would deny the zone below as well.
-        LookupOutcome::NxDomain(_) if target::is_above_zone(&question.name, context) => {
+        LookupOutcome::NxDomain(_) if target::is_at_or_above_apex(&question.name, context) => {
             LookupOutcome::NoData
         }
         outcome => outcome,
     }
 }
 
-fn resolve_by_zone<'k>(
+fn dispatch_by_zone_kind<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,
@@ -176,7 +176,7 @@ fn resolve_by_zone<'k>(
             LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
         }
         MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6
-            if context.is_too_old() =>
+            if context.is_catalog_too_stale() =>
         {
             LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age))
         }
@@ -225,7 +225,7 @@ fn resolve_in_zone<'k>(
     let name = question.name.to_name();
     // A name above another zone exists (RFC 8020), and wildcards do not match existing names (RFC
     // 4592 §2.2.1).
-    if target::is_above_zone(&question.name, context) && !zone.has_name(&name) {
+    if target::is_at_or_above_apex(&question.name, context) && !zone.has_name(&name) {
         return ZoneAnswer::new(name, ZoneOutcome::NoData);
     }
     let mut found = zone.lookup(&name, question.qtype);
@@ -278,7 +278,7 @@ fn resolve_in_catalog<'k>(
         NameKind::Node { name } => {
             match view.node(name).filter(|entry| acl.can_read_node(&entry.node.name)) {
                 Some(entry) => LookupOutcome::Node(&entry.node),
-                None if is_hidden(acl, || NodeName::new(name), Authorizer::can_read_node) => {
+                None if is_denied_by_acl(acl, || NodeName::new(name), Authorizer::can_read_node) => {
                     LookupOutcome::NxDomain(NxDomainReason::Hidden)
                 }
                 None => LookupOutcome::NxDomain(NxDomainReason::UnknownNode),
@@ -320,7 +320,7 @@ pub(super) fn resolve_via_recursors<'k>(
 
 /// Returns whether `acl` denies reading a name. The result does not depend on whether the name
 /// exists, so that clients cannot find that out.
-pub(super) fn is_hidden<N>(
+pub(super) fn is_denied_by_acl<N>(
     acl: &Authorizer,
     name: impl Fn() -> Result<N, NameError>,
     can_read: impl Fn(&Authorizer, &N) -> bool,

@@ -39,7 +39,7 @@ pub(super) fn fall_back_to_catalog<'k>(
     if !context.view.is_ready() {
         return LookupOutcome::NotReady(ExtendedErrorKind::NotReady);
     }
-    if context.is_too_old() {
+    if context.is_catalog_too_stale() {
         return LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age));
     }
     let exists = if context.view.is_complete() {

@@ -9,7 +9,7 @@ use lictor_state::catalog::Instance;
 
 use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::reason::{NxDomainReason, UnhealthyCounts};
-use crate::responder::resolve::{LookupOutcome, is_hidden};
+use crate::responder::resolve::{LookupOutcome, is_denied_by_acl};
 use crate::responder::{QueryContext, dns_sd};
 
 pub(super) fn resolve_service<'k>(
@@ -23,7 +23,7 @@ pub(super) fn resolve_service<'k>(
         // `_tcp.service.consul` is an empty non-terminal above `_web._tcp.service.consul` (RFC 4592 §2.2.2).
         return if tag.is_none() && name.starts_with('_') {
             LookupOutcome::NoData
-        } else if is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service) {
+        } else if is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service) {
             LookupOutcome::NxDomain(NxDomainReason::Hidden)
         } else {
             LookupOutcome::NxDomain(NxDomainReason::UnknownService)

@@ -29,7 +29,7 @@ mod reverse;
 
 mod subzone;
 
-pub(super) use self::zone::{MatchedZone, is_above_zone};
+pub(super) use self::zone::{MatchedZone, is_at_or_above_apex};
 
 /// The zone that a query name belongs to, and what the name refers to.
 #[derive(Clone, Debug)]
@@ -152,9 +152,9 @@ fn subzone_label_count(
     match (zone, labels) {
         // RFC 4035 §3.1.4.1: the parent zone answers for DS records.
         (MatchedZone::Domain(_), [_, parent @ ..]) if question.qtype == RecordType::DS => {
-            subzone::label_count(parent, context)
+            subzone::count_subzone_labels(parent, context)
         }
-        (MatchedZone::Domain(_), _) => subzone::label_count(labels, context),
+        (MatchedZone::Domain(_), _) => subzone::count_subzone_labels(labels, context),
         _ => reverse::network_label_count(labels, zone),
     }
 }

@@ -10,12 +10,12 @@ use crate::responder::target::{InvalidNameReason, MatchedZone, NameKind};
 
 /// Classifies the labels to the left of `in-addr.arpa`.
 pub(super) fn classify_v4<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
-    classify_with(labels, parse_reverse_v4)
+    classify_reverse_name(labels, parse_reverse_v4)
 }
 
 /// Classifies the labels to the left of `ip6.arpa`.
 pub(super) fn classify_v6<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
-    classify_with(labels, parse_reverse_v6)
+    classify_reverse_name(labels, parse_reverse_v6)
 }
 
 /// Counts the rightmost `labels` of a reverse name that form the apex of its reverse zone.
@@ -47,7 +47,7 @@ enum ReverseName {
     Invalid,
 }
 
-fn classify_with<'a>(
+fn classify_reverse_name<'a>(
     labels: &[Cow<'a, str>],
     parse: fn(&[Cow<'a, str>]) -> ReverseName,
 ) -> NameKind<'a> {

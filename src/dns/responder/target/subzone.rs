@@ -17,7 +17,7 @@ use crate::responder::target::{DatacenterSuffix, NameKeyword, parse_datacenter_s
 
 /// Counts the labels that the subzone adds to the domain. `labels` are the query name's labels to
 /// the left of the domain.
-pub(super) fn label_count(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
+pub(super) fn count_subzone_labels(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
     let mut suffixes = (1..=LABELS_MAX).rev().filter_map(|count| {
         let start = labels.len().checked_sub(count)?;
         labels.get(start..)

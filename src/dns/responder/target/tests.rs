@@ -23,7 +23,7 @@ fn check(name: &str, expected: &str) {
     let qname = QName::parse(&query[12..]).unwrap();
     let question = QuestionSection { name: qname, qtype: RecordType::A, class: 1 };
     let (view, config, zones) =
-        (View::unready(), Arc::new(ResponderConfig::new(config)), Arc::default());
+        (View::not_ready(), Arc::new(ResponderConfig::new(config)), Arc::default());
     let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),

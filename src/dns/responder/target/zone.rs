@@ -83,11 +83,11 @@ impl<'c> MatchedZone<'c> {
 
 /// Returns whether the apex of a served zone is at or below `name`. Such a name exists, whichever
 /// zone answers for it (RFC 8020).
-pub(in crate::responder) fn is_above_zone(name: &QName<'_>, context: &QueryContext<'_>) -> bool {
+pub(in crate::responder) fn is_at_or_above_apex(name: &QName<'_>, context: &QueryContext<'_>) -> bool {
     let (zones, trees) = (context.zones, [REVERSE4, REVERSE6]);
     context.config.has_apex_below(name)
         || trees.iter().any(|tree| QName::parse(tree).is_some_and(|it| it.ends_with(name.folded())))
-        || !zones.is_empty() && zones.has_at_or_below(&name.to_name())
+        || !zones.is_empty() && zones.has_apex_at_or_below(&name.to_name())
 }
 
 const REVERSE4: &[u8] = b"\x07in-addr\x04arpa\0";

@@ -7,7 +7,7 @@ use expect_test::{Expect, expect};
 
 use super::{name, parse_zone, query_zone};
 use crate::zone::token::format_name;
-use crate::zone::{NoIncludes, ZoneSet, parse};
+use crate::zone::{NoIncludes, ZoneSet, parse_zone_file};
 
 /// Builds a zone from `records` plus an SOA and an NS, looks up each line of `questions`, and
 /// compares the answers.
@@ -443,7 +443,7 @@ fn negative_ttl_is_lesser_of_soa_ttl_and_minimum() {
 fn longest_matching_apex_wins() {
     let zone_at = |apex: &str| {
         let text = format!("$ORIGIN {apex}\n$TTL 1\n@ SOA a b 1 1 1 1 1\n@ NS a\na A 192.0.2.1\n");
-        Arc::new(parse("zone", text.as_bytes(), None, &mut NoIncludes).unwrap().zone)
+        Arc::new(parse_zone_file("zone", text.as_bytes(), None, &mut NoIncludes).unwrap().zone)
     };
     let apexes = ["test.", "a.test.", "x.b.a.test.", "service.consul.", "A.Test."];
     let zones = ZoneSet::new(apexes.map(zone_at));
@@ -473,9 +473,9 @@ fn longest_matching_apex_wins() {
     for (qname, expected) in
         [("a.test", true), ("B.a.test", true), ("b.test", false), ("consul", true), (".", true)]
     {
-        assert_eq!(zones.has_at_or_below(&name(qname)), expected, "{qname}");
+        assert_eq!(zones.has_apex_at_or_below(&name(qname)), expected, "{qname}");
     }
-    assert!(!ZoneSet::default().has_at_or_below(&name(".")));
+    assert!(!ZoneSet::default().has_apex_at_or_below(&name(".")));
     assert!(ZoneSet::default().is_empty() && ZoneSet::default().find(&name("a")).is_none());
     assert_eq!(ZoneSet::new([zone_at(".")]).find(&name("a.b")).unwrap().apex(), &name("."));
 }

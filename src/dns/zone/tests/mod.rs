@@ -9,7 +9,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use crate::zone::fixture::{format_parse_error, format_rrset, format_test_rdata, format_zone};
 use crate::zone::lookup::{StaticZone, ZoneAnswer, ZoneOutcome};
 use crate::zone::token::format_name;
-use crate::zone::{NoIncludes, layout, parse, parse_zone_name};
+use crate::zone::{NoIncludes, layout, parse_zone_file, parse_zone_name};
 
 mod lookups;
 
@@ -20,7 +20,7 @@ mod size;
 /// Parses a zone with the origin `example.test.` and a default TTL of one hour.
 fn parse_zone(text: &str) -> StaticZone {
     let text = format!("$TTL 1h\n{text}");
-    match parse("zone", text.as_bytes(), parse_zone_name("example.test").as_ref(), &mut NoIncludes)
+    match parse_zone_file("zone", text.as_bytes(), parse_zone_name("example.test").as_ref(), &mut NoIncludes)
     {
         Ok(parsed) => parsed.zone,
         Err(error) => panic!("{}", format_parse_error(&error)),

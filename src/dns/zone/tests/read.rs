@@ -16,7 +16,7 @@ use lictor_base::model::number::Ttl;
 use super::{format_parse_error, format_zone};
 use crate::zone::diagnostics::ZoneDiagnostics;
 use crate::zone::draft::{DraftRecord, ZoneDraft};
-use crate::zone::{IncludeResolver, IncludedFile, NoIncludes, parse, parse_zone_name, source};
+use crate::zone::{IncludeResolver, IncludedFile, NoIncludes, parse_zone_file, parse_zone_name, source};
 
 struct MemoryFiles(BTreeMap<String, Vec<u8>>);
 
@@ -31,7 +31,7 @@ impl IncludeResolver for MemoryFiles {
 fn parse_and_format(text: &[u8], includes: &[(&str, Vec<u8>)]) -> String {
     let includes = includes.iter().map(|(name, bytes)| ((*name).to_owned(), bytes.clone()));
     let mut files = MemoryFiles(includes.collect());
-    match parse("zone", text, parse_zone_name("test").as_ref(), &mut files) {
+    match parse_zone_file("zone", text, parse_zone_name("test").as_ref(), &mut files) {
         Ok(parsed) => format_zone(&parsed.zone),
         Err(failure) => format_parse_error(&failure),
     }
@@ -90,11 +90,11 @@ fn record_count_is_limited() {
             DraftRecord { type_code: 1, ttl: Some(Ttl(1)), data, mark },
             &mut diagnostics,
         );
-        assert_eq!(draft.is_full(), 0 < offset);
+        assert_eq!(draft.is_over_record_limit(), 0 < offset);
     }
     let mut sources = source::SourceMap::default();
     let _ = sources.add_file("zone", b"abc");
-    let errors = sources.resolve(&diagnostics.errors);
+    let errors = sources.locate_diagnostics(&diagnostics.errors);
     let output: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(output, ["zone:1:2: more than 8000000 records\n  hint: split the zone"]);
 }
@@ -119,7 +119,7 @@ fn types_per_name_are_limited() {
 #[test]
 fn error_count_is_limited() {
     let text = "x y z\n".repeat(ERRORS_COLLECTED_MAX * 3);
-    let failure = parse("zone", text.as_bytes(), parse_zone_name("test").as_ref(), &mut NoIncludes);
+    let failure = parse_zone_file("zone", text.as_bytes(), parse_zone_name("test").as_ref(), &mut NoIncludes);
     let errors = failure.unwrap_err().errors;
     assert_eq!(errors.len(), ERRORS_COLLECTED_MAX);
     let last = errors.last().unwrap().location.clone().unwrap();
@@ -144,7 +144,7 @@ fn truncated_or_corrupt_files_never_panic() {
                     *byte = *random.choice(special_bytes).unwrap();
                 }
             }
-            match parse("zone", &text, parse_zone_name("test").as_ref(), &mut NoIncludes) {
+            match parse_zone_file("zone", &text, parse_zone_name("test").as_ref(), &mut NoIncludes) {
                 Ok(_) => good += 1,
                 Err(failure) => {
                     assert!(!failure.errors.is_empty());

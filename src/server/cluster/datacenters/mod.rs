@@ -118,7 +118,7 @@ impl DatacenterRouter {
     ///
     /// # Errors
     /// Returns an error if no server responds within `timeout`.
-    pub(in crate::server) async fn resolve(
+    pub(in crate::server) async fn forward_dns_query(
         &self,
         folded: &str,
         request: &ResolveRequest,
@@ -129,7 +129,7 @@ impl DatacenterRouter {
         let no_server =
             || RemoteQueryError::Unreachable(format!("no server of `{folded}` is alive"));
         let route = route.ok_or_else(no_server)?;
-        route.resolve(&*self.0.transport, request, timeout).await
+        route.forward_dns_query(&*self.0.transport, request, timeout).await
     }
 
     /// Updates the routes from the WAN pool until `stop` is cancelled.
@@ -137,7 +137,7 @@ impl DatacenterRouter {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.update(&servers.members(), servers.coordinate(), &servers.coordinates());
+            self.rebuild_routes(&servers.members(), servers.coordinate(), &servers.coordinates());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -148,7 +148,7 @@ impl DatacenterRouter {
     }
 
     /// Rebuilds the routes from the WAN pool's members and their network coordinates.
-    pub(in crate::server) fn update(
+    pub(in crate::server) fn rebuild_routes(
         &self,
         servers: &[Member],
         local: Coordinate,

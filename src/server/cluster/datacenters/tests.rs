@@ -44,7 +44,7 @@ fn datacenters_are_sorted_by_rtt() {
     ];
     let measured = [(&servers[1], coordinate_at(80.0)), (&servers[2], coordinate_at(20.0))];
     let measured = measured.map(|(server, coordinate)| (server.name.clone(), coordinate)).into();
-    router.update(&servers, Coordinate::origin(), &measured);
+    router.rebuild_routes(&servers, Coordinate::origin(), &measured);
     expect![[r#"["dc1", "near", "far", "away"]"#]].assert_eq(&format!("{:?}", names(&router)));
     assert!(router.relay_to("near").is_some());
     // A datacenter whose servers have all failed stays known, but requests do not wait for it.

@@ -73,7 +73,7 @@ async fn send_query(
         return Ok(UpstreamResult::Failed(UpstreamError::Useless));
     };
     let request = caller.build_request(query.bytes(), Some(visit));
-    let reply = datacenters.resolve(folded_name, &request, time_limit).await?;
+    let reply = datacenters.forward_dns_query(folded_name, &request, time_limit).await?;
     let answer = query.parse_reply(&reply);
     Ok(answer.map_or(UpstreamResult::Failed(UpstreamError::Useless), |answer| {
         UpstreamResult::Answered(Arc::new(answer))

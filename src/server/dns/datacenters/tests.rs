@@ -53,7 +53,7 @@ impl TestFederation {
             let stop = CancellationToken::new();
             let datacenters =
                 DatacenterRouter::new(&config, Arc::new(self.clone()), AgentTls::default(), stop);
-            datacenters.update(&members, Coordinate::origin(), &BTreeMap::new());
+            datacenters.rebuild_routes(&members, Coordinate::origin(), &BTreeMap::new());
             let server = TestServer::with_datacenters(&name, Some(datacenters));
             let address = SocketAddr::from(([10, number, 0, 1], 8300));
             self.0.lock().unwrap().insert(address, Arc::clone(&server));

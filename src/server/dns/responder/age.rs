@@ -66,7 +66,7 @@ impl DnsResponder {
 
     /// Waits while [`DnsResponder::is_loading_stored_catalog`] is true, because a late answer is
     /// better for the client than SERVFAIL.
-    pub(in crate::server::dns) async fn await_stored_catalog(&self) {
+    pub(in crate::server::dns) async fn wait_for_stored_catalog(&self) {
         if self.reader.load().is_ready() {
             return;
         }

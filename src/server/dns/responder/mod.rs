@@ -125,7 +125,7 @@ impl DnsResponder {
     }
 
     /// Like `snapshot`, but uses the caller's delegated permissions if it has any.
-    pub(in crate::server::dns) fn snapshot_for(
+    pub(in crate::server::dns) fn snapshot_for_caller(
         &self,
         caller: Option<&DnsCaller>,
     ) -> ResponderSnapshot {
@@ -151,7 +151,7 @@ impl DnsResponder {
             return QueryDisposition::Fetch(Vec::new());
         }
         let upstream = self.fetcher.upstream_source(FetchResults::NONE, None);
-        match self.respond_with(snapshot, &upstream, incoming, worker, out) {
+        match self.respond_with_upstream(snapshot, &upstream, incoming, worker, out) {
             QueryDisposition::Reply(AnswerStats { rcode: ResponseCode::ServFail, .. })
                 if self.is_loading_stored_catalog() =>
             {
@@ -163,7 +163,7 @@ impl DnsResponder {
 
     /// Answers a query for which `respond` returned [`QueryDisposition::Fetch`], waiting for its
     /// upstream lookups.
-    pub(in crate::server) async fn resolve_pending(
+    pub(in crate::server) async fn resolve_pending_query(
         self: Arc<Self>,
         lookups: Vec<PendingLookup>,
         bytes: Vec<u8>,
@@ -172,7 +172,7 @@ impl DnsResponder {
     ) -> Option<Vec<u8>> {
         let caller = DnsCaller::new(source.ip(), self.config.load().translate_wan_addrs, None);
         let pending = PendingQuery { lookups, bytes: bytes.clone(), transport, source, caller };
-        catch_panic_async(self.fetcher.resolve_pending(&self, pending)).await.unwrap_or_else(
+        catch_panic_async(self.fetcher.resolve_pending_query(&self, pending)).await.unwrap_or_else(
             |panic| {
                 let mut reply = Vec::new();
                 let has_reply =
@@ -201,7 +201,7 @@ impl DnsResponder {
         // Only updates may be forwarded, not zone transfers, because the agent could claim any
         // client address.
         if responder::primary::is_signed_update(&incoming) {
-            let mut replies = self.start_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
+            let mut replies = self.start_primary_request_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
         let is_outdated = !self.reader.load().is_ready()
@@ -217,7 +217,7 @@ impl DnsResponder {
             Err(lookups) => {
                 let bytes = query.to_vec();
                 let pending = PendingQuery { lookups, bytes, transport, source, caller };
-                self.fetcher.resolve_pending(self, pending).await
+                self.fetcher.resolve_pending_query(self, pending).await
             }
         };
         // A SERVFAIL would be passed on to the client. A refusal makes the agent try another server
@@ -229,7 +229,7 @@ impl DnsResponder {
     }
 
     /// Answers one query from `snapshot` and the results in `upstream`, writing the reply to `out`.
-    pub(in crate::server) fn respond_with(
+    pub(in crate::server) fn respond_with_upstream(
         &self,
         snapshot: &ResponderSnapshot,
         upstream: &dyn UpstreamSource,

@@ -27,7 +27,7 @@ async fn panic_is_answered_with_servfail() {
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
     let (publisher, reader) = view_channel();
-    publisher.replace(View::new(Catalog::default()));
+    publisher.publish_and_wake_all(View::new(Catalog::default()));
     let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
     let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
     let tokens = Arc::new(AclsDisabled);
@@ -39,7 +39,7 @@ async fn panic_is_answered_with_servfail() {
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
     let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
-    let outgoing = responder.respond_with(
+    let outgoing = responder.respond_with_upstream(
         &responder.snapshot(),
         &PanickingUpstream,
         &incoming,

@@ -71,7 +71,7 @@ impl ServerResolver {
     }
 
     /// Brings a cached excerpt up to date, if a server is reachable.
-    pub(in crate::server::dns) async fn refresh_excerpt(&self, key: &ExcerptKey) {
+    pub(in crate::server::dns) async fn refresh_cache_entry(&self, key: &ExcerptKey) {
         if let Err(error) = self.cache.refresh(key, Revision(0)).await {
             tracing::debug!(?key, error = %error, "cannot refresh the cache; explaining from cached data");
         }
@@ -93,7 +93,7 @@ impl ServerResolver {
             rights: None,
             nonce,
         };
-        self.cache.resolve(&request, UPDATE_TIMEOUT).await.ok()
+        self.cache.forward_dns_query(&request, UPDATE_TIMEOUT).await.ok()
     }
 
     /// Forwards a question to a server. If no server responds, returns the cached reply marked as
@@ -116,7 +116,7 @@ impl ServerResolver {
         // During an outage, use a short timeout if there is a cached answer to fall back on.
         let is_outage = STALE_AGE_MIN <= self.cache.age() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
-        match self.cache.resolve(&request, time_limit).await {
+        match self.cache.forward_dns_query(&request, time_limit).await {
             Ok(bytes) => {
                 let Some(answer) = query.parse_reply(&bytes) else {
                     return UpstreamResult::Failed(UpstreamError::Useless);

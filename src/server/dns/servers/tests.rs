@@ -178,7 +178,7 @@ impl TestAgent {
             let (name, qtype) = question.split_once(' ').unwrap();
             let (suffix, reply) = self.query(name, qtype).await;
             writeln!(output, "{question}{suffix}").unwrap();
-            let reply = text::normalize(&text::format_message(&reply));
+            let reply = text::normalize_for_comparison(&text::format_message(&reply));
             let is_relevant =
                 |line: &&str| ["status", "ede", "answer"].iter().any(|word| line.starts_with(word));
             for line in reply.lines().filter(is_relevant) {
@@ -201,7 +201,7 @@ impl TestAgent {
             QueryDisposition::Fetch(lookups) => {
                 let responder = Arc::clone(&self.responder);
                 let reply =
-                    responder.resolve_pending(lookups, bytes.clone(), transport, source).await;
+                    responder.resolve_pending_query(lookups, bytes.clone(), transport, source).await;
                 (" asks a server", reply.unwrap())
             }
         }

@@ -71,7 +71,7 @@ impl DnsStreamService {
         client: SocketAddr,
         is_blocked: impl Fn() -> bool + Send + Sync,
     ) {
-        let Some(slot) = self.admit(client) else { return };
+        let Some(slot) = self.try_admit_connection(client) else { return };
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
@@ -95,7 +95,7 @@ impl DnsStreamService {
             } else {
                 self.answer_request(&head, &body, client).await
             };
-            share.set_buffered(response.body().len())?;
+            share.set_buffered_bytes(response.body().len())?;
             let sent = send_response(response, responder).map_err(CloseReason::from_error);
             TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, sent).await
         };
@@ -215,7 +215,7 @@ async fn read_body(
         let chunk = chunk.map_err(CloseReason::from_error)?;
         stream.flow_control().release_capacity(chunk.len()).map_err(CloseReason::from_error)?;
         body.extend(chunk);
-        buffered.set_buffered(body.len())?;
+        buffered.set_buffered_bytes(body.len())?;
     }
     Ok(body)
 }

@@ -133,7 +133,7 @@ async fn serve_listener(
         &service.stop,
         |connections, stream, client| {
             // If no slot is available, the connection is dropped here and the client may retry.
-            if let Some(slot) = service.admit(client) {
+            if let Some(slot) = service.try_admit_connection(client) {
                 let (tls, service) = (tls.clone(), Arc::clone(&service));
                 connections.spawn(async move {
                     serve_tcp_connection(stream, tls, client, &service, &slot).await.report(client);

@@ -42,7 +42,7 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
             // streams cannot starve either.
             biased;
             () = stop.cancelled(), if reason.is_none() => reason = Some(CloseReason::Stopped),
-            () = slot.evicted(), if reason.is_none() => reason = Some(CloseReason::Evicted),
+            () = slot.wait_for_eviction(), if reason.is_none() => reason = Some(CloseReason::Evicted),
             Some(result) = in_flight.next() => match result {
                 Ok(()) | Err(CloseReason::Failed(_)) => {}
                 Err(reason) => return reason,
@@ -88,17 +88,17 @@ impl<'s> BufferedBytes<'s> {
 impl StreamBufferGuard<'_> {
     /// Records how many bytes the stream has buffered. Fails if the limit for all connections is
     /// exceeded.
-    pub(super) fn set_buffered(&mut self, bytes: usize) -> Result<(), CloseReason> {
+    pub(super) fn set_buffered_bytes(&mut self, bytes: usize) -> Result<(), CloseReason> {
         // A separate load and store is safe, because one task polls all streams of a connection.
         let sum = self.total.sum.load(Ordering::Relaxed) - self.bytes + bytes;
         self.total.sum.store(sum, Ordering::Relaxed);
         self.bytes = bytes;
-        if self.total.slot.try_set_buffered(sum) { Ok(()) } else { Err(CloseReason::Overloaded) }
+        if self.total.slot.try_set_buffered_bytes(sum) { Ok(()) } else { Err(CloseReason::Overloaded) }
     }
 }
 
 impl Drop for StreamBufferGuard<'_> {
     fn drop(&mut self) {
-        let _ = self.set_buffered(0);
+        let _ = self.set_buffered_bytes(0);
     }
 }

@@ -66,7 +66,7 @@ impl QuicListener {
             if !incoming.remote_address_validated() {
                 // `retry` only fails if the client has already responded to a Retry packet.
                 let _ = incoming.retry();
-            } else if let Some(slot) = service.admit(client) {
+            } else if let Some(slot) = service.try_admit_connection(client) {
                 let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
                 connections.spawn(async move {
                     serve_quic_connection(connecting, client, &service, &slot).await.report(client);
@@ -158,7 +158,7 @@ async fn read_query(
         stream.read_chunk(usize::MAX, true).await.map_err(CloseReason::from_error)?
     {
         bytes.extend(chunk.bytes);
-        buffered.set_buffered(bytes.len())?;
+        buffered.set_buffered_bytes(bytes.len())?;
         if 2 + usize::from(u16::MAX) < bytes.len() {
             break;
         }
@@ -179,7 +179,7 @@ async fn write_replies(
     let mut replies = replies.peekable();
     replies.peek().ok_or(CloseReason::Malformed)?;
     for reply in replies {
-        buffered.set_buffered(reply.len())?;
+        buffered.set_buffered_bytes(reply.len())?;
         let length = u16::try_from(reply.len()).map_err(CloseReason::from_error)?.to_be_bytes();
         let framed = [&length[..], &reply].concat();
         let write = stream.write_all(&framed).map_err(CloseReason::from_error);

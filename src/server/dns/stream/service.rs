@@ -48,7 +48,7 @@ impl DnsStreamService {
     }
 
     /// Acquires a slot for a new connection, or returns `None` if none is available.
-    pub(super) fn admit(&self, client: SocketAddr) -> Option<ConnectionSlot> {
+    pub(super) fn try_admit_connection(&self, client: SocketAddr) -> Option<ConnectionSlot> {
         metrics::counter!("lictor.dns.tcp.accepted").increment(1);
         self.slots.try_acquire(client.ip())
     }
@@ -65,7 +65,7 @@ impl DnsStreamService {
             // Check shutdown and eviction before the handshake.
             biased;
             () = self.stop.cancelled() => Err(CloseReason::Stopped),
-            () = slot.evicted() => Err(CloseReason::Evicted),
+            () = slot.wait_for_eviction() => Err(CloseReason::Evicted),
             done = TimeoutKind::Handshake.with_timeout(TLS_HANDSHAKE_TIMEOUT, handshake) => done,
         }
     }
@@ -93,7 +93,7 @@ impl DnsStreamService {
                 Either::Left(ready(Some(reply).into()))
             }
             QueryDisposition::Fetch(lookups) => {
-                let reply = Arc::clone(&self.responder).resolve_pending(
+                let reply = Arc::clone(&self.responder).resolve_pending_query(
                     lookups,
                     bytes.to_vec(),
                     transport,
@@ -106,7 +106,7 @@ impl DnsStreamService {
                 None => Either::Left(ready(DnsReplies::servfail(bytes))),
             },
             QueryDisposition::Ignore => {
-                metrics.record_ignored();
+                metrics.record_dropped_query();
                 Either::Left(ready(DnsReplies::default()))
             }
         }

@@ -106,7 +106,7 @@ async fn idle_http2_connection_is_evicted_for_tcp() {
             StatusCode::OK
         );
         sleep(Duration::from_secs(1)).await;
-        ([(); 2].map(|()| service.admit(CLIENT).unwrap()), client)
+        ([(); 2].map(|()| service.try_admit_connection(CLIENT).unwrap()), client)
     };
     assert_eq!(connection_lifetime(client).await, Duration::from_secs(1));
 }
@@ -114,8 +114,8 @@ async fn idle_http2_connection_is_evicted_for_tcp() {
 #[tokio::test(start_paused = true)]
 async fn partial_queries_count_as_buffered_bytes() {
     let client = async |stream, service: &DnsStreamService| {
-        let other = service.admit(([192, 0, 2, 1], 1).into()).unwrap();
-        assert!(other.try_set_buffered(DNS_TCP_BUFFERED_BYTES_MAX - 5_000));
+        let other = service.try_admit_connection(([192, 0, 2, 1], 1).into()).unwrap();
+        assert!(other.try_set_buffered_bytes(DNS_TCP_BUFFERED_BYTES_MAX - 5_000));
         let mut client = connect(stream, 65_535).await;
         let first = post(&mut client.0, vec![0; 3_000], false);
         sleep(Duration::from_secs(1)).await;

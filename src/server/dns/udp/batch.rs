@@ -59,7 +59,7 @@ impl PacketInfo {
 pub(in crate::server::dns::udp) struct QueryBatch {
     buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH_SIZE]>,
     /// Per-datagram headers, filled in by the kernel.
-    headers: MultiHeaders<SockaddrStorage>,
+    allocate_receive_headers: MultiHeaders<SockaddrStorage>,
 }
 
 impl QueryBatch {
@@ -69,7 +69,7 @@ impl QueryBatch {
             reason = "128 KiB, once per thread, and moved to the heap"
         )]
         let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE]);
-        Self { buffers, headers: headers() }
+        Self { buffers, allocate_receive_headers: allocate_receive_headers() }
     }
 
     /// Blocks until at least one datagram has arrived, then passes the batch to `handle`.
@@ -84,7 +84,7 @@ impl QueryBatch {
             // Block for the first datagram only, then take any others that are already queued.
             let flags = MsgFlags::MSG_WAITFORONE;
             let fd = socket.as_raw_fd();
-            let received = recvmmsg(fd, &mut self.headers, slices.iter_mut(), flags, None)?;
+            let received = recvmmsg(fd, &mut self.allocate_receive_headers, slices.iter_mut(), flags, None)?;
             let mut datagrams = received.filter_map(|message| {
                 is_control_lost |= message.flags.contains(MsgFlags::MSG_CTRUNC);
                 parse_datagram(&message)
@@ -94,13 +94,13 @@ impl QueryBatch {
         if is_control_lost {
             // Recreate the headers, because nix does not reset the control buffer length after the
             // kernel has reduced it.
-            self.headers = headers();
+            self.allocate_receive_headers = allocate_receive_headers();
         }
         Ok(())
     }
 }
 
-fn headers() -> MultiHeaders<SockaddrStorage> {
+fn allocate_receive_headers() -> MultiHeaders<SockaddrStorage> {
     MultiHeaders::preallocate(BATCH_SIZE, Some(nix::cmsg_space!(libc::in6_pktinfo)))
 }
 
@@ -140,7 +140,7 @@ pub(in crate::server::dns::udp) struct ReplyBatch {
     /// The source address of all queued replies, if it must be set explicitly.
     local: Option<PacketInfo>,
     /// Message headers for `sendmmsg`, without control messages.
-    headers: MultiHeaders<SockaddrStorage>,
+    allocate_receive_headers: MultiHeaders<SockaddrStorage>,
     /// Message headers for `sendmmsg`, with space for the source address control message.
     headers_with_source: MultiHeaders<SockaddrStorage>,
 }
@@ -152,8 +152,8 @@ impl ReplyBatch {
             replies: Box::new([const { Vec::new() }; BATCH_SIZE]),
             addresses: Vec::with_capacity(BATCH_SIZE),
             local: None,
-            headers: MultiHeaders::preallocate(BATCH_SIZE, None),
-            headers_with_source: headers(),
+            allocate_receive_headers: MultiHeaders::preallocate(BATCH_SIZE, None),
+            headers_with_source: allocate_receive_headers(),
         }
     }
 
@@ -196,7 +196,7 @@ impl ReplyBatch {
             let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
             let count = match &self.local {
                 None => {
-                    let headers = &mut self.headers;
+                    let headers = &mut self.allocate_receive_headers;
                     sendmmsg(fd, headers, slices, addresses, NO_CONTROL, flags).map(Iterator::count)
                 }
                 Some(local) => {

@@ -112,7 +112,7 @@ fn serve(
                         let responder = Arc::clone(responder);
                         deferred.spawn_reply(
                             &datagram,
-                            responder.resolve_pending(
+                            responder.resolve_pending_query(
                                 lookups,
                                 bytes.to_vec(),
                                 DnsTransport::Udp,
@@ -125,10 +125,10 @@ fn serve(
                             Some(replies) => {
                                 deferred.spawn_reply(&datagram, async { replies.await.next() });
                             }
-                            None => metrics.record_ignored(),
+                            None => metrics.record_dropped_query(),
                         }
                     }
-                    QueryDisposition::Ignore => metrics.record_ignored(),
+                    QueryDisposition::Ignore => metrics.record_dropped_query(),
                 }
             }
             metrics.finish_batch(started);

@@ -29,7 +29,7 @@ pub(super) fn bind(
     path: &Path,
     settings: &UnixSocketPermissions,
 ) -> io::Result<UnixSocketListener> {
-    remove_stale(path)?;
+    remove_stale_socket_file(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::unix(path)?)?;
@@ -57,7 +57,7 @@ impl Accept for UnixSocketListener {
     type Stream = UnixStream;
     type Peer = ();
 
-    async fn accept(&self) -> io::Result<(UnixStream, ())> {
+    async fn run_accept_loop(&self) -> io::Result<(UnixStream, ())> {
         let (stream, _unnamed) = self.listener.accept().await?;
         Ok((stream, ()))
     }
@@ -75,7 +75,7 @@ impl Drop for UnixSocketListener {
 }
 
 /// Removes the socket file at `path` if no process is listening on it.
-fn remove_stale(path: &Path) -> io::Result<()> {
+fn remove_stale_socket_file(path: &Path) -> io::Result<()> {
     let metadata = match fs_err::symlink_metadata(path) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

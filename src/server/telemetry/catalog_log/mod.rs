@@ -96,7 +96,7 @@ impl CatalogChangeLogger {
             }
         }
         for summary in self.repeats.poll(now) {
-            log_summary(&summary);
+            log_repeat_summary(&summary);
         }
     }
 
@@ -176,7 +176,7 @@ fn log_lost_locks(invalidated: &InvalidatedSession) {
     );
 }
 
-fn log_summary(summary: &RepeatSummary<LogSubject>) {
+fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {
     let RepeatSummary { subject, count, span } = summary;
     let (node, service, check) = match subject {
         Some(LogSubject::Node(node)) => (Some(node), None, None),

@@ -21,7 +21,7 @@ impl MetricNaming {
         let with_host: Vec<Metric> = if self.config.disable_hostname || self.host.is_empty() {
             Vec::new()
         } else {
-            snapshot.gauges.iter().filter_map(|gauge| self.with_host(gauge)).collect()
+            snapshot.gauges.iter().filter_map(|gauge| self.gauge_with_hostname(gauge)).collect()
         };
         // Report each gauge under both names: the plain one is predictable, and Consul dashboards
         // expect the one with the hostname.
@@ -38,7 +38,7 @@ impl MetricNaming {
         snapshot
     }
 
-    fn with_host(&self, gauge: &Metric) -> Option<Metric> {
+    fn gauge_with_hostname(&self, gauge: &Metric) -> Option<Metric> {
         let rest = gauge.name.strip_prefix(CONSUL_PREFIX)?;
         Some(Metric { name: format!("{CONSUL_PREFIX}{}.{rest}", self.host), ..gauge.clone() })
     }

@@ -36,7 +36,7 @@ pub(super) fn update_coordinate(
     coordinates.segments.insert(update.segment.clone(), update.coordinate);
     coordinates.revision = revision;
     catalog.coordinates.insert(node.clone(), Arc::new(coordinates));
-    record_change(catalog, revision, &node, changes);
+    record_coordinate_change(catalog, revision, &node, changes);
     Reply::Done(revision)
 }
 
@@ -47,11 +47,11 @@ pub(super) fn remove_coordinates(
     changes: &mut Changes,
 ) {
     if catalog.coordinates.remove(node).is_some() {
-        record_change(catalog, revision, node, changes);
+        record_coordinate_change(catalog, revision, node, changes);
     }
 }
 
-fn record_change(
+fn record_coordinate_change(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,

@@ -24,14 +24,14 @@ use crate::catalog::state::Catalog;
 /// `revision` is local to the agent and must exceed all earlier ones, because two servers may each
 /// deliver part of the same change. Nodes, services and checks keep the revisions assigned by the
 /// servers.
-pub fn put_node_excerpt(
+pub fn update_cached_node(
     catalog: &mut Catalog,
     revision: Revision,
     name: &NodeName,
     after: Option<&NodeExcerpt>,
 ) -> Changes {
     let mut changes = Changes::default();
-    match after.filter(|after| !is_renamed(catalog, &after.node)) {
+    match after.filter(|after| !has_outdated_name(catalog, &after.node)) {
         Some(after) => replace_node(catalog, revision, after, &mut changes),
         None => remove_node(catalog, revision, name, &mut changes),
     }
@@ -68,8 +68,8 @@ fn replace_node(
     changes: &mut Changes,
 ) {
     let name = &after.node.name;
-    remove_missing(catalog, revision, after, changes);
-    put_node_info(catalog, revision, &after.node, changes);
+    remove_stale_services_and_checks(catalog, revision, after, changes);
+    upsert_node_attributes(catalog, revision, &after.node, changes);
     for service in &after.services {
         put_service(catalog, revision, name, service, changes);
     }
@@ -87,7 +87,7 @@ fn replace_node(
 }
 
 /// Removes the services and checks that the node no longer has, and the services that were renamed.
-fn remove_missing(
+fn remove_stale_services_and_checks(
     catalog: &mut Catalog,
     revision: Revision,
     after: &NodeExcerpt,
@@ -108,7 +108,7 @@ fn remove_missing(
     }
 }
 
-fn put_node_info(
+fn upsert_node_attributes(
     catalog: &mut Catalog,
     revision: Revision,
     node: &Arc<Node>,
@@ -129,7 +129,7 @@ fn put_node_info(
 }
 
 /// Returns whether `node` has since been renamed. An outdated excerpt may still carry the old name.
-fn is_renamed(catalog: &Catalog, node: &Node) -> bool {
+fn has_outdated_name(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)
 }

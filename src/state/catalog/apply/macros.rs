@@ -64,7 +64,7 @@ pub struct CommandMetricNames {
     pub operation: &'static str,
 }
 
-pub(super) fn endpoint_metrics(
+pub(super) fn endpoint_metric_names(
     propose_timer: &'static str,
     apply_timer: &'static str,
     operation: &'static str,
@@ -72,13 +72,13 @@ pub(super) fn endpoint_metrics(
     CommandMetricNames { propose_timer: Some(propose_timer), apply_timer, operation }
 }
 
-pub(super) fn fsm_metrics(
+pub(super) fn fsm_metric_names(
     apply_timer: &'static str,
     operation: &'static str,
 ) -> CommandMetricNames {
     CommandMetricNames { propose_timer: None, apply_timer, operation }
 }
 
-pub(super) fn kv_metrics(operation: &'static str) -> CommandMetricNames {
-    endpoint_metrics("consul.kvs.apply", "consul.fsm.kvs", operation)
+pub(super) fn kv_metric_names(operation: &'static str) -> CommandMetricNames {
+    endpoint_metric_names("consul.kvs.apply", "consul.fsm.kvs", operation)
 }

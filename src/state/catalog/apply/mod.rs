@@ -37,9 +37,9 @@ use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::ZoneUpdate;
 
 pub use self::autopilot::AutopilotSet;
-pub use self::excerpt::{advance_revision, put_cached_grants, put_node_excerpt};
+pub use self::excerpt::{advance_revision, put_cached_grants, update_cached_node};
 pub use self::macros::CommandMetricNames;
-use self::macros::{commands, endpoint_metrics, fsm_metrics, kv_metrics};
+use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
 use self::serial::DnsTables;
 pub use self::serial::{DnsSettingsChanged, is_newer_serial};
 use crate::acl::auth_method::{AuthMethod, BindingRule};
@@ -70,7 +70,7 @@ pub fn apply(
     session::expire_lock_delays(catalog, &mut changes);
     let before = DnsTables::from_catalog(catalog);
     let reply = command.execute(catalog, revision, &mut changes);
-    if before.has_visible_change(&DnsTables::from_catalog(catalog), &changes) {
+    if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_serial(catalog);
     }
     for entry in &mut changes.history {
@@ -90,83 +90,83 @@ commands! {
     /// Creates or updates a node, one of its services and any number of its checks.
     Register(Box<Registration>) {
         handler: registration::register(it),
-        metrics: endpoint_metrics("consul.catalog.register", "consul.fsm.register", ""),
+        metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
     /// Like `Register`, but leaves an existing node unchanged. For callers that know less about the
     /// node than its agent does.
     Welcome(Box<Registration>) {
         handler: registration::register_keeping_node(it),
-        metrics: endpoint_metrics("consul.catalog.register", "consul.fsm.register", ""),
+        metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
     /// Deletes a node, a service or a check.
     Deregister(Deregistration) {
         handler: registration::deregister(it),
-        metrics: endpoint_metrics("consul.catalog.deregister", "consul.fsm.deregister", ""),
+        metrics: endpoint_metric_names("consul.catalog.deregister", "consul.fsm.deregister", ""),
         description: it.describe(),
     }
     KvSet(KvSet) {
         handler: kv::set_key(it),
-        metrics: kv_metrics(if it.cas.is_some() { "cas" } else { "set" }),
+        metrics: kv_metric_names(if it.cas.is_some() { "cas" } else { "set" }),
         description: format!("set key `{}`", it.key),
     }
     /// Sets a key's value and acquires its lock.
     KvAcquire(KvLock) {
         handler: kv::acquire_lock(it),
-        metrics: kv_metrics("lock"),
+        metrics: kv_metric_names("lock"),
         description: format!("lock key `{}`", it.key),
     }
     /// Sets a key's value and releases its lock.
     KvRelease(KvLock) {
         handler: kv::release_lock(it),
-        metrics: kv_metrics("unlock"),
+        metrics: kv_metric_names("unlock"),
         description: format!("unlock key `{}`", it.key),
     }
     KvDelete(KvDelete) {
         handler: kv::delete_key(it),
-        metrics: kv_metrics(if it.cas.is_some() { "delete-cas" } else { "delete" }),
+        metrics: kv_metric_names(if it.cas.is_some() { "delete-cas" } else { "delete" }),
         description: format!("delete key `{}`", it.key),
     }
     /// Deletes all keys with a given prefix.
     KvDeleteTree(KvDeleteTree) {
         handler: kv::delete_tree(it),
-        metrics: kv_metrics("delete-tree"),
+        metrics: kv_metric_names("delete-tree"),
         description: format!("delete keys below `{}`", String::from_utf8_lossy(it.prefix.as_bytes())),
     }
     /// Creates a session. The revisions in the payload are ignored.
     SessionCreate(Box<Session>) {
         handler: session::create(it),
-        metrics: endpoint_metrics("consul.session.apply", "consul.fsm.session", "create"),
+        metrics: endpoint_metric_names("consul.session.apply", "consul.fsm.session", "create"),
         description: format!("create session {}", it.id),
     }
     SessionDestroy(SessionDestroy) {
         handler: session::destroy(it),
-        metrics: endpoint_metrics("consul.session.apply", "consul.fsm.session", "destroy"),
+        metrics: endpoint_metric_names("consul.session.apply", "consul.fsm.session", "destroy"),
         description: format!("destroy session {}", it.id),
     }
     /// Applies several operations atomically, in order.
     Transact(Transaction) {
         handler: transaction::apply_transaction(&it.operations),
-        metrics: endpoint_metrics("consul.txn.apply", "consul.fsm.txn", ""),
+        metrics: endpoint_metric_names("consul.txn.apply", "consul.fsm.txn", ""),
         description: format!("a transaction of {} operations", it.operations.len()),
     }
     /// Removes the tombstones of deleted keys up to a revision.
     ReapTombstones(ReapTombstones) {
         handler: kv::reap_tombstones(it),
-        metrics: fsm_metrics("consul.fsm.tombstone", "reap"),
+        metrics: fsm_metric_names("consul.fsm.tombstone", "reap"),
         description: "remove old tombstones",
     }
     /// Sets a node's network coordinate.
     UpdateCoordinate(Box<CoordinateUpdate>) {
         handler: coordinates::update_coordinate(it),
-        metrics: fsm_metrics("consul.fsm.coordinate.batch-update", ""),
+        metrics: fsm_metric_names("consul.fsm.coordinate.batch-update", ""),
         description: format!("coordinate of node `{}`", it.node),
     }
     /// Sets the autopilot configuration.
     AutopilotSet(AutopilotSet) {
         handler: autopilot::set_config(it),
-        metrics: fsm_metrics("consul.fsm.autopilot", ""),
+        metrics: fsm_metric_names("consul.fsm.autopilot", ""),
         description: "change the autopilot configuration",
     }
     /// Stages one part of a backup for a later `Restore`.
@@ -178,7 +178,7 @@ commands! {
     /// Replaces the entire state with the staged backup.
     Restore(CommitRestore) {
         handler: restore::restore(it),
-        metrics: fsm_metrics("consul.raft.fsm.restore", ""),
+        metrics: fsm_metric_names("consul.raft.fsm.restore", ""),
         description: "restore a snapshot",
     }
     /// Discards the staged parts of an abandoned restore.
@@ -189,92 +189,92 @@ commands! {
     }
     PreparedQueryCreate(Box<PreparedQuery>) {
         handler: prepared_query::create(it),
-        metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "create"),
+        metrics: endpoint_metric_names("consul.prepared-query.apply", "consul.fsm.prepared-query", "create"),
         description: "create a prepared query",
     }
     /// Replaces the prepared query that has the same ID.
     PreparedQueryUpdate(Box<PreparedQuery>) {
         handler: prepared_query::update(it),
-        metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "update"),
+        metrics: endpoint_metric_names("consul.prepared-query.apply", "consul.fsm.prepared-query", "update"),
         description: "change a prepared query",
     }
     PreparedQueryDelete(PreparedQueryDelete) {
         handler: prepared_query::delete(it),
-        metrics: endpoint_metrics("consul.prepared-query.apply", "consul.fsm.prepared-query", "delete"),
+        metrics: endpoint_metric_names("consul.prepared-query.apply", "consul.fsm.prepared-query", "delete"),
         description: "delete a prepared query",
     }
     /// Stores the initial management token.
     AclBootstrap(Box<AclBootstrap>) {
         handler: acl::bootstrap(it),
-        metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.token", "upsert"),
         description: "store a token",
     }
     /// Creates or updates a token.
     AclTokenSet(Box<AclToken>) {
         handler: acl::put_token(it),
-        metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.token", "upsert"),
         description: "store a token",
     }
     /// Stores the token created by a login through an auth method.
     AclLogin(Box<AclLogin>) {
         handler: auth_method::log_in(it),
-        metrics: fsm_metrics("consul.fsm.acl.token", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.token", "upsert"),
         description: "store a token",
     }
     AclTokenDelete(AclDelete) {
         handler: acl::delete_token(&it.id),
-        metrics: fsm_metrics("consul.fsm.acl.token", "delete"),
+        metrics: fsm_metric_names("consul.fsm.acl.token", "delete"),
         description: "delete a token",
     }
     /// Creates or updates a policy.
     AclPolicySet(Box<AclPolicy>) {
         handler: acl::put_policy(it),
-        metrics: fsm_metrics("consul.fsm.acl.policy", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.policy", "upsert"),
         description: "store a policy",
     }
     AclPolicyDelete(AclDelete) {
         handler: acl::delete_policy(&it.id),
-        metrics: fsm_metrics("consul.fsm.acl.policy", "delete"),
+        metrics: fsm_metric_names("consul.fsm.acl.policy", "delete"),
         description: "delete a policy",
     }
     /// Creates or updates a role.
     AclRoleSet(Box<AclRole>) {
         handler: acl::put_role(it),
-        metrics: fsm_metrics("consul.fsm.acl.role", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.role", "upsert"),
         description: "store a role",
     }
     AclRoleDelete(AclDelete) {
         handler: acl::delete_role(&it.id),
-        metrics: fsm_metrics("consul.fsm.acl.role", "delete"),
+        metrics: fsm_metric_names("consul.fsm.acl.role", "delete"),
         description: "delete a role",
     }
     /// Creates or updates an auth method.
     AuthMethodSet(Box<AuthMethod>) {
         handler: auth_method::put_method(it),
-        metrics: fsm_metrics("consul.fsm.acl.authmethod", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.authmethod", "upsert"),
         description: "store an auth method",
     }
     /// Deletes an auth method, its binding rules and its tokens.
     AuthMethodDelete(AuthMethodDelete) {
         handler: auth_method::delete_method(&it.name),
-        metrics: fsm_metrics("consul.fsm.acl.authmethod", "delete"),
+        metrics: fsm_metric_names("consul.fsm.acl.authmethod", "delete"),
         description: "delete an auth method",
     }
     /// Creates or updates a binding rule.
     BindingRuleSet(Box<BindingRule>) {
         handler: auth_method::put_rule(it),
-        metrics: fsm_metrics("consul.fsm.acl.bindingrule", "upsert"),
+        metrics: fsm_metric_names("consul.fsm.acl.bindingrule", "upsert"),
         description: "store a binding rule",
     }
     BindingRuleDelete(AclDelete) {
         handler: auth_method::delete_rule(&it.id),
-        metrics: fsm_metrics("consul.fsm.acl.bindingrule", "delete"),
+        metrics: fsm_metric_names("consul.fsm.acl.bindingrule", "delete"),
         description: "delete a binding rule",
     }
     /// Applies a dynamic DNS update to a zone if the update's prerequisites are met.
     ZoneUpdate(Box<ZoneUpdate>) {
         handler: zones::update_zone(it),
-        metrics: fsm_metrics("consul.fsm.zone", "update"),
+        metrics: fsm_metric_names("consul.fsm.zone", "update"),
         description: format!("update zone `{}`", it.zone),
     }
     /// Advances the SOA serial of the service discovery domain after a server's DNS settings

@@ -22,7 +22,7 @@ pub(super) fn create(
     if let Err(reject) = validate_query(catalog, query) {
         return Reply::Rejected(reject);
     }
-    put_query(catalog, revision, query, changes);
+    upsert_query(catalog, revision, query, changes);
     Reply::Done(revision)
 }
 
@@ -49,7 +49,7 @@ pub(super) fn delete(
         return Reply::Rejected(Rejection::PreparedQueryUnknown(delete.id.clone()));
     }
     catalog.remove_prepared_query(&delete.id);
-    record_change(catalog, revision, &delete.id, changes);
+    record_query_change(catalog, revision, &delete.id, changes);
     Reply::Done(revision)
 }
 
@@ -62,7 +62,7 @@ pub(super) fn delete_for_session(
 ) {
     for id in catalog.prepared_queries_for_session(session) {
         catalog.remove_prepared_query(&id);
-        record_change(catalog, revision, &id, changes);
+        record_query_change(catalog, revision, &id, changes);
     }
 }
 
@@ -87,7 +87,7 @@ fn validate_query(catalog: &Catalog, query: &PreparedQuery) -> Result<(), Reject
     }
 }
 
-fn put_query(
+fn upsert_query(
     catalog: &mut Catalog,
     revision: Revision,
     query: &PreparedQuery,
@@ -102,10 +102,10 @@ fn put_query(
         return;
     }
     catalog.put_prepared_query(&Arc::new(PreparedQuery { modify_revision: revision, ..candidate }));
-    record_change(catalog, revision, &query.id, changes);
+    record_query_change(catalog, revision, &query.id, changes);
 }
 
-fn record_change(
+fn record_query_change(
     catalog: &mut Catalog,
     revision: Revision,
     id: &PreparedQueryId,

@@ -30,13 +30,13 @@ pub(super) fn register(
         return Reply::Rejected(reject);
     }
     if let Some(node_info) = &registration.node_info {
-        put_node(catalog, revision, &registration.node, node_info, changes);
+        upsert_node(catalog, revision, &registration.node, node_info, changes);
     }
     if let Some(service) = &registration.service {
-        put_service(catalog, revision, &registration.node, service, changes);
+        upsert_service(catalog, revision, &registration.node, service, changes);
     }
     for check in &registration.checks {
-        put_check(catalog, revision, &registration.node, check, changes);
+        register_check(catalog, revision, &registration.node, check, changes);
     }
     Reply::Done(revision)
 }
@@ -118,7 +118,7 @@ fn serf_health_check(entry: &NodeEntry) -> Option<&Arc<Check>> {
     entry.checks.get(SERF_HEALTH.to_ascii_lowercase().as_str())
 }
 
-fn put_node(
+fn upsert_node(
     catalog: &mut Catalog,
     revision: Revision,
     name: &NodeName,
@@ -159,7 +159,7 @@ fn put_node(
     record_service_changes(catalog, name, None, changes);
 }
 
-fn put_service(
+fn upsert_service(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -224,7 +224,7 @@ fn refresh_service_checks(
     }
 }
 
-fn put_check(
+fn register_check(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -265,7 +265,7 @@ fn put_check(
             return;
         }
         after.modify_revision = revision;
-        record_check_targets(catalog, node, &before, changes);
+        record_services_affected_by_check(catalog, node, &before, changes);
     } else if after.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
@@ -283,7 +283,7 @@ pub(super) fn store_check(
     changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, &check.node, changes);
-    record_check_targets(catalog, &check.node, check, changes);
+    record_services_affected_by_check(catalog, &check.node, check, changes);
     if check.status == HealthStatus::Critical {
         session::invalidate_for_check(catalog, revision, &check.node, &check.id, changes);
     }
@@ -356,7 +356,7 @@ pub(super) fn remove_check(
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, node, changes);
-    record_check_targets(catalog, node, &check, changes);
+    record_services_affected_by_check(catalog, node, &check, changes);
     session::invalidate_for_check(catalog, revision, node, id, changes);
 }
 
@@ -367,7 +367,7 @@ pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &m
 }
 
 /// Records a change to the services whose health depends on `check`.
-fn record_check_targets(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
+fn record_services_affected_by_check(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
     record_service_changes(
         catalog,
         node,

@@ -37,9 +37,9 @@ impl DnsTables {
     }
 
     /// Returns whether any of the `changes` between `self` and `after` can affect DNS answers.
-    pub(super) fn has_visible_change(&self, after: &Self, changes: &Changes) -> bool {
+    pub(super) fn has_dns_visible_change(&self, after: &Self, changes: &Changes) -> bool {
         let differs = |node: &NodeName, id: &ServiceId| {
-            self.visible_instance(node, id) != after.visible_instance(node, id)
+            self.dns_visible_instance(node, id) != after.dns_visible_instance(node, id)
         };
         let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
@@ -62,7 +62,7 @@ impl DnsTables {
 
     /// Returns an instance's status and service, or `None` if it is missing or critical. Warning is
     /// distinct from passing because each agent's settings decide whether it is included.
-    fn visible_instance(
+    fn dns_visible_instance(
         &self,
         node: &NodeName,
         id: &ServiceId,

@@ -27,13 +27,13 @@ pub(super) fn update_zone(
     update: &ZoneUpdate,
     changes: &mut Changes,
 ) -> Reply {
-    if let Some(outcome) = catalog.update_outcome(update.receipt) {
+    if let Some(outcome) = catalog.previous_update_outcome(update.receipt) {
         return Reply::Updated(outcome);
     }
     // Expire a receipt only if the leader's clock and the client's signing time both agree.
     // Otherwise a leader with a fast clock would drop receipts for signatures that other servers
     // still accept.
-    let now = catalog.tables.clock.min(update.receipt.signed_after());
+    let now = catalog.tables.clock.min(update.receipt.earliest_signing_time());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
     {
@@ -70,7 +70,7 @@ fn apply_update(
     let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
         let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
-        if !apply_change(records, change, name == apex) {
+        if !apply_record_change(records, change, name == apex) {
             outcome = UpdateOutcome::DoneWithout(number);
         }
     }
@@ -94,7 +94,7 @@ fn apply_update(
     // Older servers ignore changes that only affect letter case, so those must neither create a
     // zone nor advance its serial.
     let is_changed =
-        names.iter().any(|name| !is_same_data(before.records_at(name), after.records_at(name)));
+        names.iter().any(|name| !is_same_ignoring_case(before.records_at(name), after.records_at(name)));
     if is_changed || !names.is_empty() && catalog.zones.contains_key(apex) {
         // RFC 2136 §3.6: advance the serial unless the update already did.
         let old = soa_serial(before.records_at(apex));
@@ -166,14 +166,14 @@ fn check_prerequisite(
 }
 
 /// Compares two lists of records, ignoring the letter case of names in their data.
-fn is_same_data(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
+fn is_same_ignoring_case(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
     let key = |record: &ZoneRecord| (record.kind, record.ttl, record.data.clone());
     one.iter().map(key).eq(other.iter().map(key))
 }
 
 /// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with
 /// other types.
-fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
+fn apply_record_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
     let is_protected = |record_type| is_apex && matches!(record_type, SOA | NS);
     match change {
         ZoneChange::Add(new)

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use self::read::{Archive, ArchiveError, read};
 pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords};
 pub use self::stats::{TableStats, table_stats};
-pub use self::write::{write, write_with_state};
+pub use self::write::{write, write_with_state_file};
 
 /// The contents of `meta.json`, with Consul's field names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

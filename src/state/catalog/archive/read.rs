@@ -63,7 +63,7 @@ pub fn read(source: impl Read, rule_parser: AclRuleParser) -> Result<Archive, Ar
     check_gzip_header(source.peek_gzip_header().map_err(ArchiveError::Io)?)?;
     let gzip = GzDecoder::new(BufReader::new(source));
     let mut tar = tar::Archive::new(gzip);
-    let content = read_files(&mut tar, rule_parser)?;
+    let content = read_snapshot_files(&mut tar, rule_parser)?;
     // Read to the end of the gzip member, so that its checksum is verified.
     let mut padding = tar.into_inner().take(SNAPSHOT_PADDING_BYTES_MAX + 1);
     io::copy(&mut padding, &mut io::sink()).map_err(ArchiveError::Io)?;
@@ -107,7 +107,7 @@ struct StateFile {
     checksum: String,
 }
 
-fn read_files<R: Read>(
+fn read_snapshot_files<R: Read>(
     tar: &mut tar::Archive<R>,
     rule_parser: AclRuleParser,
 ) -> Result<SnapshotFiles, ArchiveError> {

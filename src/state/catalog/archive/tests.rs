@@ -38,7 +38,7 @@ fn seeded_catalog(seed: u64, commands: u64) -> Catalog {
         let mut others = commands.filter(|command| !matches!(command, Command::Restore(_)));
         apply(&mut catalog, revision, Now(revision.0 * 1000), &others.next().unwrap());
     }
-    catalog.without_staged()
+    catalog.without_pending_restore()
 }
 
 fn meta_for(catalog: &Catalog) -> ArchiveMeta {

@@ -26,8 +26,8 @@ pub fn write(
     sink: impl Write,
 ) -> io::Result<()> {
     // Staged parts belong to a restore in progress and must not be saved.
-    let catalog = catalog.without_staged();
-    write_with_state(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
+    let catalog = catalog.without_pending_restore();
+    write_with_state_file(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
 }
 
 /// Writes a snapshot with the given `state.bin`.
@@ -37,7 +37,7 @@ pub fn write(
 ///
 /// # Errors
 /// Returns an error if reading the state or writing to `sink` fails.
-pub fn write_with_state<R: Read>(
+pub fn write_with_state_file<R: Read>(
     open_state: impl Fn() -> io::Result<R>,
     meta: ArchiveMeta,
     now: Now,

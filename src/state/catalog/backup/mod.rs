@@ -8,7 +8,7 @@
 
 use std::io::{self, Read};
 
-use crate::catalog::row::{RowError, RowKey, is_staged_row};
+use crate::catalog::row::{RowError, RowKey, is_restore_part_row};
 use crate::catalog::state::Catalog;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
 /// # Errors
 /// Returns [`BackupError`] if the backup is truncated, corrupt or followed by extra bytes.
 pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
-    let mut decoder = BackupDecoder::with_staged();
+    let mut decoder = BackupDecoder::with_pending_restore();
     decoder.push(bytes)?;
     decoder.finish()
 }
@@ -94,7 +94,7 @@ enum BackupSection {
 impl BackupDecoder {
     /// Creates a decoder that also decodes a staged restore, for state transfers between servers.
     #[must_use]
-    pub fn with_staged() -> Self {
+    pub fn with_pending_restore() -> Self {
         Self { includes_staged: true, ..Self::default() }
     }
 
@@ -138,14 +138,14 @@ impl BackupDecoder {
                     return Err(BackupError::Format);
                 }
                 self.next_section = BackupSection::Row;
-                Ok(Some(self.consume(magic)))
+                Ok(Some(self.checksum_and_count(magic)))
             }
             BackupSection::Row => {
-                let Some((key_bytes, rest)) = split_length(bytes) else { return Ok(None) };
-                let Some((value_bytes, rest)) = split_length(rest) else { return Ok(None) };
+                let Some((key_bytes, rest)) = split_length_prefix(bytes) else { return Ok(None) };
+                let Some((value_bytes, rest)) = split_length_prefix(rest) else { return Ok(None) };
                 if key_bytes == 0 {
                     self.next_section = BackupSection::Checksum;
-                    return Ok(Some(self.consume(bytes.get(..8).unwrap_or_default())));
+                    return Ok(Some(self.checksum_and_count(bytes.get(..8).unwrap_or_default())));
                 }
                 let value_end = key_bytes.saturating_add(value_bytes);
                 let (Some(key), Some(value)) =
@@ -153,10 +153,10 @@ impl BackupDecoder {
                 else {
                     return Ok(None);
                 };
-                if self.includes_staged || !is_staged_row(key) {
+                if self.includes_staged || !is_restore_part_row(key) {
                     self.catalog.load_row(key, value)?;
                 }
-                Ok(Some(self.consume(bytes.get(..8 + value_end).unwrap_or_default())))
+                Ok(Some(self.checksum_and_count(bytes.get(..8 + value_end).unwrap_or_default())))
             }
             BackupSection::Checksum => {
                 let Some((expected, _)) = bytes.split_first_chunk() else { return Ok(None) };
@@ -172,14 +172,14 @@ impl BackupDecoder {
     }
 
     /// Adds `bytes` to the checksum and the byte count, and returns their length.
-    fn consume(&mut self, bytes: &[u8]) -> usize {
+    fn checksum_and_count(&mut self, bytes: &[u8]) -> usize {
         self.checksum.update(bytes);
         self.bytes_read += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         bytes.len()
     }
 }
 
-fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn split_length_prefix(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     Some((usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX), rest))
 }

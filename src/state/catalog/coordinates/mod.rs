@@ -28,7 +28,7 @@ impl NodeCoordinates {
     /// As in Consul, if either node is in exactly one segment, that segment is chosen. Otherwise
     /// both are servers, and the default segment is chosen.
     #[must_use]
-    pub fn round_trip(&self, other: &Self) -> Option<Duration> {
+    pub fn estimate_rtt(&self, other: &Self) -> Option<Duration> {
         let only_segment =
             |node: &Self| (node.segments.len() == 1).then(|| node.segments.keys().next().cloned());
         let segment =
@@ -59,7 +59,7 @@ impl RttSorter<'_> {
     pub fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &NodeName) {
         items.sort_by_cached_key(|item| {
             let to = self.catalog.coordinates.get(node_of(item));
-            let distance = to.and_then(|to| self.origin.round_trip(to));
+            let distance = to.and_then(|to| self.origin.estimate_rtt(to));
             (distance.is_none(), distance)
         });
     }

@@ -66,7 +66,7 @@ impl InstanceFilter {
 
     /// Restricts the filter to service mesh proxies.
     #[must_use]
-    pub fn for_mesh(self) -> Self {
+    pub fn only_mesh_proxies(self) -> Self {
         Self { is_mesh: true, ..self }
     }
 
@@ -101,13 +101,13 @@ impl InstanceFilter {
     #[must_use]
     pub fn status(&self, instance: &Instance) -> HealthStatus {
         HealthStatus::worst(
-            instance.checks().filter(|check| self.should_consider(check)).map(|c| c.status),
+            instance.checks().filter(|check| self.considers_check(check)).map(|c| c.status),
         )
     }
 
     /// Returns `false` if the query ignores this check.
     #[must_use]
-    pub fn should_consider(&self, check: &Check) -> bool {
+    pub fn considers_check(&self, check: &Check) -> bool {
         !self.ignored_checks.iter().any(|id| check.id.folded() == id)
     }
 }

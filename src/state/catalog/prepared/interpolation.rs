@@ -169,7 +169,7 @@ impl InterpolationExpr {
         Ok(match self {
             Self::Number(number) => InterpolationValue::Number(*number),
             Self::Quoted(text) => InterpolationValue::Text(text.render(scope)?),
-            Self::Variable(variable) => InterpolationValue::Text(scope.value(*variable).to_owned()),
+            Self::Variable(variable) => InterpolationValue::Text(scope.variable_value(*variable).to_owned()),
             Self::Match(group) => {
                 // A missing capture group is empty, so that a name that does not match the regexp
                 // selects no instances.
@@ -228,7 +228,7 @@ impl InterpolationValue {
 }
 
 impl InterpolationScope<'_> {
-    fn value(&self, variable: InterpolationVariable) -> &str {
+    fn variable_value(&self, variable: InterpolationVariable) -> &str {
         match variable {
             InterpolationVariable::Full => self.full_name,
             InterpolationVariable::Prefix => self.prefix,

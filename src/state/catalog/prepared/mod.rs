@@ -178,7 +178,7 @@ impl Catalog {
 
     /// Returns whether the name of any prepared query is a subdomain of `folded`.
     #[must_use]
-    pub fn has_prepared_query_below(&self, folded: &str) -> bool {
+    pub fn has_prepared_query_subdomain(&self, folded: &str) -> bool {
         let below = reverse_labels(folded) + ".";
         self.prepared_dotted.get_next(&below).is_some_and(|next| next.starts_with(&below))
     }

@@ -41,9 +41,9 @@ impl<'t> InterpolationParser<'t> {
     ) -> Result<InterpolatedString, InterpolationError> {
         let (mut segments, mut literal) = (Vec::new(), String::new());
         while let Some(ch) = self.rest.chars().next() {
-            if self.consume("$$") {
+            if self.consume_if_next("$$") {
                 literal.push('$');
-            } else if self.consume("${") {
+            } else if self.consume_if_next("${") {
                 if !literal.is_empty() {
                     segments.push(InterpolationSegment::Literal(std::mem::take(&mut literal)));
                 }
@@ -68,7 +68,7 @@ impl<'t> InterpolationParser<'t> {
     /// Parses an escape sequence. An unknown escape yields a literal backslash.
     fn parse_escape(&mut self) -> char {
         for (escape, ch) in [("\\n", '\n'), ("\\\"", '"'), ("\\\\", '\\')] {
-            if self.consume(escape) {
+            if self.consume_if_next(escape) {
                 return ch;
             }
         }
@@ -108,19 +108,19 @@ impl<'t> InterpolationParser<'t> {
 
     fn parse_factor(&mut self) -> Result<InterpolationExpr, InterpolationError> {
         self.skip_whitespace();
-        if self.consume("-") {
+        if self.consume_if_next("-") {
             return Ok(InterpolationExpr::Negative(Box::new(
                 self.parse_nested(Self::parse_factor)?,
             )));
         }
-        if self.consume("(") {
+        if self.consume_if_next("(") {
             let inner = self.parse_nested(Self::parse_sum)?;
             self.expect(")")?;
             return Ok(inner);
         }
-        if self.consume("\"") {
+        if self.consume_if_next("\"") {
             let text = self.parse_nested(|parser| parser.parse_string(StringDelimiter::Quotes))?;
-            return if self.consume("\"") {
+            return if self.consume_if_next("\"") {
                 Ok(InterpolationExpr::Quoted(text))
             } else {
                 Err(InterpolationError::Syntax)
@@ -137,7 +137,7 @@ impl<'t> InterpolationParser<'t> {
         self.skip_whitespace();
         match word {
             "" => Err(InterpolationError::Syntax),
-            _ if self.consume("(") => self.parse_call(position, word),
+            _ if self.consume_if_next("(") => self.parse_call(position, word),
             "name.full" => Ok(InterpolationExpr::Variable(InterpolationVariable::Full)),
             "name.prefix" => Ok(InterpolationExpr::Variable(InterpolationVariable::Prefix)),
             "name.suffix" => Ok(InterpolationExpr::Variable(InterpolationVariable::Suffix)),
@@ -157,7 +157,7 @@ impl<'t> InterpolationParser<'t> {
     ) -> Result<InterpolationExpr, InterpolationError> {
         let mut arguments = Vec::new();
         self.skip_whitespace();
-        while !self.consume(")") {
+        while !self.consume_if_next(")") {
             if !arguments.is_empty() {
                 self.expect(",")?;
             }
@@ -223,10 +223,10 @@ impl<'t> InterpolationParser<'t> {
 
     fn expect(&mut self, word: &str) -> Result<(), InterpolationError> {
         self.skip_whitespace();
-        if self.consume(word) { Ok(()) } else { Err(InterpolationError::Syntax) }
+        if self.consume_if_next(word) { Ok(()) } else { Err(InterpolationError::Syntax) }
     }
 
-    fn consume(&mut self, word: &str) -> bool {
+    fn consume_if_next(&mut self, word: &str) -> bool {
         let rest = self.rest.strip_prefix(word);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()

@@ -66,7 +66,7 @@ pub fn kv_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
 
 /// Returns whether a row key belongs to a staged part of a restore.
 #[must_use]
-pub fn is_staged_row(row: &[u8]) -> bool {
+pub fn is_restore_part_row(row: &[u8]) -> bool {
     row.first() == Some(&STAGED_TABLE)
 }
 

@@ -89,7 +89,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::row::key::{KV_TABLE, TOMBSTONE_TABLE};
-pub use crate::catalog::row::key::{is_staged_row, kv_row_prefixes};
+pub use crate::catalog::row::key::{is_restore_part_row, kv_row_prefixes};
 pub use crate::catalog::row::tables::RowKey;
 use crate::catalog::state::Catalog;
 

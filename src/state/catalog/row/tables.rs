@@ -224,7 +224,7 @@ tables! {
             let bytes = staged.parts.get(number)?.clone();
             StageRestorePart { restore: staged.id.clone(), number: *number, bytes }
         },
-        load: |part| catalog.put_staged_part(&part)?,
+        load: |part| catalog.append_restore_part(&part)?,
     }
 }
 

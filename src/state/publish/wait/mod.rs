@@ -64,9 +64,9 @@ impl TopicWaiters {
                 Topic::Key(key) => {
                     let registry = self.lock();
                     registry.wake(topic);
-                    registry.wake_prefixes(key.as_bytes());
+                    registry.wake_prefixes_of_key(key.as_bytes());
                 }
-                Topic::KeyTree(prefix) => self.wake_tree(prefix),
+                Topic::KeyTree(prefix) => self.wake_key_tree(prefix),
                 Topic::Nodes
                 | Topic::Node(_)
                 | Topic::Coordinates
@@ -88,8 +88,8 @@ impl TopicWaiters {
     }
 
     /// Wakes the waiters for all keys and prefixes under `prefix`, and for its parent prefixes.
-    fn wake_tree(&self, prefix: &KvPrefix) {
-        self.lock().wake_prefixes(prefix.as_bytes());
+    fn wake_key_tree(&self, prefix: &KvPrefix) {
+        self.lock().wake_prefixes_of_key(prefix.as_bytes());
         // An empty prefix is not a valid key but covers all keys, so start at the first key topic,
         // which sorts right after `Topic::Checks`.
         let keys = KvKey::new(prefix)
@@ -100,7 +100,7 @@ impl TopicWaiters {
             while let Some(start) = next {
                 // Release the lock between batches so that new waiters can register. They already
                 // see the new view.
-                next = self.lock().wake_below(prefix.as_bytes(), start);
+                next = self.lock().wake_batch_under_prefix(prefix.as_bytes(), start);
             }
         }
     }
@@ -162,7 +162,7 @@ impl WaiterRegistry {
 
     /// Wakes up to [`WAKE_BATCH_MAX`] waiters for keys and prefixes that start with `prefix`, and
     /// returns the start of the next batch.
-    fn wake_below(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
+    fn wake_batch_under_prefix(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
         let below =
             self.topics.range((start, Bound::Unbounded)).take_while(|(topic, _)| match topic {
                 Topic::Key(key) => key.starts_with(prefix),
@@ -197,7 +197,7 @@ impl WaiterRegistry {
         None
     }
 
-    fn wake_prefixes(&self, key: &[u8]) {
+    fn wake_prefixes_of_key(&self, key: &[u8]) {
         for length in self.prefix_lengths.keys() {
             if let Some(prefix) = key.get(..*length) {
                 self.wake(&Topic::KeyPrefix(KvPrefix::new(prefix)));

@@ -29,7 +29,7 @@ pub(super) struct CopyPlan {
 ///
 /// `members` are the agents of the new cluster. Their nodes are never changed, even if the old
 /// cluster still lists them.
-pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &Value) -> CopyPlan {
+pub(super) fn plan_import_writes(source: &CatalogDump, target: &CatalogDump, members: &Value) -> CopyPlan {
     let members = members.as_array().into_iter().flatten();
     let members = members.filter(|member| member.get("Status") != Some(&MEMBER_LEFT.into()));
     let names = members.flat_map(|member| [member.get("Name"), member.pointer("/Tags/id")]);
@@ -45,12 +45,12 @@ pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &
         match target.0.get(key) {
             // An identical node that was restored from a snapshot is adopted as a copy.
             Some(existing) if existing.is_copy || existing.attributes == node.attributes => {
-                plan.sync_node(&build_copy(node), existing);
+                plan.plan_node_update(&to_imported_node(node), existing);
             }
             Some(_) => plan.warnings.push(format!(
                 "node {key:?} is not copied: the new cluster already has a node with this name"
             )),
-            None => plan.sync_node(&build_copy(node), &DumpedNode::default()),
+            None => plan.plan_node_update(&to_imported_node(node), &DumpedNode::default()),
         }
     }
     for (key, node) in target.0.iter().filter(|(_, node)| node.is_copy && !is_migrated(node)) {
@@ -64,7 +64,7 @@ pub(super) fn plan_copies(source: &CatalogDump, target: &CatalogDump, members: &
 
 /// Builds the copy of a node: removes the service `consul`, and replaces `serfHealth` with the
 /// import check.
-fn build_copy(node: &DumpedNode) -> DumpedNode {
+fn to_imported_node(node: &DumpedNode) -> DumpedNode {
     let mut copy = node.clone();
     copy.services.remove(CONSUL_SERVICE);
     copy.checks.retain(|_, check| str_field(check, "ServiceID") != CONSUL_SERVICE);
@@ -78,7 +78,7 @@ fn build_copy(node: &DumpedNode) -> DumpedNode {
 impl CopyPlan {
     /// Plans the writes that turn `existing` into `desired`. A node or service is written together
     /// with its checks, so that DNS never sees it without them.
-    fn sync_node(&mut self, desired: &DumpedNode, existing: &DumpedNode) {
+    fn plan_node_update(&mut self, desired: &DumpedNode, existing: &DumpedNode) {
         let node = desired.name();
         let mut changed: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
         for (_, check) in

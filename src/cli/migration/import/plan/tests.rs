@@ -8,7 +8,7 @@ fn check(source: &str, target: &str, expected: &Expect) {
     let [source, target] = [source, target].map(|text| CatalogDump::new(&text.parse().unwrap()));
     let members = json!([{ "Name": "Moved", "Status": 1, "Tags": { "id": "7" } }, { "Name": "back", "Status": 3 }]);
     let CopyPlan { registrations, removals, warnings, .. } =
-        plan_copies(&source, &target, &members);
+        plan_import_writes(&source, &target, &members);
     let written = registrations.iter().map(|body| format!("+ {body}"));
     let removed = removals.iter().map(|body| format!("- {body}"));
     expected.assert_eq(&written.chain(removed).chain(warnings).collect::<Vec<_>>().join("\n"));

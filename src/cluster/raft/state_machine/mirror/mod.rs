@@ -79,7 +79,7 @@ impl CatalogMirror {
 
     fn load(&self) -> Result<Replica, CorruptionError> {
         let mut state = Replica::default();
-        if let Some(position) = meta::get(&self.0.meta, POSITION_KEY)? {
+        if let Some(position) = meta::read_value(&self.0.meta, POSITION_KEY)? {
             state.position = position;
         }
         for row in self.0.rows.iter() {

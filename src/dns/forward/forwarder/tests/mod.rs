@@ -79,7 +79,7 @@ fn advance_clock(forwarder: &Forwarder, duration: Duration) {
 /// Waits for the background fetch of `query`, starting one if necessary.
 async fn wait_for_fetch(forwarder: &Forwarder, query: &UpstreamQuery) {
     let upstreams = forwarder.shared.upstreams.load_full();
-    join_or_start_fetch(&forwarder.shared, &upstreams, query).ok().unwrap().completion().await;
+    join_or_start_fetch(&forwarder.shared, &upstreams, query).ok().unwrap().wait_for_result().await;
 }
 
 fn format_fetched(fetched: &UpstreamResult) -> String {
@@ -109,7 +109,7 @@ async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) 
         advance_clock(&forwarder, Duration::from_secs(120));
     }
     for recursor in &recursors {
-        writeln!(text, "asked: {}", recursor.transport_log()).unwrap();
+        writeln!(text, "asked: {}", recursor.format_received_transports()).unwrap();
     }
     expected.assert_eq(&text);
 }
@@ -143,7 +143,7 @@ async fn answer_is_accepted_after_wrong_replies() {
                 .unwrap();
             advance_clock(&forwarder, Duration::from_secs(120));
         }
-        writeln!(text, "asked: {}", recursors[0].transport_log()).unwrap();
+        writeln!(text, "asked: {}", recursors[0].format_received_transports()).unwrap();
         expected().assert_eq(&text);
     }
 }
@@ -290,7 +290,7 @@ async fn cached_answer_is_served_until_stale_limit() {
         let cached = forwarder.lookup_cached(&a_query("WWW.example."));
         let cached = cached.as_ref().map_or("asks".to_owned(), format_fetched);
         let fetched = format_fetched(&forwarder.fetch(a_query("www.example.")).await);
-        writeln!(text, "{seconds}: {cached}; {fetched}; {}", recursors[0].transport_log().len())
+        writeln!(text, "{seconds}: {cached}; {fetched}; {}", recursors[0].format_received_transports().len())
             .unwrap();
     }
     expect![[r#"
@@ -353,11 +353,11 @@ async fn identical_queries_are_coalesced() {
     for fetched in join_all(fetches).await {
         assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
     }
-    assert_eq!(recursors[0].transport_log(), "udp");
+    assert_eq!(recursors[0].format_received_transports(), "udp");
     let other = UpstreamQuery { dnssec_ok: true, ..a_query("www.example.") };
     let third = UpstreamQuery { checking_disabled: true, ..a_query("www.example.") };
     let _ = (forwarder.fetch(other).await, forwarder.fetch(third).await);
-    assert_eq!(recursors[0].transport_log(), "udp udp udp");
+    assert_eq!(recursors[0].format_received_transports(), "udp udp udp");
 }
 
 #[tokio::test]

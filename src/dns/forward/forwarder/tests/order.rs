@@ -84,7 +84,7 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     let loops = ProbeBehavior::LoopBack(Arc::clone(&back));
     let recursors = [ScriptedRecursor::start(&[&[Answer]], &[&[Silence]], loops).await];
     let forwarder = Arc::new(forwarder(&config(&recursors, LONG_TIMEOUT), test_options()));
-    let probe = async || prober::probe_all(Arc::clone(&forwarder.shared)).await;
+    let probe = async || prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
     let status = || forwarder.stats().recursors[0].1;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
@@ -93,7 +93,7 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     assert_eq!(status(), RecursorStatus::Loops);
     let fetched = forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "the recursors forward to this agent");
-    assert_eq!(recursors[0].transport_log(), "", "a looping recursor is not queried");
+    assert_eq!(recursors[0].format_received_transports(), "", "a looping recursor is not queried");
     *lock(&back) = None;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
@@ -107,7 +107,7 @@ async fn recovered_recursor_is_queried_first_again() {
     let script: RecursorScript = (&[&[Answer]], &[&[Silence]]);
     let recursors = start_recursors(&[script, script]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    let probe = async || prober::probe_all(Arc::clone(&forwarder.shared)).await;
+    let probe = async || prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
     probe().await;
     forwarder.fetch(a_query("www.example.")).await;
     let [first, second] = <[_; 2]>::try_from(recursors).ok().unwrap();
@@ -124,7 +124,7 @@ async fn recovered_recursor_is_queried_first_again() {
     assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Good, "no time has passed");
     forwarder.fetch(a_query("new.example.")).await;
     assert_eq!(
-        (first.transport_log(), second.transport_log()),
+        (first.format_received_transports(), second.format_received_transports()),
         ("udp".to_owned(), "udp udp udp udp".to_owned())
     );
 }
@@ -153,7 +153,7 @@ async fn negative_answer_from_fallback_is_not_trusted() {
     advance_clock(&forwarder, Duration::from_secs(61));
     let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 30 A, stale");
-    assert_eq!(recursors[1].transport_log(), "udp");
+    assert_eq!(recursors[1].format_received_transports(), "udp");
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn changing_recursors_clears_cache() {
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(
-        (recursors[0].transport_log().as_str(), recursors[1].transport_log().as_str()),
+        (recursors[0].format_received_transports().as_str(), recursors[1].format_received_transports().as_str()),
         ("udp", "udp")
     );
     forwarder.reconfigure(&ForwardConfig::default()).await.unwrap();

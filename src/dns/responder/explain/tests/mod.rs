@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::check::{SERF_HEALTH, awaiting_agent_output};
+use lictor_base::model::check::{SERF_HEALTH, format_awaiting_agent_output};
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
@@ -20,7 +20,7 @@ use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registra
 use lictor_state::catalog::{Catalog, Command, View};
 
 use crate::responder::explain::instances::describe_check;
-use crate::responder::explain::{explain, render};
+use crate::responder::explain::{explain, render_explanation};
 use crate::responder::query::{EdnsOptions, QueryOptions};
 use crate::responder::tests;
 use crate::responder::upstream::NoUpstream;
@@ -76,7 +76,7 @@ fn register(catalog: &mut Catalog, line: &str) {
     };
     let awaited = value("awaited=").map(|until| CheckRegistration {
         id: CheckId::new(SERF_HEALTH).unwrap(),
-        output: awaiting_agent_output(Now(until.parse().unwrap())),
+        output: format_awaiting_agent_output(Now(until.parse().unwrap())),
         ..check("node", None).unwrap()
     });
     let health = awaited.or_else(|| check("node", None));
@@ -127,7 +127,7 @@ fn check(case: ExplainCase<'_>, expected: &Expect) {
     for line in case.lines {
         register(&mut catalog, line);
     }
-    let view = if case.lines.is_empty() { View::unready() } else { View::new(catalog) };
+    let view = if case.lines.is_empty() { View::not_ready() } else { View::new(catalog) };
     let node = NodeName::new("agent").unwrap();
     let mut config = DnsConfig::new(Datacenter::new("dc1").unwrap(), node);
     (case.configure)(&mut config);
@@ -151,7 +151,7 @@ fn check(case: ExplainCase<'_>, expected: &Expect) {
     let explanation =
         explain(&context, &incoming, &mut fastrand::Rng::with_seed(1), &Authorizer::allow_all());
     let explanation = explanation.unwrap();
-    expected.assert_eq(&render(&explanation));
+    expected.assert_eq(&render_explanation(&explanation));
     let json = serde_json::to_string(&explanation).unwrap();
     assert_eq!(serde_json::from_str::<super::DnsExplanation>(&json).unwrap(), explanation);
     let mut out = Vec::new();

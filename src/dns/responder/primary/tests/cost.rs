@@ -4,7 +4,7 @@ use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
-use crate::responder::primary::served::seed_records;
+use crate::responder::primary::served::initial_apex_records;
 use crate::responder::{DnsWorker, QueryOptions, build_query, respond};
 use crate::zone::probes;
 
@@ -17,7 +17,7 @@ fn primary_with_zones(count: u64) -> TestPrimary {
         let record = ZoneRecord::new(16, 60, vec![0].into(), &[0]);
         primary.apply(ZoneUpdate {
             zone: zone.clone(),
-            seed: seed_records(&primary.config),
+            seed: initial_apex_records(&primary.config),
             prerequisites: Vec::new(),
             changes: vec![(zone.clone(), ZoneChange::Add(record))],
             receipt: UpdateReceipt::new(1, 300, number),

@@ -20,19 +20,19 @@ fn import_update(lines: &str, mac: u64) -> ZoneUpdate {
 fn file_is_served_until_imported_and_imported_once() {
     let mut primary = TestPrimary::new();
     primary.served.set_files(&ZoneSet::new([Arc::new(zone_file(ZONE_LINES))]));
-    primary.served.sync_with(&View::unready(), &primary.config);
+    primary.served.sync_with(&View::not_ready(), &primary.config);
     assert!(primary.served.zones().is_empty(), "the catalog may have newer records");
     let file_listing = fixture::format_zone(&zone_file(ZONE_LINES));
-    assert_eq!(primary.listing(), file_listing);
+    assert_eq!(primary.format_served_records(), file_listing);
 
     assert_eq!(primary.apply(import_update(ZONE_LINES, 1)), Reply::Updated(UpdateOutcome::Done));
     let imported = file_listing.replace("Host.z. 7 ", "Host.z. 8 ");
-    assert_eq!(primary.listing(), imported);
+    assert_eq!(primary.format_served_records(), imported);
     assert_eq!(
         primary.apply(import_update("other A 192.0.2.2", 2)),
         Reply::Updated(UpdateOutcome::SetAbsent)
     );
-    assert_eq!(primary.listing(), imported);
+    assert_eq!(primary.format_served_records(), imported);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn reset_zone_gets_exactly_the_file_records() {
     };
     assert_eq!(primary.apply(refill(2)), Reply::Updated(UpdateOutcome::Done));
     assert_eq!(
-        primary.listing(),
+        primary.format_served_records(),
         fixture::format_zone(&zone_file(ZONE_LINES)).replace("Host.z. 7 ", "Host.z. 9 ")
     );
     assert_eq!(primary.apply(refill(3)), Reply::Updated(UpdateOutcome::SetAbsent));

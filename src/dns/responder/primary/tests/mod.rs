@@ -19,7 +19,7 @@ use lictor_state::catalog::{Catalog, Command, View};
 use super::*;
 use crate::responder::tests::{client_address, query_context, test_config};
 use crate::responder::{DnsTransport, ResponderConfig};
-use crate::zone::{NoIncludes, StaticZone, fixture, parse, parse_zone_name};
+use crate::zone::{NoIncludes, StaticZone, fixture, parse_zone_file, parse_zone_name};
 
 mod cost;
 
@@ -73,11 +73,11 @@ impl TestPrimary {
         self.served.sync_with(&view, &self.config);
         let zones = Arc::new(self.served.zones().clone());
         let context = QueryContext { zones: &zones, ..query_context(&view, &self.config) };
-        let (mut builder, task) = admit_request(
+        let (mut builder, task) = authorize_request(
             &context,
             &IncomingQuery { bytes, transport: DnsTransport::Udp, source: client_address(53) },
         )?;
-        assert_eq!(builder.rcode_reply(ResponseCode::NoError, context.now)[..2], bytes[..2]);
+        assert_eq!(builder.build_rcode_reply(ResponseCode::NoError, context.now)[..2], bytes[..2]);
         let Ok(PrimaryTask::Update(_, update)) = task else { return None };
         let _ = apply(
             &mut self.catalog,
@@ -103,7 +103,7 @@ impl TestPrimary {
         let update = self
             .handle_message(&self.sign(message.to_vec().unwrap()))
             .expect("the update is admitted");
-        let outcome = self.catalog.update_outcome(update.receipt).unwrap();
+        let outcome = self.catalog.previous_update_outcome(update.receipt).unwrap();
         (*update, outcome)
     }
 
@@ -113,7 +113,7 @@ impl TestPrimary {
     }
 
     /// Formats the records that are served for the zone `z.`.
-    fn listing(&mut self) -> String {
+    fn format_served_records(&mut self) -> String {
         self.served.sync_with(&View::new(self.catalog.clone()), &self.config);
         fixture::format_zone(self.served.zones().find(&parse_zone_name("z").unwrap()).unwrap())
     }
@@ -122,7 +122,7 @@ impl TestPrimary {
 /// Parses a zone file for `z.` that consists of an SOA record, an NS record and `lines`.
 fn zone_file(lines: &str) -> StaticZone {
     let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
-    parse("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes).unwrap().zone
+    parse_zone_file("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes).unwrap().zone
 }
 
 /// Builds an update record that adds `text` (type and RDATA) to `x.z.`.

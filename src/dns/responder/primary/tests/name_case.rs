@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
-use crate::responder::primary::served::seed_records;
-use crate::zone::{fold_rdata, format_rdata};
+use crate::responder::primary::served::initial_apex_records;
+use crate::zone::{lowercase_rdata_names, format_rdata};
 
 /// One record for each RDATA layout that contains names. `NAME` is the placeholder for a name.
 const RECORDS: [&str; 24] = [
@@ -83,13 +83,13 @@ fn only_names_are_folded() {
             hickory_proto::serialize::binary::BinEncodable::to_bytes(&record.data).unwrap()
         };
         assert_eq!(
-            fold_rdata(upper.record_type().into(), &wire(&upper)),
+            lowercase_rdata_names(upper.record_type().into(), &wire(&upper)),
             wire(&lower),
             "{template}"
         );
     }
-    assert_eq!(fold_rdata(16, b"\x02AB"), b"\x02AB");
-    assert_eq!(fold_rdata(65_280, b"\x02AB\0"), b"\x02AB\0");
+    assert_eq!(lowercase_rdata_names(16, b"\x02AB"), b"\x02AB");
+    assert_eq!(lowercase_rdata_names(65_280, b"\x02AB\0"), b"\x02AB\0");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn legacy_unfolded_records_compare_case_insensitively() {
     };
     primary.apply(ZoneUpdate {
         zone: "z.".to_owned(),
-        seed: seed_records(&primary.config),
+        seed: initial_apex_records(&primary.config),
         prerequisites: Vec::new(),
         changes: vec![add(b"\0\x01\x02Ab\0"), add(b"\0\x01\x02ab\0"), add(b"\0\x02\x02Cd\0")],
         receipt: UpdateReceipt::new(1, 300, 0),
@@ -156,5 +156,5 @@ fn older_server_reaches_same_data_and_serials() {
         };
         assert_eq!(data(&primary), data(&older));
     }
-    assert!(primary.listing().contains("SOA Ns.z. Host.z. 9 "), "{}", primary.listing());
+    assert!(primary.format_served_records().contains("SOA Ns.z. Host.z. 9 "), "{}", primary.format_served_records());
 }

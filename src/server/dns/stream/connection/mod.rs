@@ -116,7 +116,7 @@ where
         stop: &CancellationToken,
     ) -> CloseReason {
         loop {
-            if let Err(reason) = self.step(&mut answer, slot, stop).await {
+            if let Err(reason) = self.answer_or_wait(&mut answer, slot, stop).await {
                 return reason;
             }
         }
@@ -124,20 +124,20 @@ where
 
     /// Answers the buffered messages and writes the replies. If there is nothing to write, waits
     /// for the next event.
-    async fn step(
+    async fn answer_or_wait(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
         slot: &ConnectionSlot,
         stop: &CancellationToken,
     ) -> Result<(), CloseReason> {
-        self.answer_buffered(answer, slot).await?;
-        if !slot.try_set_buffered(self.received.len() + self.replies.len()) {
+        self.answer_buffered_messages(answer, slot).await?;
+        if !slot.try_set_buffered_bytes(self.received.len() + self.replies.len()) {
             return Err(CloseReason::Overloaded);
         }
         if !self.replies.is_empty() {
             // Return after writing instead of waiting: more messages may be buffered that did not
             // fit in the reply queue.
-            return self.write_all().await;
+            return self.write_replies_and_transfer().await;
         }
         if self.in_flight.is_empty()
             && let Some(reason) = self.close_reason.take()
@@ -151,7 +151,7 @@ where
     }
 
     /// Answers buffered messages while there is capacity for their replies.
-    async fn answer_buffered(
+    async fn answer_buffered_messages(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
         slot: &ConnectionSlot,
@@ -197,12 +197,12 @@ where
     }
 
     /// Writes the queued replies, followed by the rest of any zone transfer.
-    async fn write_all(&mut self) -> Result<(), CloseReason> {
-        self.write_queued().await?;
+    async fn write_replies_and_transfer(&mut self) -> Result<(), CloseReason> {
+        self.write_queued_replies().await?;
         let deadline = self.last_activity + TRANSFER_TIMEOUT;
         for message in self.transfer.take().into_iter().flatten() {
             self.codec.encode(Bytes::from(message), &mut self.replies)?;
-            self.write_queued().await?;
+            self.write_queued_replies().await?;
             self.last_activity = Instant::now();
             if deadline < self.last_activity {
                 return Err(CloseReason::Timeout(TimeoutKind::Write));
@@ -211,7 +211,7 @@ where
         Ok(())
     }
 
-    async fn write_queued(&mut self) -> Result<(), CloseReason> {
+    async fn write_queued_replies(&mut self) -> Result<(), CloseReason> {
         let replies = std::mem::take(&mut self.replies);
         let write = async {
             self.stream.write_all(&replies).await?;
@@ -238,7 +238,7 @@ where
                 // stream of queries cannot starve either.
                 biased;
                 () = stop.cancelled(), if is_open => Ok(ConnectionEvent::Stop),
-                () = slot.evicted(), if is_open => Ok(ConnectionEvent::Evicted),
+                () = slot.wait_for_eviction(), if is_open => Ok(ConnectionEvent::Evicted),
                 Some(replies) = in_flight.next() => Ok(ConnectionEvent::Answered(replies)),
                 count = receive(stream, received), if is_reading => {
                     Ok(ConnectionEvent::Received(count?))

@@ -200,7 +200,7 @@ async fn idle_timeout_shrinks_under_load() {
 async fn connection_over_buffer_limit_is_closed() {
     let limiter = Arc::new(ConnectionSlots::new(8, 8));
     let [other, slot] = [(), ()].map(|()| limiter.try_acquire(LOCALHOST).unwrap());
-    assert!(other.try_set_buffered(DNS_TCP_BUFFERED_BYTES_MAX));
+    assert!(other.try_set_buffered_bytes(DNS_TCP_BUFFERED_BYTES_MAX));
     let (mut client, server) = duplex(1 << 17);
     let act = async {
         let mut reply = vec![0; framed(b"small").len()];

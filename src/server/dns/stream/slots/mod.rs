@@ -133,9 +133,9 @@ impl ConnectionSlots {
         }
         let victim = match client_slots {
             Some(client_slots) if self.per_client_max <= client_count => {
-                longest_idle(client_slots.iter().filter_map(|id| table.slots.get(id)))
+                find_longest_idle_connection(client_slots.iter().filter_map(|id| table.slots.get(id)))
             }
-            _ if self.max <= count => longest_idle(table.slots.values()),
+            _ if self.max <= count => find_longest_idle_connection(table.slots.values()),
             _ => return true,
         };
         let Some(victim) = victim else { return false };
@@ -152,7 +152,7 @@ impl ConnectionSlots {
 }
 
 /// Returns the longest-idle connection among the first `EVICTION_SCAN_MAX`.
-fn longest_idle<'a>(slots: impl Iterator<Item = &'a Arc<SlotState>>) -> Option<&'a Arc<SlotState>> {
+fn find_longest_idle_connection<'a>(slots: impl Iterator<Item = &'a Arc<SlotState>>) -> Option<&'a Arc<SlotState>> {
     let idle_since = |state: &&Arc<SlotState>| state.idle_since.load(Ordering::Relaxed);
     slots.take(EVICTION_SCAN_MAX).filter(|state| idle_since(state) != 0).min_by_key(idle_since)
 }
@@ -172,7 +172,7 @@ impl ConnectionSlot {
     }
 
     /// Waits until the connection is evicted to make way for a new one.
-    pub(super) async fn evicted(&self) {
+    pub(super) async fn wait_for_eviction(&self) {
         self.state.eviction.notified().await;
     }
 
@@ -181,7 +181,7 @@ impl ConnectionSlot {
     ///
     /// Returns `false` if the amount is too large to be exempt and the total for all connections
     /// exceeds the limit.
-    pub(super) fn try_set_buffered(&self, bytes: usize) -> bool {
+    pub(super) fn try_set_buffered_bytes(&self, bytes: usize) -> bool {
         let after = if bytes <= DNS_TCP_BUFFER_EXEMPT_BYTES { 0 } else { bytes };
         let before = self.buffered_bytes.swap(after, Ordering::Relaxed);
         if before != after {
@@ -206,7 +206,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.try_set_buffered(0);
+        self.try_set_buffered_bytes(0);
         let mut table = self.slots.lock();
         table.slots.remove(&self.id);
         if let Some(client_slots) = table.clients.get_mut(&self.client) {

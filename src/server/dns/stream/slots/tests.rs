@@ -29,7 +29,7 @@ fn check(addresses: &[&str], busy: &[usize], newcomer: &str, expected: Result<Op
 
 fn is_evicted(slot: &ConnectionSlot) -> bool {
     use futures_util::FutureExt;
-    slot.evicted().now_or_never().is_some()
+    slot.wait_for_eviction().now_or_never().is_some()
 }
 
 #[test]
@@ -95,13 +95,13 @@ fn large_buffer_is_refused_over_total_limit() {
     let limiter = Arc::new(ConnectionSlots::new(8, 8));
     let [one, other] = [A, B].map(|address| acquire(&limiter, address).unwrap());
     let most = DNS_TCP_BUFFERED_BYTES_MAX;
-    assert!(one.try_set_buffered(most));
-    assert!(other.try_set_buffered(DNS_TCP_BUFFER_EXEMPT_BYTES));
-    assert!(!other.try_set_buffered(DNS_TCP_BUFFER_EXEMPT_BYTES + 1));
-    assert!(!one.try_set_buffered(most), "the other connection's bytes still count");
+    assert!(one.try_set_buffered_bytes(most));
+    assert!(other.try_set_buffered_bytes(DNS_TCP_BUFFER_EXEMPT_BYTES));
+    assert!(!other.try_set_buffered_bytes(DNS_TCP_BUFFER_EXEMPT_BYTES + 1));
+    assert!(!one.try_set_buffered_bytes(most), "the other connection's bytes still count");
     drop(other);
-    assert!(one.try_set_buffered(most));
-    assert!(!one.try_set_buffered(most + 1));
+    assert!(one.try_set_buffered_bytes(most));
+    assert!(!one.try_set_buffered_bytes(most + 1));
     drop(one);
     assert_eq!(limiter.buffered_bytes.load(Ordering::Relaxed), 0);
 }

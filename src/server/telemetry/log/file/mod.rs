@@ -100,13 +100,13 @@ impl RotatingLogFile {
                 timestamped_path(&self.path, self.last_timestamp_ns)
             }
         };
-        let removed = self.remove_oldest();
+        let removed = self.remove_oldest_files();
         self.file = open_for_append(&next)?;
         removed
     }
 
     /// Removes the oldest rotated files, keeping at most `files_max`.
-    fn remove_oldest(&self) -> io::Result<()> {
+    fn remove_oldest_files(&self) -> io::Result<()> {
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
         let mut timestamps = list_timestamps(&self.path)?;
         timestamps.sort_unstable();

@@ -6,7 +6,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::auth_method::{AuthMethod, BindingRule};
-use crate::catalog::apply::acl::{delete_token, put_token, record_change};
+use crate::catalog::apply::acl::{delete_token, put_token, record_acl_change};
 use crate::catalog::command::AclLogin;
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
@@ -23,7 +23,7 @@ pub(in crate::catalog::apply) fn put_method(
     let method = AuthMethod { create_revision, modify_revision: revision, ..method.clone() };
     let name = method.folded_name();
     catalog.put_auth_method(&Arc::new(method));
-    record_change(catalog, revision, RowKey::AuthMethod(name), changes);
+    record_acl_change(catalog, revision, RowKey::AuthMethod(name), changes);
     Reply::Done(revision)
 }
 
@@ -38,7 +38,7 @@ pub(in crate::catalog::apply) fn delete_method(
     if catalog.acl.methods.remove(&name).is_none() {
         return Reply::Done(revision);
     }
-    record_change(catalog, revision, RowKey::AuthMethod(name.clone()), changes);
+    record_acl_change(catalog, revision, RowKey::AuthMethod(name.clone()), changes);
     let is_this_method = |method: &str| method.to_lowercase() == name;
     let rules = catalog.acl.bindings.values().filter(|rule| is_this_method(&rule.method));
     for id in rules.map(|rule| rule.id.clone()).collect::<Vec<_>>() {
@@ -83,7 +83,7 @@ pub(in crate::catalog::apply) fn put_rule(
     let rule = BindingRule { create_revision, modify_revision: revision, ..rule.clone() };
     let id = rule.id.clone();
     catalog.put_binding_rule(&Arc::new(rule));
-    record_change(catalog, revision, RowKey::BindingRule(id), changes);
+    record_acl_change(catalog, revision, RowKey::BindingRule(id), changes);
     Reply::Done(revision)
 }
 
@@ -94,7 +94,7 @@ pub(in crate::catalog::apply) fn delete_rule(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.acl.bindings.remove(id).is_some() {
-        record_change(catalog, revision, RowKey::BindingRule(id.clone()), changes);
+        record_acl_change(catalog, revision, RowKey::BindingRule(id.clone()), changes);
     }
     Reply::Done(revision)
 }

@@ -34,7 +34,7 @@ pub(super) fn put_token(
     token.policies.retain(|id| catalog.acl_policy(id).is_some());
     token.roles.retain(|id| catalog.acl.roles.contains_key(id));
     catalog.put_acl_token(&Arc::new(token.clone()));
-    record_change(catalog, revision, RowKey::AclToken(token.accessor), changes);
+    record_acl_change(catalog, revision, RowKey::AclToken(token.accessor), changes);
     Reply::Done(revision)
 }
 
@@ -65,7 +65,7 @@ pub(super) fn delete_token(
 ) -> Reply {
     if catalog.acl.tokens.contains_key(accessor) {
         catalog.remove_acl_token(accessor);
-        record_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
+        record_acl_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
     }
     Reply::Done(revision)
 }
@@ -84,7 +84,7 @@ pub(super) fn put_policy(
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let policy = AclPolicy { create_revision, modify_revision: revision, ..policy.clone() };
     catalog.put_acl_policy(&Arc::new(policy.clone()));
-    record_change(catalog, revision, RowKey::AclPolicy(policy.id), changes);
+    record_acl_change(catalog, revision, RowKey::AclPolicy(policy.id), changes);
     Reply::Done(revision)
 }
 
@@ -99,7 +99,7 @@ pub(super) fn delete_policy(
         return Reply::Done(revision);
     }
     catalog.remove_acl_policy(id);
-    record_change(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
+    record_acl_change(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
     let roles = catalog.acl.roles.values().filter(|role| role.policies.contains(id));
     for mut role in roles.map(|role| AclRole::clone(role)).collect::<Vec<_>>() {
         role.policies.retain(|policy| policy != id);
@@ -124,7 +124,7 @@ pub(super) fn put_role(
     let mut role = AclRole { create_revision, modify_revision: revision, ..role.clone() };
     role.policies.retain(|id| catalog.acl_policy(id).is_some());
     catalog.put_acl_role(&Arc::new(role.clone()));
-    record_change(catalog, revision, RowKey::AclRole(role.id), changes);
+    record_acl_change(catalog, revision, RowKey::AclRole(role.id), changes);
     Reply::Done(revision)
 }
 
@@ -137,7 +137,7 @@ pub(super) fn delete_role(
 ) -> Reply {
     if catalog.acl.roles.contains_key(id) {
         catalog.remove_acl_role(id);
-        record_change(catalog, revision, RowKey::AclRole(id.clone()), changes);
+        record_acl_change(catalog, revision, RowKey::AclRole(id.clone()), changes);
         unlink_from_tokens(catalog, revision, |token| &mut token.roles, id, changes);
     }
     Reply::Done(revision)
@@ -161,7 +161,7 @@ fn unlink_from_tokens(
     }
 }
 
-fn record_change(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
+fn record_acl_change(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
     catalog.tables.acl = revision;
     changes.rows.insert(row);
     changes.topics.insert(Topic::Acl);

@@ -24,9 +24,9 @@ pub(super) fn stage_part(
     changes: &mut Changes,
 ) -> Reply {
     if part.number == 0 {
-        clear_staged(catalog, changes);
+        discard_restore_parts(catalog, changes);
     }
-    if catalog.put_staged_part(part).is_none() {
+    if catalog.append_restore_part(part).is_none() {
         return Reply::Rejected(Rejection::RestoreLost);
     }
     changes.rows.insert(RowKey::Staged(part.number));
@@ -59,7 +59,7 @@ pub(super) fn restore(
     let restored = match audited {
         Ok(restored) => restored,
         Err(reason) => {
-            clear_staged(catalog, changes);
+            discard_restore_parts(catalog, changes);
             return Reply::Rejected(Rejection::RestoreDamaged(reason));
         }
     };
@@ -107,12 +107,12 @@ pub(super) fn drop_staged(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.staged.as_ref().is_some_and(|staged| staged.id == drop.restore) {
-        clear_staged(catalog, changes);
+        discard_restore_parts(catalog, changes);
     }
     Reply::Done(revision)
 }
 
-fn clear_staged(catalog: &mut Catalog, changes: &mut Changes) {
+fn discard_restore_parts(catalog: &mut Catalog, changes: &mut Changes) {
     let Some(staged) = catalog.staged.take() else { return };
     changes.rows.extend(staged.parts.keys().copied().map(RowKey::Staged));
 }
@@ -120,7 +120,7 @@ fn clear_staged(catalog: &mut Catalog, changes: &mut Changes) {
 impl Catalog {
     /// Appends a part to the staged restore. Returns `None` if it is out of sequence or belongs to
     /// another restore.
-    pub(in crate::catalog) fn put_staged_part(&mut self, part: &StageRestorePart) -> Option<()> {
+    pub(in crate::catalog) fn append_restore_part(&mut self, part: &StageRestorePart) -> Option<()> {
         if part.number == 0 && self.staged.is_none() {
             let (restore, parts) = (part.restore.clone(), OrdMap::new());
             let decoded = Ok(BackupDecoder::default());
@@ -142,7 +142,7 @@ impl Catalog {
 
     /// Returns a copy without the staged restore, as saved in snapshot files.
     #[must_use]
-    pub fn without_staged(&self) -> Self {
+    pub fn without_pending_restore(&self) -> Self {
         Self { staged: None, ..self.clone() }
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn destroy(
 ) -> Reply {
     let cause =
         if destroy.is_expired { InvalidationCause::Expired } else { InvalidationCause::Destroyed };
-    invalidate(catalog, revision, (destroy.id, cause), changes);
+    invalidate_session(catalog, revision, (destroy.id, cause), changes);
     Reply::Done(revision)
 }
 
@@ -60,7 +60,7 @@ pub(super) fn invalidate_for_node(
     let session_ids: Vec<SessionId> =
         catalog.sessions_on_node(node).map(|session| session.id).collect();
     for id in session_ids {
-        invalidate(catalog, revision, (id, InvalidationCause::NodeDeregistered), changes);
+        invalidate_session(catalog, revision, (id, InvalidationCause::NodeDeregistered), changes);
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) fn invalidate_for_check(
         .map(|(_, _, id)| *id)
         .collect();
     for id in session_ids {
-        invalidate(catalog, revision, (id, InvalidationCause::CheckFailed(check.clone())), changes);
+        invalidate_session(catalog, revision, (id, InvalidationCause::CheckFailed(check.clone())), changes);
     }
 }
 
@@ -117,7 +117,7 @@ fn validate_session(catalog: &Catalog, session: &Session) -> Result<(), Rejectio
 }
 
 /// Deletes a session, releases or deletes the keys that it locked, and starts their lock delay.
-fn invalidate(
+fn invalidate_session(
     catalog: &mut Catalog,
     revision: Revision,
     (id, cause): (SessionId, InvalidationCause),

@@ -93,7 +93,7 @@ fn run_operation(
             let pairs = catalog.pairs_with_prefix(prefix);
             Ok(pairs.map(|pair| TxnOutcome::Key((**pair).clone())).collect())
         }
-        TxnOperation::KvCheckIndex { key, revision } => check_index(catalog, key, *revision),
+        TxnOperation::KvCheckIndex { key, revision } => check_key_revision(catalog, key, *revision),
         TxnOperation::KvCheckSession { key, session } => check_lock_holder(catalog, key, *session),
         TxnOperation::KvCheckNotExists { key } => match get_pair(catalog, key) {
             Some(_) => Err(TxnConflict::KeyExists(key.clone())),
@@ -119,7 +119,7 @@ fn run_operation(
             Ok(Vec::new())
         }
         TxnOperation::Get { subject } => {
-            let found = find_subject(catalog, subject)
+            let found = find_node_service_or_check(catalog, subject)
                 .ok_or_else(|| TxnConflict::Missing(subject.clone()))?;
             Ok(vec![found])
         }
@@ -143,7 +143,7 @@ fn run_operation(
     }
 }
 
-fn check_index(
+fn check_key_revision(
     catalog: &Catalog,
     key: &KvKey,
     expected: Revision,
@@ -180,12 +180,12 @@ fn register(
     let stale = || TxnConflict::SetStale(subject.clone());
     // A missing object has revision 0, so a check-and-set with 0 means "must not exist".
     let modified =
-        find_subject(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
+        find_node_service_or_check(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
     reply_to_result(registration::register(catalog, revision, registration, changes), stale)?;
-    Ok(find_subject(catalog, subject).into_iter().collect())
+    Ok(find_node_service_or_check(catalog, subject).into_iter().collect())
 }
 
 fn deregister(
@@ -196,7 +196,7 @@ fn deregister(
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
     // Unlike for keys, a check-and-set delete fails if the object does not exist.
-    let modified = find_subject(catalog, subject).map(|found| found.modify_revision());
+    let modified = find_node_service_or_check(catalog, subject).map(|found| found.modify_revision());
     if cas.is_some() && cas != modified {
         return Err(TxnConflict::DeleteStale(subject.clone()));
     }
@@ -204,7 +204,7 @@ fn deregister(
     Ok(Vec::new())
 }
 
-fn find_subject(catalog: &Catalog, subject: &TxnSubject) -> Option<TxnOutcome> {
+fn find_node_service_or_check(catalog: &Catalog, subject: &TxnSubject) -> Option<TxnOutcome> {
     match subject {
         TxnSubject::Node(node) => Some(TxnOutcome::Node((*catalog.nodes.get(node)?.node).clone())),
         TxnSubject::Service(node, id) => {

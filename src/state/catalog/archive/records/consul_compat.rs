@@ -17,13 +17,13 @@ use crate::catalog::archive::records::packed::{ConsulCodec, field, map, map_entr
 
 /// Packs `value` into a single-entry map. The key is `name` if Consul accepts the value, and
 /// `Lictor{name}` otherwise.
-pub(super) fn pack_guarded(name: &str, value: &impl ConsulCodec, is_accepted: bool) -> Value {
+pub(super) fn pack_hiding_if_rejected(name: &str, value: &impl ConsulCodec, is_accepted: bool) -> Value {
     let prefix = if is_accepted { "" } else { "Lictor" };
     map([(&format!("{prefix}{name}"), value.pack())])
 }
 
-/// Unpacks a value written by [`pack_guarded`].
-pub(super) fn unpack_guarded<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
+/// Unpacks a value written by [`pack_hiding_if_rejected`].
+pub(super) fn unpack_possibly_hidden<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
     let lictor_name = format!("Lictor{name}");
     field(map, if map_entry(map, &lictor_name).is_nil() { name } else { &lictor_name })
 }

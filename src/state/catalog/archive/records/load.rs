@@ -22,7 +22,7 @@ use crate::catalog::archive::records::provenance::{
 use crate::catalog::archive::records::{
     ACL_BOOTSTRAP_INDEX, ArchiveProvenance, dangling, record_type,
 };
-use crate::catalog::row::is_staged_row;
+use crate::catalog::row::is_restore_part_row;
 use crate::catalog::state::Catalog;
 
 /// Parsers for ACL rule text. The caller supplies them because the rule language is defined in a
@@ -42,7 +42,7 @@ pub(in crate::catalog::archive) fn load(
     source: &mut dyn BufRead,
     rules: AclRuleParser,
 ) -> Result<(Catalog, ArchiveProvenance), String> {
-    let header = read_value(source).unwrap_or(Value::Nil);
+    let header = read_msgpack_value(source).unwrap_or(Value::Nil);
     let last_index = map_entry(&header, "LastIndex").as_u64().map(Revision);
     let last_index =
         last_index.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
@@ -55,7 +55,7 @@ pub(in crate::catalog::archive) fn load(
     for number in 1_u64.. {
         let Some(kind) = (&mut *source).bytes().next() else { break };
         let kind = kind.map_err(|error| error.to_string())?;
-        let record = read_value(source).map_err(|error| {
+        let record = read_msgpack_value(source).map_err(|error| {
             format!(
                 "record {number} cannot be read as MessagePack ({error}); save the snapshot again"
             )
@@ -67,7 +67,7 @@ pub(in crate::catalog::archive) fn load(
     Ok((loader.catalog, loader.provenance))
 }
 
-fn read_value(source: &mut dyn BufRead) -> io::Result<Value> {
+fn read_msgpack_value(source: &mut dyn BufRead) -> io::Result<Value> {
     // `rmpv` would decode the reserved byte as nil instead of failing.
     if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
         return Err(io::Error::other("invalid first byte"));
@@ -102,7 +102,7 @@ impl RecordLoader {
             ));
         }
         let name = || field::<String>(subject, name_field).unwrap_or_default();
-        if let Some((reason, tenant)) = foreign_tenant(record).or_else(|| foreign_tenant(subject)) {
+        if let Some((reason, tenant)) = find_foreign_tenant(record).or_else(|| find_foreign_tenant(subject)) {
             self.provenance.is_enterprise |= reason == REASON_ENTERPRISE;
             self.provenance.record_skipped(
                 label,
@@ -111,7 +111,7 @@ impl RecordLoader {
             );
             return Ok(());
         }
-        let Err(error) = self.put_record(kind, record) else { return Ok(()) };
+        let Err(error) = self.decode_and_insert_record(kind, record) else { return Ok(()) };
         if !self.provenance.is_from_consul {
             return Err(format!("`{}` of the {label}: {error}", name()));
         }
@@ -132,11 +132,11 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn put_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
+    fn decode_and_insert_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
         let catalog = &mut self.catalog;
         match kind {
-            record_type::REGISTRATION => self.put_registration(record)?,
-            record_type::COORDINATES => self.put_coordinates(record)?,
+            record_type::REGISTRATION => self.load_registration(record)?,
+            record_type::COORDINATES => self.load_coordinates(record)?,
             record_type::KEY => catalog.put_kv_pair(&unpack_arc(record)?),
             record_type::TOMBSTONE => {
                 // Consul keeps a key's tombstone after the key is recreated, so skip it if the key
@@ -149,10 +149,10 @@ impl RecordLoader {
             record_type::SESSION => catalog.put_session(&unpack_arc(record)?),
             record_type::PREPARED_QUERY => catalog.put_prepared_query(&unpack_arc(record)?),
             record_type::AUTOPILOT => catalog.autopilot = Some(unpack_arc(record)?),
-            record_type::TOKEN => self.put_token(record.clone())?,
+            record_type::TOKEN => self.load_token(record.clone())?,
             record_type::LEGACY_TOKEN => {
                 let [secret, name] = ["ID", "Name"].map(|name| map_entry(record, name).clone());
-                self.put_token(map([
+                self.load_token(map([
                     ("SecretID", secret),
                     ("Description", name),
                     ("", record.clone()),
@@ -185,7 +185,7 @@ impl RecordLoader {
             record_type::INDEX => {
                 let (key, row): (Bytes, Bytes) =
                     (field(record, "LictorKey")?, field(record, "LictorRow")?);
-                if !key.is_empty() && !is_staged_row(&key) {
+                if !key.is_empty() && !is_restore_part_row(&key) {
                     catalog.load_row(&key, &row).map_err(|error| error.to_string())?;
                 }
             }
@@ -194,7 +194,7 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn put_registration(&mut self, record: &Value) -> Result<(), String> {
+    fn load_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
         let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
         if !catalog.nodes.contains_key(&name) {
@@ -232,7 +232,7 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn put_coordinates(&mut self, record: &Value) -> Result<(), String> {
+    fn load_coordinates(&mut self, record: &Value) -> Result<(), String> {
         for item in record.as_array().into_iter().flatten() {
             let Some(entry) = self.catalog.nodes.get(&field::<NodeName>(item, "Node")?) else {
                 continue;
@@ -248,7 +248,7 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn put_token(&mut self, mut record: Value) -> Result<(), String> {
+    fn load_token(&mut self, mut record: Value) -> Result<(), String> {
         if is_go_zero(map_entry(&record, "AccessorID")) {
             // Tokens had no accessor ID before Consul 1.4. A predictable one is safe, since it
             // grants no access.
@@ -309,7 +309,7 @@ fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static s
 
 /// Returns a skip reason and the tenant's name if a record belongs to a peer or to a non-default
 /// partition or namespace. Loading it would overwrite a local object with the same name.
-fn foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
+fn find_foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
     let non_empty = |name| map_entry(map, name).as_str().filter(|text| !text.is_empty());
     let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(non_empty);
     let tenant = tenants.find(|name| *name != "default").map(|name| (REASON_ENTERPRISE, name));

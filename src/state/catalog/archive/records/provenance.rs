@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lictor_base::model::check::output_headline;
+use lictor_base::model::check::redacted_first_line;
 
 /// Information about a snapshot's origin and skipped records, collected while loading it.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl ArchiveProvenance {
         reason: &'static str,
         name: Option<String>,
     ) {
-        let name = name.map(|name| output_headline(&name));
+        let name = name.map(|name| redacted_first_line(&name));
         match self.skipped.iter_mut().find(|entry| entry.kind == kind && entry.reason == reason) {
             Some(entry) => {
                 entry.count += 1;

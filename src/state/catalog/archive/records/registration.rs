@@ -9,7 +9,7 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use rmpv::Value;
 use serde_json::Value as Json;
 
-use crate::catalog::archive::records::consul_compat::{self, pack_guarded, unpack_guarded};
+use crate::catalog::archive::records::consul_compat::{self, pack_hiding_if_rejected, unpack_possibly_hidden};
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 
 record!(Node {
@@ -59,9 +59,9 @@ struct NodeUuid(String);
 struct ServiceMeta(Meta);
 
 packed! {
-    NodeUuid: |it| pack_guarded("ID", &it.0, consul_compat::accepts_node_id(&it.0)), |node| unpack_guarded(node, "ID").map(Self);
-    ServiceMeta: |it| pack_guarded("Meta", &it.0, consul_compat::accepts_service_meta(&it.0)),
-        |service| unpack_guarded(service, "Meta").map(Self);
+    NodeUuid: |it| pack_hiding_if_rejected("ID", &it.0, consul_compat::accepts_node_id(&it.0)), |node| unpack_possibly_hidden(node, "ID").map(Self);
+    ServiceMeta: |it| pack_hiding_if_rejected("Meta", &it.0, consul_compat::accepts_service_meta(&it.0)),
+        |service| unpack_possibly_hidden(service, "Meta").map(Self);
     // Services registered before Consul 1.2.3 have no weights, so use the defaults.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());

@@ -30,7 +30,7 @@ pub(in crate::catalog::archive) fn state_reader(
     let built_in = (!catalog.acl.tokens.is_empty())
         .then(|| (record_type::POLICY, AclPolicy::global_management().pack()));
     let rows = catalog.row_keys().filter_map(|key| {
-        consul_record(catalog, datacenter, &key).or_else(|| lictor_record(catalog, &key))
+        to_consul_record(catalog, datacenter, &key).or_else(|| to_lictor_record(catalog, &key))
     });
     let records = built_in.into_iter().chain(rows).chain(bootstrap);
     let records = records.map(|(kind, value)| encode_record(&[kind], &value));
@@ -38,7 +38,7 @@ pub(in crate::catalog::archive) fn state_reader(
 }
 
 /// Converts a row to a Consul record, or returns `None` if Consul has no equivalent.
-fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
+fn to_consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
     let on_node = |node: &NodeName, part: (&str, Value)| {
         let node = catalog.nodes.get(node)?.node.pack();
         Some((
@@ -104,7 +104,7 @@ fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Op
 
 /// Wraps a row, encoded as in the data directory, in an index record. Consul reads it as the index
 /// of a table named `lictor` and otherwise ignores it.
-fn lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
+fn to_lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
         record_type::INDEX,
