@@ -17,7 +17,12 @@ pub(crate) struct FlapDamper {
 impl FlapDamper {
     /// Records a result, and returns `true` if the check must stay critical despite a non-critical
     /// result. Failures always take effect immediately.
-    pub(crate) fn record_and_should_hold(&mut self, status: HealthStatus, hold: Duration, now: Now) -> bool {
+    pub(crate) fn record_and_should_hold(
+        &mut self,
+        status: HealthStatus,
+        hold: Duration,
+        now: Now,
+    ) -> bool {
         if status != HealthStatus::Critical {
             return now.since(*self.good_since.get_or_insert(now)) < hold
                 && is_flapping(&self.failures);
@@ -46,7 +51,11 @@ mod tests {
             } else {
                 (HealthStatus::Passing, '.')
             };
-            if damper.record_and_should_hold(status, hold, Now(step * 300_000)) { 'h' } else { letter }
+            if damper.record_and_should_hold(status, hold, Now(step * 300_000)) {
+                'h'
+            } else {
+                letter
+            }
         });
         assert_eq!(found.collect::<String>(), expected);
     }

@@ -39,7 +39,7 @@ pub struct Agent {
     generation: watch::Receiver<Generation>,
     /// How far the catalog has caught up with the `LocalView`.
     progress: watch::Receiver<SyncProgress>,
-    /// Asks the sync task to deregister the node. The first call to `leave` takes the sender.
+    /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
@@ -63,7 +63,8 @@ impl LocalViewWatcher {
     }
 }
 
-/// The sending half of `sync::task::LeaveReceiver`.
+/// Sends the request to leave the cluster to the catalog sync task. The request is a channel on
+/// which that task returns the result.
 type LeaveSender = oneshot::Sender<oneshot::Sender<Result<(), String>>>;
 
 impl Agent {

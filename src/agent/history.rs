@@ -1,6 +1,7 @@
-//! Builds history entries for local checks whose status changed.
+//! Builds entries of the status change history for this agent's own checks.
 //!
-//! The catalog misses these changes while no server is reachable.
+//! The agent records them itself, because the catalog misses status changes while no server is
+//! reachable.
 
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::redacted_first_line;

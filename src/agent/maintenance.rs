@@ -9,7 +9,10 @@ use lictor_base::model::name::{CheckId, NameError, ServiceId};
 ///
 /// # Errors
 /// Returns [`NameError`] if the service ID is too long to be embedded in a check ID.
-pub(crate) fn build_service_maintenance_check(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
+pub(crate) fn build_service_maintenance_check(
+    id: &ServiceId,
+    reason: &str,
+) -> Result<CheckDefinition, NameError> {
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
         ..build_check(

@@ -213,8 +213,8 @@ impl CheckTracker {
         let Some(run) = self.checks.get_mut(id) else { return false };
         let is_held = run.damper.record_and_should_hold(status, hold, now);
         if is_held {
-            // The service is actually healthy, so restart the `deregister_critical_service_after`
-            // timer.
+            // The check passes and is only kept critical because it flaps, so restart the
+            // `deregister_critical_service_after` timer.
             run.critical_since = Some(now);
         }
         is_held

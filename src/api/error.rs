@@ -24,12 +24,14 @@ pub(crate) enum ApiError {
     /// The caller's token lacks a permission (403).
     #[error("Permission denied")]
     Denied,
-    /// A denial that names the missing permission, used if the caller may know it (403).
+    /// Like `Denied`, but names the missing permission. Used if that reveals nothing hidden from
+    /// the caller (403).
     #[error("Permission denied: token lacks permission '{permission}'{on}")]
     MissingPermission {
-        /// In the form that `lictor acl why` accepts, e.g. `key:write`.
+        /// The missing permission, in the form that `lictor acl why` accepts, e.g. `key:write`.
         permission: &'static str,
-        /// ` on "NAME"`, or empty if the resource has no name.
+        /// The message suffix that names the resource (` on "NAME"`), or empty if the resource has
+        /// no name.
         on: String,
     },
     /// The caller's token cannot be resolved (403).
@@ -50,7 +52,7 @@ pub(crate) enum ApiError {
     /// The body exceeds its size limit (413).
     #[error("{0}")]
     TooLarge(String),
-    /// A shared resource is exhausted (503).
+    /// The agent is temporarily overloaded, e.g. a memory budget is exhausted (503).
     #[error("{0}")]
     Busy(String),
     /// The body did not arrive in time (408).

@@ -119,7 +119,7 @@ impl Proposer for FakeProposer {
 
 /// A backend that returns canned results.
 struct StubBackend {
-    /// If empty, `members()` panics, which `a_panic_is_a_500` uses to simulate a handler bug.
+    /// The gossip members. If empty, `members()` panics, which lets a test simulate a handler bug.
     members: Vec<Member>,
     /// Receives fired events directly, since there is no gossip pool.
     agent: Agent,

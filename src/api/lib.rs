@@ -106,8 +106,9 @@ pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, Strin
 /// Resolves to each pool member's report on a keyring operation.
 pub type KeyringFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
 
-/// Resolves to the explanation of a DNS answer, or to `None` if a server produces the answer and
-/// must explain it. The error is a human-readable message.
+/// Resolves to the explanation of a DNS answer, or to `None` if this agent would forward the DNS
+/// query to a server, which must then provide the explanation. The error is a human-readable
+/// message.
 pub type ExplainFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Option<DnsExplanation>, String>> + Send + 'a>>;
 
@@ -119,7 +120,7 @@ pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> +
 pub trait AgentBackend: Send + Sync + 'static {
     /// Reloads the configuration.
     fn reload(&self) -> BackendFuture<'_>;
-    /// Returns the contents of the configuration files, without secrets.
+    /// Returns a summary of the running or on-disk configuration, without secrets.
     fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
     fn leave(&self) -> BackendFuture<'_>;
@@ -134,7 +135,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
     /// Marks a failed member as left. If `is_pruned`, also removes it from the member list.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
-    /// Stops this server from waiting for its previous cluster.
+    /// Makes this new server stop waiting for the servers of an earlier cluster to return, so that
+    /// a new cluster can be bootstrapped (`lictor operator start-over`).
     fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
     /// Fires a user event on all agents, including this one.
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
@@ -159,8 +161,8 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.
     fn collect_history(&self) -> FanOutFuture<'_, HistoryLog>;
-    /// Returns the ACL rules that tokens lacked. The other servers also check the permissions of
-    /// `client`.
+    /// Collects from this agent and the servers the ACL rules that tokens needed but did not have.
+    /// `client` is the API caller, whose permissions each server checks before it responds.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
     /// Returns host information as JSON, for `/v1/agent/host`.
     fn host_info(&self) -> serde_json::Value;
@@ -259,7 +261,8 @@ pub struct ApiOptions {
     pub coordinates_enabled: bool,
     /// Whether metrics are available in Prometheus format.
     pub prometheus_enabled: bool,
-    /// Whether this agent records the ACL rules that tokens lack (`acl.log_missing_rules`).
+    /// Whether this agent records the ACL rules that requests needed but their tokens did not have
+    /// (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
     /// The DNS domain under which services are published.
     pub domain: String,
@@ -274,13 +277,14 @@ pub struct ApiServices {
     pub agent: Agent,
     pub tokens: Arc<dyn TokenResolver>,
     pub backend: Arc<dyn AgentBackend>,
-    /// Operator settings that apply to all endpoints.
+    /// The configured HTTP restrictions and response headers, which apply to all endpoints.
     pub rules: Arc<ArcSwap<HttpRules>>,
     /// Cancelled on shutdown to end blocking queries, which would otherwise delay it by minutes.
     pub stop: CancellationToken,
-    /// Forwards requests that are not local to this agent to a server. `None` on a server.
+    /// Forwards the requests that a client agent cannot serve itself to a server. `None` on a
+    /// server.
     pub relay: Option<Arc<dyn Relay>>,
-    /// A server's view of all datacenters.
+    /// Lists the known datacenters and provides relays to them. Only servers have one.
     pub datacenters: Option<Arc<dyn DatacenterDirectory>>,
 }
 

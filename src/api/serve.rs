@@ -35,7 +35,8 @@ use crate::router::{DynHandler, ResponseFuture, Route};
 use crate::telemetry::CatalogRequestCounter;
 use crate::{Api, ApiServices, HttpCaller};
 
-/// Operator settings that apply to all endpoints. A configuration reload replaces them.
+/// The configured HTTP restrictions and response headers, which apply to all endpoints. A
+/// configuration reload replaces them.
 #[derive(Clone, Debug)]
 pub struct HttpRules {
     /// Path prefixes of blocked endpoints.
@@ -67,8 +68,8 @@ impl HttpRules {
         if self.blocked_prefixes.is_empty() {
             return false;
         }
-        // Normalize the path, so that neither percent-encoding nor a repeated slash bypasses the
-        // list.
+        // Normalize the path, so that neither percent-encoding nor a repeated slash bypasses
+        // `blocked_prefixes`.
         let path = collapse_slashes(&decode_lossy(path));
         self.blocked_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
@@ -97,7 +98,8 @@ pub(crate) fn serve_request(
     let future = match rejection {
         Some(error) => Either::Left(ready(error.into_response())),
         None => {
-            // A forwarded request was already counted by the forwarding agent.
+            // Leave a forwarded request out of the metrics, because the forwarding agent has
+            // already counted it.
             let is_counted = caller.agent.is_none();
             let timer = is_counted.then(|| route.timers.start(&head.method, route.path));
             let counter =
@@ -126,7 +128,8 @@ pub(crate) fn serve_request(
             cross_site::add_preflight_headers(&head, response.headers_mut());
         }
         if is_relayed {
-            // The server has already compressed the response, and it buffers any unread data.
+            // Skip compression and the response memory budget: the server that produced this
+            // response has already compressed it, and buffers what the client has not read.
             return response;
         }
         budget::reserve_response_memory(
@@ -165,7 +168,8 @@ fn forward_or_call_handler(
         && head.method == Method::GET
         && head.uri.query().is_some_and(|query| query.contains("index="));
     if is_blocking || tokens.needs_server_lookup() {
-        // Clone the head only in these cases, which need it after this function returns.
+        // Only this branch needs the request head after the function returns, so clone it here
+        // rather than for every request.
         let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
         return Box::pin(async move {
             if is_blocking {
@@ -192,8 +196,8 @@ fn forward_or_call_handler(
     }
 }
 
-/// Parses a call again after a read barrier. Used if the token is unknown, since another server may
-/// have just created it.
+/// Catches up with the leader (read barrier), then parses the request and resolves its token again.
+/// Used if the token is unknown, since another server may have just created it.
 async fn parse_call_after_barrier(
     api: &Api,
     route: &'static str,
@@ -205,7 +209,8 @@ async fn parse_call_after_barrier(
     ApiCall::new(api, route, head, caller)
 }
 
-/// Looks up the request's token if necessary, then parses the call.
+/// Fetches the request's token from a server if necessary, then parses the request into an
+/// `ApiCall`.
 async fn resolve_token_and_parse_call(
     api: &Api,
     route: &'static str,
@@ -252,7 +257,8 @@ async fn serve_blocking_query(
         };
         call.acl_changed_at = acl_changed_at;
         let (principal, before) = (call.principal.clone(), call.acl.clone());
-        let is_unchanged = || tokens.authorizer(&principal).is_ok_and(|now| now.is_same_instance(&before));
+        let is_unchanged =
+            || tokens.authorizer(&principal).is_ok_and(|now| now.is_same_instance(&before));
         let changed = async {
             loop {
                 match &mut remote_change {
@@ -279,7 +285,11 @@ async fn serve_blocking_query(
 
 /// Returns the relay to the servers if this is a client agent and it cannot serve the request
 /// itself.
-fn relay_to_servers_if_needed<'a>(api: &'a Api, route: &Route, head: &Parts) -> Option<&'a Arc<dyn Relay>> {
+fn relay_to_servers_if_needed<'a>(
+    api: &'a Api,
+    route: &Route,
+    head: &Parts,
+) -> Option<&'a Arc<dyn Relay>> {
     let servers = api.services.relay.as_ref()?;
     let is_remote_dc = || {
         requested_datacenter(route, head)
@@ -308,8 +318,8 @@ fn remote_datacenter_relay(
 }
 
 impl HttpCaller {
-    /// Returns the rules for this request: the local ones, or for a forwarded request, those that
-    /// the forwarding agent has not applied yet.
+    /// Returns the HTTP settings for this request: this agent's own, or for a forwarded request,
+    /// those that the forwarding agent sent with it.
     pub(crate) fn rules(&self, api: &Api) -> Arc<HttpRules> {
         match &self.agent {
             Some(agent) => Arc::clone(&agent.rules),
@@ -327,7 +337,11 @@ fn reject_relayed_local_request(route: &Route, caller: &HttpCaller) -> Option<Ap
 }
 
 /// Returns an error if the endpoint is blocked or the client's network may not write.
-pub(crate) fn check_access_restrictions(rules: &HttpRules, client: IpAddr, head: &Parts) -> Option<ApiError> {
+pub(crate) fn check_access_restrictions(
+    rules: &HttpRules,
+    client: IpAddr,
+    head: &Parts,
+) -> Option<ApiError> {
     if rules.is_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
     }
@@ -341,8 +355,8 @@ pub(crate) fn check_access_restrictions(rules: &HttpRules, client: IpAddr, head:
 /// Rejects cross-site writes. For a forwarded request, the forwarding agent has already checked
 /// this.
 fn reject_cross_site_write(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
-    let is_forbidden =
-        !is_read_method(head) && cross_site::is_forbidden_cross_site_request(head, &rules.response_headers);
+    let is_forbidden = !is_read_method(head)
+        && cross_site::is_forbidden_cross_site_request(head, &rules.response_headers);
     is_forbidden.then_some(ApiError::Forbidden(CROSS_SITE_MESSAGE))
 }
 

@@ -1,7 +1,8 @@
 //! Records metrics for requests, writes and lookups under Consul's names.
 //!
-//! Metrics live as long as the process, so the number of client-supplied strings in them is
-//! bounded, and paths are recorded by route.
+//! Metrics are never freed, so their cardinality is bounded: only a limited number of
+//! client-supplied strings are used in names and labels, and requests are recorded by route rather
+//! than by full path.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -78,10 +79,12 @@ pub(crate) fn count_service_lookup(
         metrics::counter!(format!("consul.{table}.service.{suffix}"), labels).increment(1);
     };
     count("query", vec![label.clone()]);
-    // Consul sorts the tags, and its output formats show only the last one.
+    // Of several `tag` parameters, record the one that sorts last, which is the only one that
+    // Consul's metrics output shows.
     if let Some(tag) = counter.params.all("tag").max() {
         count("query-tag", vec![label.clone()]);
-        // Bound the (service, tag) pairs too: even a few names and tags make many combinations.
+        // Also limit the number of distinct (service, tag) label pairs, because even a few names
+        // and tags make many combinations.
         let is_tracked = bounded_label(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
         let tag = if is_tracked { tag } else { OVERFLOW_LABEL };
         count("query-tags", vec![label.clone(), Label::new("tag", redact(tag).into_owned())]);

@@ -188,7 +188,7 @@ fn format_pairs(map: Option<&BTreeMap<String, String>>) -> String {
 
 fn with_node_meta<'a>(mut request: ApiRequest<'a>, node_meta: &[String]) -> ApiRequest<'a> {
     for pair in node_meta {
-        // The API takes `key:value`.
+        // The flag has the form `key=value`, but the API expects `key:value`.
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         request = request.with_param("node-meta", Some(format!("{key}:{value}")));
     }

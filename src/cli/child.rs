@@ -48,8 +48,8 @@ pub(super) struct ChildProcess {
     child: Child,
     /// The child and all its descendants.
     tree: ProcessTree,
-    /// Terminates the process tree if this process is killed, or if the guard is dropped without
-    /// `dismiss`, as on an early return.
+    /// Handle to a helper process that terminates the child and its descendants if this process is
+    /// killed, or if the handle is dropped without `dismiss`, as on an early return.
     guard: Option<ProcessGuard>,
 }
 
@@ -101,13 +101,14 @@ impl ChildProcess {
         }
     }
 
-    /// Sends SIGTERM to the child and its descendants, and kills them after the grace period.
+    /// Sends SIGTERM to the child and its descendants, and SIGKILL to those still running after
+    /// `process_tree::GRACE_PERIOD`.
     pub(super) async fn terminate(&mut self) -> Result<ExitStatus, CliError> {
         let signaled = self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         self.forward_signal(Signal::SIGTERM);
         let Self { child, tree, .. } = self;
-        // Kill the child by PID, because it may have hidden the environment variable that marks the
-        // process tree.
+        // Kill the child by PID as well: descendants are found by an environment variable, which
+        // the child may have hidden.
         let exited = async {
             if let Ok(status) = tokio::time::timeout(process_tree::GRACE_PERIOD, child.wait()).await
             {

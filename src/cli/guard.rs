@@ -42,8 +42,8 @@ impl ProcessGuard {
     pub(super) fn spawn(tree: &ProcessTree) -> Option<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.args([GUARD_COMMAND, &tree.marker]);
-        // If this command itself runs under `lictor lock`, the guard must not be terminated along
-        // with it.
+        // Remove the environment variable that identifies an outer process tree. Otherwise an
+        // enclosing `lictor lock` would terminate the guard together with this command.
         command.env_remove(process_tree::MARKER_ENV_VAR);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // Use a separate process group, so that killing the command's group does not kill the

@@ -38,7 +38,10 @@ impl ListingFlags {
     ///
     /// # Errors
     /// Returns an error if there is a positional argument, or the connection flags are invalid.
-    pub(super) fn open_client_rejecting_args(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+    pub(super) fn open_client_rejecting_args(
+        &self,
+        output: &mut Output,
+    ) -> Result<AgentClient, CliError> {
         reject_extra_args(&self.operands)?;
         self.open_client(output)
     }

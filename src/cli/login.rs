@@ -62,11 +62,13 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     let meta: Map<String, Value> =
         flags.meta.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
     let body = json!({ "AuthMethod": method, "BearerToken": bearer, "Meta": meta });
-    // Create the directory first, so that a failure does not leave behind an unusable token.
+    // Create the directory of `-token-sink-file` before logging in, so that a failure does not
+    // leave behind a token whose secret is lost.
     if let Some(dir) = sink.parent() {
         fs::create_dir_all(dir).map_err(CliError::File)?;
     }
-    // Send no existing token: the token file may be the sink that is about to be written.
+    // Log in without an ACL token, because the configured token file may be the `-token-sink-file`
+    // that is about to be written.
     let connection = ClientFlags { token: Some(String::new()), ..flags.client.clone() };
     let client = AgentClient::new(&connection, output)?;
     let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());

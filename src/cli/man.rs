@@ -41,7 +41,8 @@ fn write_pages(command: &clap::Command, dir: &Path) -> Result<(), CliError> {
 
 fn render_page(command: &clap::Command) -> Result<String, CliError> {
     let mut page = Vec::new();
-    let man = clap_mangen::Man::new(help::without_connection_flags(command)).title(page_name(command));
+    let man =
+        clap_mangen::Man::new(help::without_connection_flags(command)).title(page_name(command));
     let man = man.source(concat!("lictor ", env!("CARGO_PKG_VERSION")));
     man.render(&mut page).map_err(CliError::File)?;
     Ok(String::from_utf8_lossy(&page).into_owned())

@@ -56,8 +56,8 @@ fn render_standard(members: &[AgentMember]) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
-        // Scripts read Consul's version from the `Build` column. In the tag, lictor's own version
-        // follows the colon.
+        // The `build` tag has the form `CONSUL_VERSION:lictor-VERSION`. The `Build` column shows
+        // only the Consul version, because scripts read it.
         let (build, revision) =
             member.tag("build").split_once(':').unwrap_or((member.tag("build"), ""));
         let version = revision.strip_prefix("lictor-").unwrap_or_default();

@@ -354,7 +354,8 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
     Ok(EXIT_SUCCESS)
 }
 
-/// Returns the clap command tree, already built so that usage lines include the full command path.
+/// Returns the clap command tree after `clap::Command::build`, so that usage lines include the full
+/// command path.
 fn command_tree() -> clap::Command {
     let tree = apply_go_flag_rules(Cli::command());
     let mut tree = tree.after_help(manual::table_of_contents());

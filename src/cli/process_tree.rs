@@ -1,7 +1,8 @@
-//! Finds and signals a program and all its descendants by a marker in their environment.
+//! Finds and signals a program and all its descendants by a unique value of an environment
+//! variable, which they all inherit.
 //!
-//! A process group would take the terminal away from programs that prompt for a password, and
-//! parent links break when a parent exits. The environment is inherited by all descendants.
+//! The alternatives do not work: a process group would take the terminal away from programs that
+//! prompt for a password, and parent PIDs change when a parent exits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The set of processes that have the same marker in their environment.
+/// A program and its descendants: all processes that have the same value of `MARKER_ENV_VAR` in
+/// their environment.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessTree {
     /// The value of [`MARKER_ENV_VAR`], unique to this tree.
@@ -17,7 +19,7 @@ pub(super) struct ProcessTree {
 }
 
 impl ProcessTree {
-    /// Creates an empty tree with a new random marker.
+    /// Creates a tree without processes, identified by a new random value for `MARKER_ENV_VAR`.
     pub(super) fn new() -> Self {
         Self { marker: uuid::Uuid::new_v4().to_string() }
     }
@@ -31,7 +33,7 @@ impl ProcessTree {
     }
 
     /// Sends SIGTERM to every process except `signaled`, which has already received it, and SIGKILL
-    /// to those left after the grace period.
+    /// to those left after `GRACE_PERIOD`.
     pub(super) async fn terminate(&self, signaled: Option<Pid>) {
         if tokio::time::timeout(GRACE_PERIOD, self.terminate_gracefully(signaled)).await.is_err() {
             self.send_signal(Signal::SIGKILL);
@@ -41,7 +43,8 @@ impl ProcessTree {
     /// Sends SIGTERM once to each process, including any that start meanwhile, until none is left.
     async fn terminate_gracefully(&self, signaled: Option<Pid>) {
         let (mut signaled, mut empty_polls) = (BTreeSet::from_iter(signaled), 0);
-        // Require several empty polls, because a process briefly has no environment during `exec`.
+        // Require several consecutive scans that find no process, because a process briefly has no
+        // environment during `exec`.
         while empty_polls < EMPTY_POLLS_MIN {
             let pids = self.pids();
             empty_polls = if pids.is_empty() { empty_polls + 1 } else { 0 };

@@ -34,7 +34,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     output.print_text("Configuration reload triggered")
 }
 
-/// Builds the request for the outline of the agent's running configuration.
+/// Builds the request for a summary of the agent's running configuration, without secrets
+/// (`ConfigOutline`).
 pub(super) fn config_summary_request() -> ApiRequest<'static> {
     ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }

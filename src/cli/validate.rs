@@ -66,7 +66,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                         format!("note: these files alone cannot start an agent: {text}")
                     }),
                 );
-                // Disabled checks are only a warning, because an agent flag may enable them.
+                // Script checks defined while scripts are disabled are only a warning here, because
+                // an agent flag may enable scripts.
                 diagnostics
                     .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
                 let certificates =
@@ -101,8 +102,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         return Err(CliError::Config(ConfigLoadError { errors }));
     }
     if flags.diff {
-        let mut running: ConfigOutline =
-            AgentClient::new(&flags.client, output)?.fetch_json(&reload::config_summary_request())?;
+        let mut running: ConfigOutline = AgentClient::new(&flags.client, output)?
+            .fetch_json(&reload::config_summary_request())?;
         running.retain_comparable_items(!sources.paths.is_empty(), zones_dir.is_some());
         reload::print_changes(&running, &outline, output)?;
     }
@@ -110,7 +111,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 }
 
 /// Returns a note or warning for each zone file whose zone is also listed in `dns_zones`.
-fn describe_zone_file_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> Vec<String> {
+fn describe_zone_file_imports(
+    loaded: &LoadedZones,
+    dynamic_zones: &BTreeSet<String>,
+) -> Vec<String> {
     let files = loaded.zones.iter().filter_map(|(path, zone)| {
         let (path, apex) = (path.display(), dynamic_zones.get(&zone.folded_apex())?);
         Some(match ZoneImport::new(zone) {

@@ -40,8 +40,8 @@ async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(to).await
 }
 
-/// Returns the first success. `fallback` starts when `preferred` fails, or after [`HEAD_START`] (as
-/// in RFC 8305 §5).
+/// Returns the result of whichever connection attempt succeeds first. `fallback` starts when
+/// `preferred` fails, or after `HEAD_START` (as in RFC 8305 §5).
 async fn race_with_fallback<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
@@ -63,8 +63,9 @@ async fn race_with_fallback<T>(
     }
 }
 
-/// Delay before the fallback attempt starts. It is enough for distant peers too, because both
-/// attempts have the same round-trip time.
+/// How long the connection attempt from the bound address runs alone before one from the OS's
+/// default source address starts. The first attempt still wins for a distant peer, because both
+/// have the same round-trip time.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -90,7 +90,12 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
             config.primary_datacenter = Datacenter::new(&name).ok();
         }
     }
-    read_default_and_down_policy(diagnostics, root, ["acl_default_policy", "acl_down_policy"], &mut config);
+    read_default_and_down_policy(
+        diagnostics,
+        root,
+        ["acl_default_policy", "acl_down_policy"],
+        &mut config,
+    );
     set_if_some(&mut config.token_ttl, read::get_duration(root, "acl_ttl"));
     set_if_some(
         &mut config.enable_key_list_policy,
@@ -110,7 +115,8 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
         read_acl_stanza(diagnostics, acl, &mut config);
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // An agent with this setting predates ACL support, so its clients have no tokens.
+        // `run_without_protection` is for clusters set up before lictor supported ACLs, whose
+        // clients have no tokens.
         let text = format!("ACLs are disabled by `{UNPROTECTED_KEY}`: remove it to enable them");
         diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         config.enabled = false;
@@ -146,7 +152,7 @@ fn read_default_and_down_policy(
     config: &mut AclConfig,
 ) {
     if !config.enabled {
-        // Like Consul, ignore the policies while ACLs are disabled.
+        // Like Consul, ignore the default policy and the down policy while ACLs are disabled.
         return;
     }
     let [default_key, down_key] = keys;

@@ -107,7 +107,8 @@ pub struct Config {
     pub skip_leave_on_interrupt: bool,
     pub ui: UiSettings,
     pub session_ttl_min: Duration,
-    /// Zero disables Prometheus output. Other values have no effect, because metrics never expire.
+    /// Zero disables Prometheus output. The length of any other duration is irrelevant, because
+    /// metrics never expire.
     pub prometheus_retention_time: Option<Duration>,
     /// Name prefix and filters for metrics.
     pub metric_names: TelemetryConfig,
@@ -168,7 +169,7 @@ pub struct RequestLimits {
     pub http_max_conns_per_client: u32,
     /// Maximum RPC connections per client address; 0 means unlimited.
     pub rpc_max_conns_per_client: u32,
-    /// In bytes.
+    /// Maximum size of a KV value, in bytes.
     pub kv_max_value_size: usize,
     /// Maximum size of a transaction body, in bytes. Bodies up to `kv_max_value_size` are always
     /// accepted.

@@ -200,7 +200,9 @@ static UPDATE_PERMISSION_SCHEMA: Schema = Schema {
     keys: &[supported_key("names", SchemaType::Texts), supported_key("types", SchemaType::Texts)],
 };
 
-pub(crate) static SECONDARY_SCHEMA: Schema =
-    Schema { matching: KeyMatching::IgnoreCase, keys: &[supported_key("transfer", SchemaType::Texts)] };
+pub(crate) static SECONDARY_SCHEMA: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[supported_key("transfer", SchemaType::Texts)],
+};
 
 pub(crate) static ZONE_SCHEMA: Schema = Schema { matching: KeyMatching::IgnoreCase, keys: &[] };

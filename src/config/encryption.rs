@@ -7,8 +7,8 @@ use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
-/// Gossip encryption settings. Turning off the incoming or outgoing flag lets agents without a key
-/// take part.
+/// Gossip encryption settings. Turning off `verifies_incoming` and `encrypts_outgoing` allows
+/// gossip with agents that have no key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipEncryption {
     /// The key shared by all agents.
@@ -20,8 +20,8 @@ pub struct GossipEncryption {
     pub persists_keyring: bool,
 }
 
-/// Reads the encryption key and its options. Returns `None` if the key is empty or invalid, or
-/// protection is disabled.
+/// Reads the encryption key and its options. Returns `None` if the key is empty or invalid, or if
+/// `run_without_protection` is set.
 pub(crate) fn read_encryption(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
@@ -31,7 +31,8 @@ pub(crate) fn read_encryption(
         return None;
     }
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // An agent with this setting predates gossip encryption, and its peers still use plaintext.
+        // `run_without_protection` is for clusters set up before lictor supported gossip
+        // encryption, whose other agents still use plaintext.
         let text = format!(
             "gossip encryption is disabled by `{UNPROTECTED_KEY}`: remove it to enable encryption"
         );

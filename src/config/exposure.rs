@@ -17,7 +17,10 @@ use crate::value::{ConfigValue, ValueKind};
 impl Config {
     /// Returns one warning for each unprotected network interface (HTTP API, gossip).
     pub(crate) fn exposure_warnings(&self) -> Vec<String> {
-        [self.unprotected_api_warning(), self.unprotected_gossip_warning()].into_iter().flatten().collect()
+        [self.unprotected_api_warning(), self.unprotected_gossip_warning()]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns a warning if other hosts can write to the HTTP API without a token.

@@ -239,7 +239,10 @@ struct ConfigAnalysis {
     permission_warnings: Vec<String>,
 }
 
-fn load_and_collect_errors(mut diagnostics: Diagnostics, sources: &ConfigSources) -> ConfigAnalysis {
+fn load_and_collect_errors(
+    mut diagnostics: Diagnostics,
+    sources: &ConfigSources,
+) -> ConfigAnalysis {
     let merged = sources::read_and_merge(sources);
     let config = build::build_config(&mut diagnostics, sources.dev, &merged.root);
     let exposure_warnings = config.exposure_warnings();

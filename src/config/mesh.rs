@@ -110,7 +110,8 @@ fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshErro
     }
 }
 
-/// Returns whether the proxy has only empty objects, which clients echo back from earlier reads.
+/// Returns whether every field of `proxy` is an empty object. Clients send such a value when they
+/// register a service that they read from the API earlier.
 fn is_empty_proxy(proxy: &Map<String, Json>) -> bool {
     proxy.values().all(|value| value.as_object().is_some_and(Map::is_empty))
 }

@@ -36,7 +36,7 @@ pub struct ConfigChange {
 }
 
 impl ConfigOutline {
-    /// Builds the outline from the merged files and the merged command-line flags.
+    /// Builds the configuration summary from the merged files and the merged command-line flags.
     pub(crate) fn new(files: &ConfigValue, flags: &ConfigValue) -> Self {
         let mut outline = Self::default();
         visit_items(files, &CONFIG_SCHEMA, "", &mut |item, value| {
@@ -79,10 +79,11 @@ impl ConfigOutline {
         }
     }
 
-    /// Removes the file items or zone items if the outline to compare against does not cover them.
+    /// Removes the items that the other side of a diff does not cover. `has_files` and `has_zones`
+    /// indicate whether that side was built from configuration files and from zone files.
     pub fn retain_comparable_items(&mut self, has_files: bool, has_zones: bool) {
-        // Files without `zones_dir` remove all zones, so compare zones unless an agent flag sets
-        // that key.
+        // Configuration files without `zones_dir` would remove all zones, so keep the zones in the
+        // diff unless an agent flag sets that key.
         let has_zones = has_zones || !self.fixed.contains("setting zones_dir");
         self.items
             .retain(|item, _| if item.starts_with(ZONE_PREFIX) { has_zones } else { has_files });
@@ -95,7 +96,8 @@ impl ConfigOutline {
         self.items.extend(next.items.into_iter().filter(|(item, _)| !needs_restart(item)));
     }
 
-    /// Returns the changes from this outline to `next`, ignoring settings fixed by flags.
+    /// Returns the changes from this summary to `next`, ignoring settings that command-line flags
+    /// override.
     #[must_use]
     pub fn diff(&self, next: &Self) -> Vec<ConfigChange> {
         let all: BTreeSet<&String> = self.items.keys().chain(next.items.keys()).collect();

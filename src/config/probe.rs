@@ -103,7 +103,8 @@ pub(crate) fn read_probe(diagnostics: &mut Diagnostics, value: &ConfigValue) -> 
     }
 }
 
-/// Returns the interval probe keys that the check sets, in Consul's order of precedence.
+/// Returns the keys of periodic probes, such as `http` or `tcp`, that the check sets, in Consul's
+/// order of precedence.
 fn configured_probe_keys(value: &ConfigValue, script: &[String]) -> Vec<&'static str> {
     let is_set = |key: &str| match key {
         // In a Docker check, `args` is the command to run in the container, not a script probe.

@@ -239,8 +239,8 @@ impl SchemaValidator {
             (Ok(_), _) => {
                 Some(ConfigValue { kind: ValueKind::Text(text), location: location.clone() })
             }
-            // Go accepts these durations. Map them to zero, which the caller rejects if it needs a
-            // positive value.
+            // Go accepts a negative duration, and an empty one in an API request. Map both to zero,
+            // which the caller rejects if it needs a positive value.
             (Err(DurationError::Negative), _)
             | (Err(DurationError::Empty), InputOrigin::ApiClient) => Some(ConfigValue {
                 kind: ValueKind::Text("0s".to_owned()),

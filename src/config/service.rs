@@ -378,5 +378,8 @@ static TAGGED_ADDRESS_SCHEMA: Schema = Schema {
 
 static WEIGHTS_SCHEMA: Schema = Schema {
     matching: KeyMatching::Loose,
-    keys: &[supported_key("passing", SchemaType::Integer), supported_key("warning", SchemaType::Integer)],
+    keys: &[
+        supported_key("passing", SchemaType::Integer),
+        supported_key("warning", SchemaType::Integer),
+    ],
 };

@@ -34,7 +34,8 @@ pub enum ConfigFormat {
     Hcl,
 }
 
-/// The sources of a configuration. As in Consul, fragments override files, and flags override both.
+/// The sources of a configuration. As in Consul, `-hcl` fragments override files, and other flags
+/// override both.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigSources {
     /// Whether `-dev` was given.
@@ -215,7 +216,11 @@ impl MergedSources {
     }
 
     /// Merges the document's duplicate keys and warns about them.
-    fn merge_duplicates_and_warn(&mut self, mut document: ConfigValue, format: ConfigFormat) -> ConfigValue {
+    fn merge_duplicates_and_warn(
+        &mut self,
+        mut document: ConfigValue,
+        format: ConfigFormat,
+    ) -> ConfigValue {
         let mut duplicates = Vec::new();
         duplicates::merge_duplicate_keys(&mut document, format, &mut duplicates);
         self.warn_of_duplicates(&duplicates);

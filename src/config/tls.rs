@@ -57,7 +57,8 @@ fn read_rpc_and_https_tls(
     https: &mut Option<u16>,
 ) -> TlsConfig {
     if read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
-        // An agent with this setting predates TLS support, and so do its peers.
+        // `run_without_protection` is for clusters set up before lictor supported TLS, whose other
+        // agents still use plaintext.
         if TLS_KEYS.iter().any(|key| root.get(key).is_some()) {
             let text = format!("TLS is disabled by `{UNPROTECTED_KEY}`: remove it to enable TLS");
             diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);

@@ -31,7 +31,7 @@ pub struct LoadedZones {
 pub struct RejectedZone {
     /// The file, or the directory if it could not be listed.
     pub path: PathBuf,
-    /// Never empty.
+    /// The reasons why loading failed. Never empty.
     pub errors: Vec<ConfigError>,
 }
 

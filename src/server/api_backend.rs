@@ -129,7 +129,8 @@ impl AgentBackend for RunningAgentHandle {
             let (left_sender, left) = oneshot::channel();
             // If the queue is full, a shutdown or a series of reloads is already in progress.
             if self.requests.try_send(MainLoopRequest::Leave(left_sender)).is_ok() {
-                // Time out, so that unreachable servers do not block the caller's script.
+                // Limit the wait, so that the leave request returns even if the servers are
+                // unreachable.
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;
             }
             Ok(())
@@ -162,7 +163,7 @@ impl AgentBackend for RunningAgentHandle {
             {
                 return answers;
             }
-            // Without a WAN pool, a server reports only its own keys.
+            // Without a WAN pool, a server reports only its own gossip encryption keys.
             let Some(local) = self.members.apply_keyring_op(&operation) else { return Vec::new() };
             let server = self.members.members().first().and_then(Member::to_wan_member);
             vec![MemberKeyringReport {

@@ -66,11 +66,13 @@ pub(in crate::server) enum CatalogBackend {
 pub(crate) struct RemoteCatalog {
     pub(in crate::server) cache: CatalogCache,
     pub(in crate::server) route: ServerRoute,
-    /// Route to the local servers that forward requests to the primary datacenter.
+    /// Route for requests to the primary datacenter. It leads to this datacenter's servers, which
+    /// forward them.
     primary_route: ServerRoute,
     /// The servers that RPCs may be sent to.
     peers: Arc<ArcSwap<Vec<RaftPeer>>>,
-    /// A warning for the operator, set while this agent ignores running servers.
+    /// A warning for the operator, set while this agent waits for the servers of its own cluster
+    /// and ignores other running servers.
     notice: Arc<ArcSwapOption<String>>,
     /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<Arc<DataDir>>,
@@ -108,8 +110,9 @@ impl CatalogAccess {
         let (proposer, transport) = (Arc::new(raft.clone()), Arc::clone(&rpc.transport));
         let datacenters = DatacenterRouter::new(config, transport, tls.clone(), stop.clone());
         let route = datacenters.route_to_primary();
-        let primary_cache = route
-            .and_then(|route| build_primary_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc));
+        let primary_cache = route.and_then(|route| {
+            build_primary_token_cache(config, rpc, route, RpcMethod::SubscribeCrossDc)
+        });
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
         let diagnostics = ClusterDiagnostics::new(&reader, proposer.clone(), rpc);
         Self { reader, proposer, backend, datacenters, primary_cache, tokens, diagnostics, tls }
@@ -136,8 +139,12 @@ impl CatalogAccess {
         // Use a separate route, because a failure in the primary datacenter must not count against
         // the forwarding server.
         let primary_route = ServerRoute::new(seed);
-        let primary_cache =
-            build_primary_token_cache(config, rpc, primary_route.clone(), RpcMethod::SubscribePrimary);
+        let primary_cache = build_primary_token_cache(
+            config,
+            rpc,
+            primary_route.clone(),
+            RpcMethod::SubscribePrimary,
+        );
         let shared_peers = Arc::clone(&peers);
         let servers = RemoteProposer::new(
             cache.clone(),
@@ -239,7 +246,8 @@ impl CatalogBackend {
         }
     }
 
-    /// Returns the cluster tag that this agent advertises at startup.
+    /// Returns the value of the `cluster` gossip tag at startup, which identifies the cluster that
+    /// this agent belongs to.
     pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
         match self {
             Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
@@ -276,7 +284,9 @@ impl RemoteCatalog {
         tasks: &mut JoinSet<()>,
     ) {
         let cache = self.cache.clone();
-        spawn_with_restart_on_panic("held catalog", stop, tasks, move |stop| cache.clone().run(stop));
+        spawn_with_restart_on_panic("held catalog", stop, tasks, move |stop| {
+            cache.clone().run(stop)
+        });
         let (remote, members) = (self.clone(), members.clone());
         spawn_with_restart_on_panic("servers", stop, tasks, move |stop| {
             remote.clone().watch_members(members.clone(), stop)
@@ -290,12 +300,14 @@ impl RemoteCatalog {
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
-    /// Returns a warning for the operator while this agent ignores running servers.
+    /// Returns a warning for the operator while this agent waits for the servers of its own cluster
+    /// and ignores other running servers.
     pub(in crate::server) fn notice(&self) -> Option<String> {
         self.notice.load().as_deref().cloned()
     }
 
-    /// Routes RPCs to the servers of the cluster that this agent is bound to.
+    /// Routes RPCs to the servers of the cluster that this agent belongs to, and warns if other
+    /// servers in the gossip pool are ignored.
     fn update_routes(&self, binding: &ClusterBinding, members: &[Member]) {
         if let Some(peers) = binding.servers_to_call(members) {
             let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();

@@ -27,14 +27,15 @@ pub(in crate::server) struct CoordinateReporter {
     pub(in crate::server) members: PoolHandle,
     pub(in crate::server) reader: ViewReader,
     pub(in crate::server) proposer: Arc<dyn Proposer>,
-    /// Whether the view contains coordinates. A client agent does not cache them.
+    /// Whether the local catalog view contains network coordinates. False on a client agent, which
+    /// does not cache them.
     pub(in crate::server) view_has_coordinates: bool,
 }
 
 impl CoordinateReporter {
-    /// Sends an update immediately if the catalog has the node but no coordinate, and later
-    /// whenever the node has moved. Early measurements change the most, so the first updates are
-    /// sent at short intervals.
+    /// Reports this node's coordinate immediately if the catalog has the node without one, and
+    /// later whenever the coordinate has changed noticeably. Early measurements change the most, so
+    /// the first updates are sent at short intervals.
     pub(in crate::server) async fn run(self, stop: CancellationToken) {
         let mut rng =
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());

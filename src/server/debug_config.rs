@@ -14,7 +14,9 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
-use crate::server::settings::{AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes};
+use crate::server::settings::{
+    AgentIdentity, advertised_wan_address, is_bootstrap_mode, node_attributes,
+};
 
 /// Returns the effective configuration for the API, including both configured and auto-detected
 /// values.
@@ -46,7 +48,7 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
         "Bootstrap": is_bootstrap_mode(config),
         // `bootstrap_expect = 1` is reported as `Bootstrap`.
         "BootstrapExpect": if is_bootstrap_mode(config) { 0 } else { config.bootstrap_expect },
-        // These have the bound port, even if the configured port is 0.
+        // These addresses contain the port that was actually bound, even if the configured port is 0.
         "DNSAddrs": dns.collect::<Vec<_>>(),
         "DNSAllowStale": STALE_AGE_MIN < config.dns.stale_age_max,
         "DNSMaxStale": GoDuration(config.dns.stale_age_max).to_string(),

@@ -63,8 +63,8 @@ impl LeaderLoop {
             self.reconcile_catalog().await;
             self.expire_sessions(&mut timers).await;
             tokio::select! {
-                // Priority order: shutdown, catalog reconciliation, then reaping old tombstones and
-                // staged restores.
+                // Priority order: shutdown, catalog reconciliation, then removing old tombstones
+                // and unfinished snapshot uploads.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
@@ -167,11 +167,13 @@ impl LeaderLoop {
     }
 }
 
-/// Returns the commands that mark imported nodes as stale once the import stops updating them, and
-/// logs a warning.
+/// Returns the commands that mark nodes imported from Consul as stale once `lictor import -follow`
+/// stops updating them, and logs a warning.
 fn build_stale_import_commands(view: &View) -> Vec<Command> {
     let now = clock::now();
-    let Some((updated, commands)) = leader::mark_imported_nodes_stale(view, now) else { return Vec::new() };
+    let Some((updated, commands)) = leader::mark_imported_nodes_stale(view, now) else {
+        return Vec::new();
+    };
     let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
     tracing::warn!(nodes, %age, "`lictor import -follow` no longer updates its copies; they stay as they are");
     commands

@@ -57,7 +57,10 @@ impl OpenFileBudget {
         let checks_files = programs * FILES_PER_SCRIPT + others * FILES_PER_CHECK;
         let non_http_files = forwarded_queries + checks_files + dns_files + rpc_files;
         Self {
-            http_connections: max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rest - non_http_files),
+            http_connections: max_connections_for_descriptors(
+                CONNECTIONS_REFUSED_MAX,
+                rest - non_http_files,
+            ),
             dns_connections: max_connections_for_descriptors(DNS_TCP_EVICTING_MAX, dns_files),
             rpc_connections: max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rpc_files),
             forwarded_queries,
@@ -79,8 +82,8 @@ const DATABASE_FILES: usize = 2 * (STORE_TABLES_OPEN_MAX + 24);
 /// Descriptors reserved for the process itself: listeners, logs, timers and briefly opened files.
 const PROCESS_FILES: usize = 32;
 
-/// Cap on the extra process reserve under a high limit. A host with many CPUs has one DNS socket
-/// per CPU.
+/// Maximum number of descriptors reserved in addition to `PROCESS_FILES` when the open file limit
+/// is high. A host with many CPUs needs them, because it has one DNS socket per CPU.
 const PROCESS_EXTRA_FILES_MAX: usize = 512;
 
 /// Descriptors per running script check: one for its output and one for the child process.

@@ -114,9 +114,13 @@ pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
 }
 
 /// Returns the node attributes that this agent registers in the catalog.
-pub(in crate::server) fn node_attributes(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
+pub(in crate::server) fn node_attributes(
+    config: &Config,
+    identity: &AgentIdentity,
+) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
-    let networks = [("lan", identity.advertised), ("wan", advertised_wan_address(config, identity))];
+    let networks =
+        [("lan", identity.advertised), ("wan", advertised_wan_address(config, identity))];
     for (network, address) in networks {
         let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
         tagged_addresses.insert(network.to_owned(), address.to_string());
@@ -141,7 +145,10 @@ pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
 }
 
 /// Returns the address that is advertised to other datacenters.
-pub(in crate::server) fn advertised_wan_address(config: &Config, identity: &AgentIdentity) -> IpAddr {
+pub(in crate::server) fn advertised_wan_address(
+    config: &Config,
+    identity: &AgentIdentity,
+) -> IpAddr {
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 

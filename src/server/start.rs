@@ -112,8 +112,11 @@ async fn start_components(
     let rules = Arc::new(ArcSwap::from_pointee(settings::api_rules(&config)));
     let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
     statsd::spawn_sinks(&config.statsd, &handle, &shutdown.http, &mut tasks);
-    let services =
-        handle.build_api_services(&rules, catalog.build_http_relay(&config, &shutdown.http), &shutdown.http);
+    let services = handle.build_api_services(
+        &rules,
+        catalog.build_http_relay(&config, &shutdown.http),
+        &shutdown.http,
+    );
     let api = build_and_register_api(&config, &identity, services, &cluster.relay_handler);
     let http_limiter =
         start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
@@ -193,7 +196,9 @@ fn spawn_maintenance_tasks(
         dumped.clone().dump_on_signal(stop)
     });
     handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
-    spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| metrics.clone().run_intervals(stop));
+    spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| {
+        metrics.clone().run_intervals(stop)
+    });
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
     spawn_with_restart_on_panic("history of members", stop, &mut tasks, move |stop| {
@@ -225,7 +230,9 @@ pub(in crate::server) fn spawn_catalog_tasks(
             proposer: Arc::clone(&proposer),
             view_has_coordinates: backend.raft().is_some(),
         };
-        spawn_with_restart_on_panic("coordinates", stop, tasks, move |stop| reporter.clone().run(stop));
+        spawn_with_restart_on_panic("coordinates", stop, tasks, move |stop| {
+            reporter.clone().run(stop)
+        });
     }
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
@@ -257,7 +264,9 @@ pub(in crate::server) fn spawn_catalog_tasks(
         Arc::clone(&responder).sample_catalog_age(Arc::clone(&age_proposer), stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
-    spawn_with_restart_on_panic("leader", stop, tasks, move |stop| Arc::clone(&leader_loop).run(stop));
+    spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
+        Arc::clone(&leader_loop).run(stop)
+    });
     let node = node.clone();
     spawn_with_restart_on_panic("log of the catalog", stop, tasks, move |stop| {
         CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
@@ -382,7 +391,9 @@ fn lock_and_load_identity(
     config: &Config,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
-    ConsulTakeover::find_pending_import(config).map(|takeover| takeover.copy_identity()).transpose()?;
+    ConsulTakeover::find_pending_import(config)
+        .map(|takeover| takeover.copy_identity())
+        .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
     let identity = AgentIdentity {

@@ -20,7 +20,8 @@ pub(in crate::server) struct ConsulTakeover<'a> {
 }
 
 impl<'a> ConsulTakeover<'a> {
-    /// Returns `None` if `import_dir` is not set or this agent has run before.
+    /// Returns the import to perform, or `None` if `import_dir` is not set or this agent has run
+    /// before.
     pub(in crate::server) fn find_pending_import(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
@@ -51,7 +52,7 @@ impl<'a> ConsulTakeover<'a> {
         copy().map_err(|error| ServerError::Takeover(error.to_string()))
     }
 
-    /// Imports the services and checks, which completes the takeover.
+    /// Imports the Consul agent's services and checks, which is the last step of the import.
     pub(in crate::server) async fn import_definitions(
         &self,
         options: &AgentOptions,

@@ -73,8 +73,8 @@ impl WatchSet {
 }
 
 impl WatchRunner {
-    /// Runs a watch until `stop` is cancelled. A running handler may finish, since it may have
-    /// requested the reload itself.
+    /// Runs a watch until `stop` is cancelled. A running handler is allowed to finish, since it may
+    /// itself have requested the reload that removed the watch.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
         while let Some(answer) =

@@ -32,7 +32,7 @@ pub(super) struct InstanceWrite {
     pub(super) ended: HistoryTimestamp,
     pub(super) state: InstanceState,
     pub(super) result: OperationResult,
-    /// Whether that agent's view reflected the write when it was acknowledged.
+    /// Whether the write was visible on the agent named in `via` when it was acknowledged.
     pub(super) is_visible: bool,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct SimAgents {
 struct SimAgentsState {
     started: BTreeMap<u8, StartedAgent>,
     tasks: JoinSet<()>,
-    /// The third octet of each relocated agent's IP address.
+    /// The third octet of the IP address of each agent that was moved to a new address.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
     /// Contains the agents' data directories, which store their caches and known peers.
@@ -151,7 +151,8 @@ impl SimAgents {
         });
     }
 
-    /// Resumes or restarts an agent after the last fault.
+    /// Ensures that an agent is running: resumes it if it is suspended, and restarts it if it has
+    /// exited or is shutting down.
     pub(super) async fn ensure_running(&self, number: u8) {
         while let Some(agent) = self.agent(number) {
             agent.process.resume();

@@ -78,7 +78,7 @@ pub(super) struct HistoryRecorder {
 struct RecorderState {
     event_count: u64,
     value_count: u64,
-    /// Number of single-writer keys allocated so far.
+    /// Number of keys allocated so far for `Put` requests, each of which writes a new key.
     unique_keys: u32,
     operations: Vec<ClientOperation>,
 }

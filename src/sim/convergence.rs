@@ -140,15 +140,16 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until every agent resolves each name in the dynamic zone to the client whose claim
-    /// succeeded.
+    /// Waits until every agent resolves each name in the dynamic zone to the address of the client
+    /// whose DNS update created the name.
     pub(super) async fn await_zone_convergence(
         &self,
         claims: &NameClaims,
         deadline: Instant,
     ) -> Result<(), String> {
         for (name, agent, process) in self.running_agents() {
-            while let Some(difference) = process.run(claims.find_contradicting_answer(&agent)).await {
+            while let Some(difference) = process.run(claims.find_contradicting_answer(&agent)).await
+            {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!(
                         "DNS of {name} reports that {difference}"

@@ -41,9 +41,11 @@ pub(super) struct DnsMonitor {
 
 #[derive(Default)]
 struct MonitorState {
-    /// Number of query rounds for which each (host, service) pair has been cached.
+    /// For each (host, service) pair, the number of query rounds since the host was first known to
+    /// have the service.
     rounds_cached: BTreeMap<(String, String), u32>,
-    /// Services whose instance may be unhealthy.
+    /// Services that a fault may have made unhealthy, so that failures to resolve them are not
+    /// reported.
     disturbed: BTreeSet<String>,
     report: DnsReport,
 }
@@ -119,7 +121,8 @@ impl DnsMonitor {
         let mut registrations = JoinSet::new();
         for number in self.agents.numbers() {
             // This registration is rejected until the leader has registered the agent's node.
-            let service = json!({"id": agent_service_name(number), "name": agent_service_name(number)});
+            let service =
+                json!({"id": agent_service_name(number), "name": agent_service_name(number)});
             let command =
                 json!({"op": "register", "node": agent_node_name(number), "service": service});
             let monitor = self.clone();
@@ -251,7 +254,8 @@ fn agent_service_name(agent: u8) -> String {
 
 const FIXED_SERVICE: &str = "fixed";
 
-/// Number of `cold-N` services. The monitor moves on to the next one every second.
+/// Number of `cold-N` services, which test the first lookup of a service during faults. The monitor
+/// queries a different one every second.
 const COLD_SERVICES: u64 = 12;
 
 /// The pause between two rounds of queries to one process.

@@ -39,7 +39,8 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
             chosen -= weight;
         }
     }
-    // Use a separate RNG, so that the server faults do not depend on the client agents.
+    // Use a separate RNG for the remaining choices, so that adding client agents does not change
+    // the server faults of a seed.
     let mut rng = Rng::with_seed(!seed);
     if rng.u8(0..3) == 0 {
         add_agents(&mut builder.script, &mut rng);
@@ -280,7 +281,8 @@ impl ScriptBuilder {
         }
     }
 
-    /// Demotes or removes a random server, unless the script wipes disks.
+    /// Demotes or removes a random server. Does nothing if the script may wipe disks, since both
+    /// together could lose a majority of the voters' data.
     fn demote_or_remove_server(&mut self, node_action: NodeAction) {
         if self.keeps_disks {
             self.add_server_action(node_action);

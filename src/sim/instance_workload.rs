@@ -88,7 +88,8 @@ impl InstanceWorkload {
         }
     }
 
-    /// Returns the initial instance of the steady service.
+    /// Returns the initial instance of `STEADY_SERVICE`, the service that always has a healthy
+    /// instance.
     fn first_steady_instance(&self) -> WorkloadInstance {
         WorkloadInstance::for_steady_service(&self.nodes()[0], 0)
     }
@@ -123,13 +124,16 @@ impl InstanceWorkload {
         }
     }
 
-    /// Moves the steady service between nodes, registering each new instance before deregistering
-    /// the old one.
+    /// Moves `STEADY_SERVICE` between nodes. Each new instance is registered before the old one is
+    /// deregistered, so the service always has a healthy instance.
     async fn move_steady_service(mut self, stop: CancellationToken) {
         let (nodes, mut old) = (self.nodes(), self.first_steady_instance());
         for number in 1.. {
             self.sleep_randomly().await;
-            let new = WorkloadInstance::for_steady_service(&nodes[self.rng.usize(0..nodes.len())], number);
+            let new = WorkloadInstance::for_steady_service(
+                &nodes[self.rng.usize(0..nodes.len())],
+                number,
+            );
             let has_moved =
                 self.write_until_acknowledged(&new, HealthStatus::Passing.into(), &stop).await
                     && self.write_until_acknowledged(&old, InstanceState::Absent, &stop).await;
@@ -171,7 +175,9 @@ impl InstanceWorkload {
             let (result, is_visible) = proposed.await.unzip();
             (format!("a{number}"), classify_write(result.as_ref()), is_visible.unwrap_or_default())
         } else {
-            let Some(number) = self.rng.choice(self.servers.running_numbers()) else { return false };
+            let Some(number) = self.rng.choice(self.servers.running_numbers()) else {
+                return false;
+            };
             let Some(server) = self.servers.server(number) else { return false };
             let result = server.call(server.node.propose(&Principal::Agent, command)).await;
             (format!("n{number}"), classify_write(result.as_ref()), true)
@@ -230,8 +236,8 @@ impl InstanceWorkload {
 }
 
 impl WorkloadInstance {
-    /// Creates an instance with a unique ID, so that a delayed, unacknowledged write cannot affect
-    /// a later instance.
+    /// Creates an instance of `STEADY_SERVICE` with a unique ID, so that a delayed, unacknowledged
+    /// write cannot affect a later instance.
     fn for_steady_service(node: &WorkloadNode, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }

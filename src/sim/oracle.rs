@@ -140,7 +140,10 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
         let (before, problem) = if operation.kind != KvRequestKind::Stale {
             (observed.highest_index_before(operation), "an operation missed another")
         } else if operation.started.time < operation.server_started + STARTUP_CATCH_UP {
-            (server.highest_index_before(operation), "a server's index is lower than before its restart")
+            (
+                server.highest_index_before(operation),
+                "a server's index is lower than before its restart",
+            )
         } else {
             (start.highest_index_before(operation), "a server's index decreased")
         };

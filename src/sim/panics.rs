@@ -25,7 +25,7 @@ pub(super) fn capture_panics<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
 static HOOK: Once = Once::new();
 
 thread_local! {
-    /// `None` outside of [`capture_panics`].
+    /// The panics recorded on this thread; `None` outside of `capture_panics`.
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 

@@ -41,7 +41,8 @@ struct SimServersState {
     /// Number of servers that bootstrap the cluster automatically. If 0, gossip is disabled and the
     /// test manages the membership.
     bootstrap_expect: u8,
-    /// Additional servers that bootstrap together and join only the host named `seed`.
+    /// The numbers of the replacement servers, which bootstrap a cluster among themselves and have
+    /// only the host name `seed` in `retry_join`.
     replacements: Option<RangeInclusive<u8>>,
     /// Whether servers purge applied Raft log entries early, so that lagging servers receive
     /// snapshots.
@@ -56,7 +57,7 @@ struct SimServersState {
     data_dirs: u64,
     /// The parent of all data directories.
     dir: TempDir,
-    /// The third octet of each relocated server's IP address.
+    /// The third octet of the IP address of each server that was moved to a new address.
     subnets: BTreeMap<u8, u8>,
     rng: Rng,
 }
@@ -125,8 +126,8 @@ impl SimServers {
         lock(&self.state).purges_logs_early = true;
     }
 
-    /// Configures these servers with the original servers' `bootstrap_expect`, and with `seed` as
-    /// their `retry_join`.
+    /// Makes the servers in `numbers` replacements for the original ones: they use the same
+    /// `bootstrap_expect`, but join only the address `seed`.
     pub(super) fn configure_replacements(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
@@ -291,8 +292,11 @@ impl SimServers {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let clusters: Vec<_> =
-            self.running_numbers().into_iter().map(|number| self.node(number).cluster_status()).collect();
+        let clusters: Vec<_> = self
+            .running_numbers()
+            .into_iter()
+            .map(|number| self.node(number).cluster_status())
+            .collect();
         panic!("waited too long for {what}: {clusters:#?}");
     }
 

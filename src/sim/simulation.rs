@@ -127,8 +127,10 @@ impl Simulation {
         for number in &server_numbers {
             self.start_server(*number);
         }
-        self.wait_until("the servers are running", |servers| servers.running_numbers() == server_numbers)
-            .await?;
+        self.wait_until("the servers are running", |servers| {
+            servers.running_numbers() == server_numbers
+        })
+        .await?;
         self.wait_until("there is a first leader", |servers| current_leader(servers).is_some())
             .await?;
         let stop = CancellationToken::new();
@@ -291,7 +293,8 @@ impl Simulation {
     pub(super) fn is_member(&self, number: u8) -> bool {
         let (leader, server) = (current_leader(&self.servers), self.servers.server(number));
         let cluster = leader.map(|leader| self.servers.node(leader).cluster_status());
-        // Without a leader, treat every server as a member, so that no check is relaxed.
+        // If there is no leader to query, treat the server as a member, so that the checks that
+        // apply only to members still run.
         cluster.is_none_or(|cluster| {
             server
                 .is_some_and(|server| cluster.peers.iter().any(|peer| peer.id == server.node.id()))

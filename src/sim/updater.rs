@@ -34,7 +34,8 @@ pub(super) struct UpdateClient {
     pub(super) rng: Rng,
 }
 
-/// Whether each claim succeeded according to its reply, by name number and client address.
+/// Whether each client's attempt to create a name succeeded according to the DNS reply, keyed by
+/// the name's number and the client's address.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameClaims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
 
@@ -48,8 +49,9 @@ impl UpdateClient {
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let work = async {
             for number in 0..=u16::MAX {
-                let has_won =
-                    self.retry_until_definite_reply(&build_claim_update(number, self.address)).await;
+                let has_won = self
+                    .retry_until_definite_reply(&build_claim_update(number, self.address))
+                    .await;
                 lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
             }
         };
@@ -59,7 +61,10 @@ impl UpdateClient {
     async fn retry_until_definite_reply(&mut self, message: &[u8]) -> bool {
         loop {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
-            let reply = timeout(REPLY_TIMEOUT, self.send_to_random_agent(message.to_vec())).await.ok().flatten();
+            let reply = timeout(REPLY_TIMEOUT, self.send_to_random_agent(message.to_vec()))
+                .await
+                .ok()
+                .flatten();
             let code = reply.map(|reply| ResponseCode::from_low(reply[3]));
             // Drop one reply in eight to simulate packet loss.
             match code.filter(|_| 0 < self.rng.u8(0..8)) {
@@ -101,8 +106,8 @@ impl NameClaims {
     }
 }
 
-/// Builds an update that adds an A record if the name is unused (RFC 2136 §2.4.5, §2.5.1). It is
-/// signed with the start time, because no run outlasts a signature's validity.
+/// Builds an update that adds an A record if the name is unused (RFC 2136 §2.4.5, §2.5.1). Its TSIG
+/// timestamp is the simulation's start time, which stays valid for the whole run.
 fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
     (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
@@ -110,7 +115,11 @@ fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut is_free = Record::update0(numbered_zone_name(number), 0, RecordType::ANY);
     is_free.dns_class = DNSClass::NONE;
     message.add_answer(is_free);
-    message.add_authority(Record::from_rdata(numbered_zone_name(number), 60, RData::A(address.into())));
+    message.add_authority(Record::from_rdata(
+        numbered_zone_name(number),
+        60,
+        RData::A(address.into()),
+    ));
     sign_request(message.to_vec().unwrap(), KEY_NAME, &tsig_key(), SIM_START_TIME).unwrap()
 }
 

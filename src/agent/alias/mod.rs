@@ -1,8 +1,8 @@
 //! Evaluates alias checks, which mirror the health of another service or node.
 //!
-//! Nested aliases are resolved to the underlying checks, and each check is visited once. Unlike in
-//! Consul 1.8, a cycle (two aliases that point at each other, or an alias that belongs to its own
-//! target) therefore cannot stay critical forever.
+//! Nested aliases are resolved to the underlying checks, and each check is visited once. A cycle
+//! (two aliases that point at each other, or an alias check that is attached to the service it
+//! mirrors) therefore cannot stay critical forever, as it does in Consul 1.8.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub(crate) struct AliasState {
     pub(crate) output: String,
 }
 
-/// An index of alias checks and their possible targets, so that a TTL update need not scan every
-/// local check.
+/// Indexes the local alias checks and the checks that they may mirror, so that re-evaluating the
+/// aliases after a TTL update need not scan every local check.
 #[derive(Debug, Default)]
 pub(crate) struct AliasIndex {
     /// The checks as of the last `update`, for computing a diff.

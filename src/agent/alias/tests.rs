@@ -117,7 +117,8 @@ fn only_remote_nodes_are_watched() {
         alias_check("c", None, None),
         ttl_check("t", 1),
     ] {
-        local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+        local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never)
+            .unwrap();
     }
     assert_eq!(aliased_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
 }

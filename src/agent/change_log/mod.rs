@@ -1,8 +1,8 @@
 //! Logs changes to the local service and check definitions, and changes of check status.
 //!
-//! Messages match Consul's if it has an equivalent, because operators search for them. Frequent
-//! changes are summarized by [`RepeatSuppressor`] in one line with the number of changes and the
-//! current state.
+//! A message has the same text as Consul's equivalent, if there is one, because operators search
+//! logs for it. If an item changes frequently, `RepeatSuppressor` replaces its lines with one
+//! summary of the number of changes and the current state.
 
 mod diff;
 

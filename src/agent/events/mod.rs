@@ -1,8 +1,9 @@
-//! Filters user events for this agent, retains the most recent ones, and identifies remote job
-//! announcements.
+//! Filters user events for this agent, retains the most recent ones, and recognizes the events that
+//! announce `lictor exec` jobs.
 //!
-//! [`UserEventLog`] holds the logic and does no I/O. The API passes in locally fired events, and
-//! the gossip pool those of other agents. [`SharedEventLog`] adds locking and wakes waiters.
+//! `UserEventLog` holds the logic and does no I/O. Events fired on this agent come from the HTTP
+//! API, and those of other agents from the gossip pool. `SharedEventLog` adds locking and wakes
+//! waiters.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,7 +35,8 @@ impl UserEventLog {
     /// Processes an event that was fired locally or by another agent.
     pub(crate) fn receive(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
         if event.lamport_time == 0 {
-            // The gossip pool normally assigns the time, but this event was fired without a pool.
+            // The gossip pool normally assigns the Lamport time, but this event was fired on an
+            // agent without a pool.
             event.lamport_time = self.clock;
         }
         self.clock = self.clock.max(event.lamport_time.saturating_add(1));
@@ -71,7 +73,7 @@ pub(crate) enum EventOutcome {
     Filtered,
     /// The event was added to the list that API clients read.
     Stored,
-    /// The event announces a remote job, and is hidden from API clients.
+    /// The event announces a `lictor exec` job, and is hidden from API clients.
     RemoteJob(UserEvent),
 }
 

@@ -97,8 +97,9 @@ fn add_tagged_addresses(definition: &mut ServiceDefinition) {
     }
 }
 
-/// Applies tags that were changed in the catalog, except to services that have been re-registered
-/// since.
+/// Replaces the tags of local services with the tags that another client set in the catalog
+/// (`enable_tag_override`). Skips a service that was re-registered locally after the sync read
+/// those tags.
 pub(crate) fn apply_catalog_tag_overrides(local: &mut LocalView, adopted: &[AdoptedTags]) {
     for AdoptedTags { before, after } in adopted {
         let Some(service) = local.services.get_mut(&before.id) else { continue };
@@ -195,7 +196,7 @@ pub(crate) fn set_check_result(
 }
 
 /// Applies the definitions from the configuration files, and removes those that the files no longer
-/// contain. Returns the checks that [`upsert_configured_checks`] skipped.
+/// contain. Returns the checks that were skipped because their service is not registered.
 ///
 /// A file definition overrides an API registration with the same ID, as in Consul at startup and on
 /// every reload.
@@ -235,7 +236,13 @@ pub(crate) fn upsert_configured_services(
     script_policy: ScriptPolicy,
 ) -> Result<(), AgentError> {
     for service in services {
-        upsert_service(local, service, DefinitionSource::File, ExistingChecks::Keep, script_policy)?;
+        upsert_service(
+            local,
+            service,
+            DefinitionSource::File,
+            ExistingChecks::Keep,
+            script_policy,
+        )?;
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 
 use super::{
-    CheckChange, ExistingChecks, OrphanedCheck, apply_file_definitions, upsert_check, upsert_service,
-    remove_service, set_check_result,
+    CheckChange, ExistingChecks, OrphanedCheck, apply_file_definitions, remove_service,
+    set_check_result, upsert_check, upsert_service,
 };
 use crate::fixture::{check_id, format_local, script_check, service, service_id, ttl_check};
 use crate::{AgentError, DefinitionSource, FileDefinitions, LocalView, ScriptPolicy};
@@ -33,9 +33,11 @@ fn unchanged_definition_keeps_its_allocation() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     let web = || service("web", vec![ttl_check("w", 3)]);
-    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy)
+        .unwrap();
     let before = local.clone();
-    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy)
+        .unwrap();
     let (id, check_id) = (service_id("web"), check_id("w"));
     assert!(Arc::ptr_eq(&before.services[&id].definition, &local.services[&id].definition));
     assert!(Arc::ptr_eq(&before.checks[&check_id], &local.checks[&check_id]));
@@ -44,7 +46,8 @@ fn unchanged_definition_keeps_its_allocation() {
 #[test]
 fn set_check_result_reports_what_changed() {
     let mut local = LocalView::default();
-    upsert_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+    upsert_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never)
+        .unwrap();
     let cases = [
         ("c", HealthStatus::Critical, "", CheckChange::Unchanged),
         ("c", HealthStatus::Critical, "x", CheckChange::FailureOutput),
@@ -92,8 +95,14 @@ fn definition_count_is_limited() {
     let policy = ScriptPolicy::Never;
     for number in 0..AGENT_DEFINITIONS_MAX {
         let definition = service(&number.to_string(), Vec::new());
-        upsert_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
-            .unwrap();
+        upsert_service(
+            &mut local,
+            definition,
+            DefinitionSource::Http,
+            ExistingChecks::Keep,
+            policy,
+        )
+        .unwrap();
     }
     let mut put = |id: &str| {
         upsert_service(

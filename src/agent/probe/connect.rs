@@ -85,8 +85,8 @@ async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     } else {
         match timeout(FALLBACK_DELAY, &mut first).await {
             Ok(Ok(stream)) => stream,
-            // The fallback often fails only because the host lacks that address family, so report
-            // the first error.
+            // If both address families fail, report the preferred family's error. The other one
+            // often fails only because this host does not support it.
             Ok(Err(error)) => second.await.map_err(|_| error)?,
             Err(_) => select_ok([first, second]).await?.0,
         }
@@ -95,5 +95,6 @@ async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Head start of the preferred address family.
+/// How long a connection attempt to the preferred address family runs alone before the other family
+/// is tried too (RFC 6555).
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);

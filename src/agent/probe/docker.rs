@@ -75,9 +75,10 @@ impl DockerClient {
     ) -> ProbeResult {
         let mut tail = OutputTail::new(output_bytes_max);
         match timeout(time_limit, self.exec(&job, &mut tail)).await {
-            Ok(Ok(code)) => {
-                ProbeResult { status: status_from_exit_code(code), output: tail.text_with_truncation_message() }
-            }
+            Ok(Ok(code)) => ProbeResult {
+                status: status_from_exit_code(code),
+                output: tail.text_with_truncation_message(),
+            },
             Ok(Err(error)) => {
                 ProbeResult::critical(format!("docker exec in `{}`: {error}", job.container))
             }
@@ -127,7 +128,8 @@ impl DockerClient {
         Err("the program from an earlier run is still running".to_owned())
     }
 
-    /// Sets or clears the ID of the job's running exec, and returns the previous ID.
+    /// Sets or clears the ID of the running exec of `job` (a container and command), and returns
+    /// the previous ID.
     fn replace_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
         let mut all = lock(&self.running_execs);
         let Some(id) = started else { return all.remove(job) };
@@ -226,8 +228,8 @@ fn format_api_error(code: StatusCode, message: &str) -> String {
 }
 
 fn build_client(host: &str, resolver: &ProbeResolver) -> Result<(Client, Url), String> {
-    // reqwest needs a default provider. Every caller installs the same one, so losing the race is
-    // harmless.
+    // reqwest needs a process-wide rustls crypto provider. Ignore the error if one is already
+    // installed: all of lictor installs the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()
         .pool_max_idle_per_host(0)

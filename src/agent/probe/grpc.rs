@@ -53,8 +53,10 @@ async fn query_health(
 ) -> Result<usize, String> {
     let request = build_request(target, time_limit)?;
     let message = encode_request(service);
-    let response =
-        with_connection(target, async |sender, _| send_and_read_response(sender, request, message).await).await;
+    let response = with_connection(target, async |sender, _| {
+        send_and_read_response(sender, request, message).await
+    })
+    .await;
     let response = response.map_err(|error| format_rpc_error(14, &error))?;
     parse_response(&response)
 }
@@ -66,7 +68,8 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
         .header("te", "trailers")
         .header("content-type", "application/grpc")
         .header("user-agent", "Consul Health Check")
-        // gRPC allows at most eight digits, so timeouts above roughly one day are capped.
+        // The `grpc-timeout` header allows at most eight digits, so a timeout in milliseconds is
+        // capped at roughly one day.
         .header("grpc-timeout", format!("{}m", time_limit.as_millis().min(99_999_999)))
         .body(())
         .map_err(|error| {

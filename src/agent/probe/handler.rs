@@ -86,8 +86,8 @@ async fn run_program(args: &[String], index: u64, input: &str) -> Result<String,
         std::future::pending().await
     };
     let status = tokio::select! {
-        // `feed` never completes. It is polled first so that a program with a lot of output cannot
-        // starve it.
+        // `feed`, which writes to the program's stdin, never completes. Poll it first, so that a
+        // program with a lot of output cannot starve it.
         biased;
         never = feed => never,
         status = script::collect_output(&mut running, &mut tail) => status.map_err(to_message)?,

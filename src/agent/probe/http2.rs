@@ -72,7 +72,8 @@ pub(super) async fn with_connection<T>(
         // same time.
         result = &mut exchanging => {
             // With all handles dropped, polling the connection sends GOAWAY and closes it, so the
-            // server logs no broken connection. Errors are irrelevant here.
+            // server logs no broken connection. An error while closing does not affect the check's
+            // result.
             let _ = timeout(CLOSE_WAIT_MAX, connection).await;
             result
         }
@@ -111,5 +112,6 @@ pub(super) fn describe_error(error: &h2::Error) -> String {
     }
 }
 
-/// Timeout for closing a connection gracefully, which waits only for the OS send buffer.
+/// Timeout for closing a connection gracefully. It is short, because closing only writes to the OS
+/// send buffer and awaits no reply.
 const CLOSE_WAIT_MAX: Duration = Duration::from_millis(100);

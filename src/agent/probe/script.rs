@@ -19,9 +19,10 @@ pub(super) async fn run(
     output_bytes_max: usize,
 ) -> ProbeResult {
     match execute(args, time_limit, output_bytes_max).await {
-        Ok(ProgramExit { status, tail }) => {
-            ProbeResult { status: status_from_exit(status), output: tail.text_with_truncation_message() }
-        }
+        Ok(ProgramExit { status, tail }) => ProbeResult {
+            status: status_from_exit(status),
+            output: tail.text_with_truncation_message(),
+        },
         Err(ProgramError::Failed(error)) => ProbeResult::critical(error),
         Err(ProgramError::TimedOut(tail)) => timeout_result(time_limit, &tail),
     }

@@ -48,8 +48,8 @@ async fn send_probe(
     let socket = UdpSocket::bind(wildcard_bind_address(target)).await?;
     socket.connect(target).await?;
     socket.send(PAYLOAD).await?;
-    // On a connected socket, an ICMP port unreachable (RFC 1122 §4.1.3.3) is reported as an error
-    // of the next call.
+    // On a connected UDP socket, an ICMP "port unreachable" message (RFC 1122 §4.1.3.3) makes the
+    // next `recv` fail.
     match timeout(wait.mul_f32(0.9), socket.recv(&mut [0; 1])).await {
         Ok(Err(error)) => Err(error),
         Ok(Ok(_)) | Err(_) => Ok(()),

@@ -38,8 +38,8 @@ pub(super) async fn run(
     let mut due = Instant::now() + heartbeat;
     loop {
         tokio::select! {
-            // Poll the timer first, so that endless output cannot starve the write that detects an
-            // ended session.
+            // Poll the timer first. It triggers the periodic KV write that fails once the client's
+            // session has ended, and a program with endless output must not starve it.
             biased;
             () = sleep_until(due) => {}
             event = program.next_event(&mut buffer) => match event {
@@ -166,9 +166,10 @@ const TRUNCATION_NOTICE: &[u8] = b"\n(the rest of the output was dropped)\n";
 /// How long output is buffered before a partial chunk is written, as in Consul.
 const CHUNK_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// Minimum interval between heartbeats. Each is a write that is replicated to all servers.
+/// Minimum interval between heartbeats (empty output chunks). Each heartbeat is a KV write that is
+/// replicated to all servers.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
 
-/// Maximum interval between heartbeats. It bounds how long a program can outlive the client's
-/// session.
+/// Maximum interval between heartbeats (empty output chunks). A rejected heartbeat kills the
+/// program, so this bounds how long it can outlive the client's session.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(10);

@@ -5,8 +5,9 @@
 //! later runs keep that phase. Checks with the same interval therefore stay spread across it. A run
 //! is skipped if the previous one is still in progress.
 //!
-//! Scripts and network probes run in separate lanes, each limited by [`CheckConcurrency`], so that
-//! hung checks of one kind cannot block the other kind.
+//! Checks that spawn a process and checks that probe over the network have separate queues, called
+//! lanes. Each has its own limit in `CheckConcurrency`, so that hung checks of one kind cannot
+//! block the other kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -28,7 +29,8 @@ pub(crate) struct CheckSchedule {
     scripts: LaneQueue,
     /// The queue of checks that probe over the network.
     sockets: LaneQueue,
-    /// The ID and lane of each check's run in progress.
+    /// For each check that is currently running, the ID of the run and the concurrency limit
+    /// (script or network) that it counts against.
     running: BTreeMap<CheckId, (RunId, ProbeLane)>,
     last_run_id: RunId,
 }
@@ -37,7 +39,8 @@ pub(crate) struct CheckSchedule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RunId(u64);
 
-/// The concurrency limit that a run counts against.
+/// The kind of a check run, which selects its queue and concurrency limit: it either spawns a
+/// process or uses the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeLane {
     Script,
@@ -45,13 +48,13 @@ pub(crate) enum ProbeLane {
 }
 
 impl ProbeLane {
-    /// Returns the lane in which `probe` runs.
+    /// Returns `Script` if `probe` spawns a process, and `Socket` otherwise.
     pub(crate) fn from_probe(probe: &Probe) -> Self {
         if probe.starts_process() { Self::Script } else { Self::Socket }
     }
 }
 
-/// The scheduled checks and the concurrency limit of one lane.
+/// The scheduled checks of one kind (script or network), and the limit on their concurrent runs.
 #[derive(Debug)]
 struct LaneQueue {
     /// The checks, ordered by the time of their next run.
@@ -69,8 +72,8 @@ impl LaneQueue {
         self.running < self.running_max
     }
 
-    /// Returns when the next check is due, or `None` if the lane is empty or at its concurrency
-    /// limit.
+    /// Returns when the next check is due, or `None` if the queue is empty or its concurrency limit
+    /// is reached.
     fn next_deadline(&self) -> Option<Now> {
         self.due.first().map(|(due, _)| *due).filter(|_| self.has_capacity())
     }
@@ -126,7 +129,8 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns the runs that are due, most overdue first, up to each lane's concurrency limit.
+    /// Returns the runs that are due, most overdue first, within the concurrency limits for script
+    /// checks and for network checks.
     pub(crate) fn poll(&mut self, now: Now) -> Vec<DueRun> {
         let mut runs = Vec::new();
         for lane in [ProbeLane::Script, ProbeLane::Socket] {

@@ -132,8 +132,8 @@ fn hung_runs_do_not_block_other_lane() {
         assert!(schedule.next_deadline().is_some(), "{other:?} has free capacity");
         let starts = schedule.poll(Now(20_000));
         assert_eq!(starts.len(), 1, "all other checks are hung");
-        // A run occupies its original lane until it finishes, even if its check has moved to the
-        // other lane.
+        // A run counts against its original concurrency limit until it finishes, even if its check
+        // was redefined from a script check to a network check or vice versa.
         schedule.insert(&check_id("other"), seconds(10), hung, Now(20_000));
         assert!(!schedule.finish_run(&starts[0]));
         assert_eq!(schedule.poll(Now(30_000)), []);

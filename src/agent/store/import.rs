@@ -24,11 +24,11 @@ pub fn is_first_start(data_dir: &Path) -> bool {
     !data_dir.join(ROOT_DIR).exists()
 }
 
-/// Persists the inherited services and checks as if they had been registered through the API. The
-/// import is atomic, even across a crash.
+/// Persists the services and checks taken over from a Consul agent as if they had been registered
+/// through the API. The import is atomic, even across a crash.
 ///
 /// # Errors
-/// Returns [`AgentError::Storage`] if the data directory cannot be written.
+/// Returns `AgentError::Storage` if the data directory cannot be written.
 pub async fn import_consul_state(
     data_dir: &Path,
     options: &AgentOptions,
@@ -45,7 +45,8 @@ pub async fn import_consul_state(
         });
     }
     let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
-    // The staging directory exists only if an earlier import was interrupted.
+    // Remove the temporary directory that an interrupted earlier import may have left behind. It
+    // normally does not exist, so ignore errors.
     let _ = fs_err::remove_dir_all(&staging_dir);
     disk::prepare_and_list_definitions(&definitions_dir(&staging_dir))?;
     let mut writes = vec![FileWrite {
@@ -102,6 +103,6 @@ async fn run_checks_once(
         .await
 }
 
-/// How long startup waits for the initial check runs. It is short because the node has no agent in
-/// the meantime.
+/// How long startup waits for the first run of the imported checks. It is short, because no agent
+/// serves this node until startup has finished.
 const INITIAL_RUN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -40,7 +40,8 @@ pub(crate) struct AgentStore {
     file_numbers: OrdMap<PersistedId, u64>,
     /// The number to assign to the next new file.
     next_number: u64,
-    /// Whether obsolete files may exist. This is the case at startup and after a failed write.
+    /// Whether files of definitions that no longer exist may still be on disk and must be removed.
+    /// Set at startup and after a failed write.
     needs_sweep: bool,
 }
 
@@ -214,8 +215,9 @@ impl AgentStore {
         FileNumbers(self.file_numbers.clone())
     }
 
-    /// Restores the file mapping after the planned writes failed partway. Files that should have
-    /// been removed stay tracked, and the next plan removes any newly created ones.
+    /// Restores the mapping from definitions to files after a batch of writes failed partway. Files
+    /// that were not removed stay tracked, and the next call to `plan_writes` removes files that
+    /// the batch created.
     pub(crate) fn restore_file_numbers(&mut self, numbers: FileNumbers) {
         self.file_numbers.extend(numbers.0);
         self.needs_sweep = true;

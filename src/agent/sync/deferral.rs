@@ -1,7 +1,7 @@
-//! Defers the sync of checks whose output changed but whose status did not.
+//! Defers the catalog sync of checks whose output changed but whose status did not.
 //!
-//! Without this, a check that prints the time would cause a Raft write on every run. The output of
-//! a failing check is synced immediately, and then throttled.
+//! Without this, a check that prints the time would cause a Raft write on every run. For a failing
+//! check, the first change of output is synced immediately, and further changes are rate-limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,8 +53,8 @@ impl DeferredOutputs {
         self.pending.due_checks(now)
     }
 
-    /// Updates the deadlines after a sync. `outputs` holds the checks in `compared` whose output
-    /// still differs.
+    /// Updates the deadlines after a sync. `compared` is the set of entries that the sync compared
+    /// with the catalog, and `outputs` the checks among them whose output still differs.
     ///
     /// As in Consul, changed output waits a random 0.5 to 1.5 times `check_update_interval`, so
     /// that agents that started together drift apart. The output of a failing check waits only if

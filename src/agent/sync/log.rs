@@ -9,7 +9,7 @@ use lictor_state::catalog::command::DeregistrationTarget;
 
 use crate::LocalView;
 
-/// The subject of a sync command, for logging.
+/// The node, service or checks that a sync command registers or deregisters, for logging.
 pub(super) enum SyncedItem {
     Node,
     Service(ServiceId),
@@ -21,16 +21,17 @@ pub(super) enum SyncedItem {
 /// Logs successful syncs, and suppresses repeated lines.
 #[derive(Debug, Default)]
 pub(crate) struct SyncLog {
-    /// Suppresses lines for services that change frequently. `ChangeLog` logs the summaries.
+    /// Suppresses "Synced service" and "Deregistered service" lines for services that change
+    /// frequently. `ChangeLog` logs a summary for those services instead.
     services: RepeatSuppressor<ServiceId>,
-    /// The local view at the previous sync. A deregistered entry that is missing from it was
-    /// removed by anti-entropy, not by a client.
+    /// The local view at the previous sync. If a deregistered service or check is missing from it,
+    /// anti-entropy removed the entry, not an API client.
     previous_view: LocalView,
 }
 
 impl SyncedItem {
-    /// Extracts the subject of a command, so that it can be logged after the command has been
-    /// consumed.
+    /// Returns the item that a command registers or deregisters, so that it can be logged after the
+    /// command has been consumed.
     pub(super) fn from_command(command: &Command) -> Option<Self> {
         if let Command::Register(registration) = command {
             let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
@@ -57,7 +58,8 @@ impl SyncLog {
 
     /// Logs that the catalog accepted the command for `item`.
     pub(super) fn log_synced(&mut self, item: &SyncedItem, now: Now) {
-        // Discard the summaries, because `ChangeLog` already logs its own.
+        // Discard the counts of suppressed lines, because `ChangeLog` already logs a summary for
+        // frequently changing services.
         let _ = self.services.poll(now);
         match item {
             SyncedItem::Node => tracing::info!("Synced node info"),

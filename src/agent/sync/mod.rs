@@ -84,7 +84,7 @@ pub(crate) struct SyncScope {
 }
 
 impl SyncScope {
-    /// Returns a scope with every service and check in the catalog entry or the local view.
+    /// Selects every service and check in the node's catalog entry or in the local view.
     pub(crate) fn full(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
         let entry = entry.into_iter();
         let services = entry.clone().flat_map(|entry| entry.services.keys());
@@ -96,8 +96,8 @@ impl SyncScope {
         }
     }
 
-    /// Returns a scope with the services and checks that changed locally or in the catalog. The
-    /// cost is proportional to the number of changes.
+    /// Selects the services and checks that changed locally or in the catalog. The cost is
+    /// proportional to the number of changes.
     pub(crate) fn from_changes(
         before: (&NodeEntry, &LocalView),
         after: (&NodeEntry, &LocalView),
@@ -115,13 +115,13 @@ impl SyncScope {
         self.reregistered.extend(before.services.diff(&after.services).map(diff_key));
     }
 
-    /// Copies the re-registration marks from `scope` for the services that are in this scope.
+    /// Sets `reregistered` to those services of `self` that `scope` lists as locally re-registered.
     pub(crate) fn inherit_reregistered(&mut self, scope: &Self) {
         self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
     }
 
-    /// Clears the re-registration marks after a successful sync, so that catalog tags take
-    /// precedence again.
+    /// Clears the set of locally re-registered services after a successful sync, so that tags
+    /// overridden in the catalog take precedence again.
     pub(crate) fn clear_reregistered(&mut self) {
         self.reregistered.clear();
     }
@@ -130,7 +130,7 @@ impl SyncScope {
         Self { checks: checks.clone(), ..Self::default() }
     }
 
-    /// Returns a scope with the services and checks that `commands` register or deregister.
+    /// Selects the services and checks that `commands` register or deregister.
     pub(crate) fn from_commands<'a>(commands: impl IntoIterator<Item = &'a Command>) -> Self {
         let mut scope = Self::default();
         for command in commands {
@@ -178,8 +178,12 @@ pub(crate) fn plan_sync(
 ) -> SyncPlan {
     let mut diff = SyncPlan::default();
     if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info)) {
-        diff.node_registration =
-            Some(build_register_command(desired, Some(desired.node_info.clone()), None, Vec::new()));
+        diff.node_registration = Some(build_register_command(
+            desired,
+            Some(desired.node_info.clone()),
+            None,
+            Vec::new(),
+        ));
     }
     let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let services = scope.services.iter();
@@ -196,8 +200,8 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let service = to_catalog_service(&local.definition, tags, before);
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
-        // `service` has the catalog's revisions, so the whole struct can be compared, including
-        // fields added in the future.
+        // `service` was built with the revisions of the catalog's entry, so the two structs can be
+        // compared as a whole. This also covers fields added in the future.
         let is_same = before.is_some_and(|before| before.is_identical(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
@@ -286,8 +290,8 @@ fn plan_deregistrations(
     let services = services.filter(|service| !service.is_leader_managed());
     let services = services.map(|service| DeregistrationTarget::Service(service.id.clone()));
     let checks = scope.checks.iter().filter_map(|id| entry.checks.get(id)).filter(|check| {
-        // Skip checks whose service is not registered locally: they are removed with the service,
-        // or stay if the leader owns it.
+        // Skip checks whose service is not registered locally. Deregistering that service removes
+        // them too, and the checks of a service that the leader manages must stay.
         let is_removed_with_service = match &check.service {
             Some(service) => !local.services.contains_key(&service.id),
             None => false,

@@ -43,7 +43,8 @@ pub(crate) struct SyncProgress {
 }
 
 impl SyncProgress {
-    /// Published when the sync task exits, to release all waiters.
+    /// The progress that the sync task publishes when it exits. It counts every generation as
+    /// synced, so that no caller keeps waiting.
     pub(crate) const STOPPED: Self =
         Self { attempted: Generation(u64::MAX), synced: Generation(u64::MAX) };
 }
@@ -179,8 +180,9 @@ impl CatalogSyncer {
         let mut outcome = SyncOutcome::InSync;
         if let Some(command) = node_registration {
             outcome = self.propose_one(command).await;
-            // Continue if only the node update was refused: a token may lack `node:write` but still
-            // register services, and the node exists once a server has seen the agent.
+            // Continue if the node update was refused but the node is already in the catalog. A
+            // token without `node:write` may still register services, and the servers register the
+            // node once they see the agent.
             if outcome == SyncOutcome::NoLeader
                 || (outcome == SyncOutcome::Refused && !self.is_node_registered())
             {
@@ -188,8 +190,8 @@ impl CatalogSyncer {
             }
         }
         let mut result = self.propose_all(commands).await;
-        // Propose the overflow commands even if a command was refused, since they may belong to
-        // other services.
+        // Register the checks that did not fit into their service's command even if an earlier
+        // command was refused, since they may belong to other services.
         if result != SyncOutcome::NoLeader {
             result = worst_outcome(result, self.propose_all(overflow_commands).await);
         }
@@ -202,8 +204,8 @@ impl CatalogSyncer {
         SyncReport { outcome, deferred_outputs, scope }
     }
 
-    /// Returns whether the catalog's node of this name has this agent's node ID, and so is not a
-    /// conflicting node.
+    /// Returns whether the catalog has a node with both this agent's name and its node ID. A
+    /// different ID means that another agent owns the name.
     fn is_node_registered(&self) -> bool {
         let own = &self.options.node_info.id;
         let found = self.baseline.as_ref().map(|before| &before.entry.node.id);
@@ -218,9 +220,13 @@ impl CatalogSyncer {
             .await
     }
 
-    /// Plans a sync. An incremental sync covers the entries that changed on either side since the
-    /// previous sync, and those that differed then.
-    fn plan_next_sync(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (SyncPlan, SyncScope) {
+    /// Plans a sync. An incremental sync covers the entries that changed locally or in the catalog
+    /// since the previous sync, and those that the previous sync tried to write.
+    fn plan_next_sync(
+        &mut self,
+        due: &BTreeSet<CheckId>,
+        extent: SyncExtent,
+    ) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
         let entry =
             view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_obsolete());
@@ -260,7 +266,8 @@ impl CatalogSyncer {
         (plan, scope)
     }
 
-    /// Asks the agent task to adopt service tags that were overridden in the catalog.
+    /// Asks the agent task to update local services with the tags that were overridden in the
+    /// catalog (`enable_tag_override`).
     fn request_local_tag_update(&mut self, adopted: &[AdoptedTags]) {
         if adopted.is_empty() {
             return;
@@ -272,7 +279,8 @@ impl CatalogSyncer {
         let action = AgentAction::AdoptTags(adopted.to_vec());
         // If the channel is full, the next sync finds the same tags and retries.
         if requests.try_send(ActionRequest { action, done }).is_ok() {
-            // Update the baseline too, so that the adoption is not mistaken for a re-registration.
+            // Apply the tags to the stored view of the previous sync too, so that the next sync
+            // does not mistake this change for a local re-registration.
             local::apply_catalog_tag_overrides(&mut compared.local, adopted);
         }
     }
@@ -298,8 +306,8 @@ impl CatalogSyncer {
             },
             // No need to log: the process is shutting down, and this task will be cancelled.
             Err(ProposeError::Stopping) => SyncOutcome::Refused,
-            // Sync commands are idempotent, so they are safe to retry. A full disk, like a missing
-            // leader, may recover at any moment.
+            // Retry these soon: sync commands are idempotent, and a full disk or a missing leader
+            // may be resolved at any moment.
             Err(
                 ProposeError::NoLeader
                 | ProposeError::Unknown

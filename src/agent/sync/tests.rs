@@ -51,7 +51,8 @@ fn apply_commands(catalog: &mut Catalog, commands: impl IntoIterator<Item = Comm
     assert_eq!(catalog.audit(), Vec::<String>::new());
 }
 
-/// Formats a plan with one line per command, adopted service and deferred output.
+/// Formats a plan with one line per command, per service whose tags were overridden in the catalog,
+/// and per deferred check output.
 fn format_plan(plan: &SyncPlan) -> String {
     let commands =
         plan.node_registration.iter().chain(&plan.commands).chain(&plan.overflow_commands);
@@ -328,7 +329,8 @@ fn tag_override_preserves_catalog_tags() {
         register n1 service web ["theirs"]
         adopted: web ["theirs"]"#]]
     .assert_eq(&format_plan(&plan_full_sync(&view, &by_agent)));
-    // After a re-registration the local tags win, and an earlier adoption must not overwrite them.
+    // After a re-registration the local tags win. Catalog tags that an earlier sync read must not
+    // overwrite them.
     let entry = view.node("n1");
     let mut scope = SyncScope::full(entry, &moved);
     scope.mark_reregistered(&local, &moved);

@@ -16,7 +16,8 @@ use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphane
 use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
 impl AgentTask {
-    /// Executes an action, and returns the generation that must be synced to the catalog, if any.
+    /// Executes an action. If the caller should wait for a catalog sync, returns the generation
+    /// (sequence number) of the local view that contains the change.
     pub(super) async fn handle_action(
         &mut self,
         action: AgentAction,
@@ -26,8 +27,8 @@ impl AgentTask {
             return self.update_ttl(&id, status, output);
         }
         if let AgentAction::AdoptTags(adopted) = action {
-            // Adopted tags are not persisted. After a restart, the sync task finds them in the
-            // catalog again.
+            // Tags overridden in the catalog are not persisted locally. After a restart, the sync
+            // task finds them in the catalog again.
             let before = self.local.clone();
             local::apply_catalog_tag_overrides(&mut self.local, &adopted);
             let now = self.clock.now();
@@ -68,7 +69,12 @@ impl AgentTask {
             }
             AgentAction::DeregisterService(id) => local::remove_service(&mut after, &id)?,
             AgentAction::RegisterCheck(definition) => {
-                local::upsert_check(&mut after, *definition, DefinitionSource::Http, script_policy)?;
+                local::upsert_check(
+                    &mut after,
+                    *definition,
+                    DefinitionSource::Http,
+                    script_policy,
+                )?;
             }
             AgentAction::DeregisterCheck(id) => local::remove_check(&mut after, &id)?,
             AgentAction::UpdateTtl { .. } | AgentAction::AdoptTags(_) => {}
@@ -130,7 +136,9 @@ impl AgentTask {
         self.tracker.renew_ttl(id, self.clock.now());
         // Persist the new expiry time even if the status is unchanged, so that the remaining TTL
         // survives a crash. The delay lets one write cover many updates.
-        self.schedule_persisting_check_states((ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX));
+        self.schedule_persisting_check_states(
+            (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
+        );
         let change = self.apply_and_log_result(id, status, output);
         let generation = self.publish_change(change);
         // The caller waits for the catalog only if the status changed.
@@ -162,7 +170,12 @@ impl AgentTask {
         match check {
             Some(check) => {
                 let check = check.map_err(|error| id_too_long_error(&error))?;
-                local::upsert_check(after, check, DefinitionSource::Http, self.options.script_policy)
+                local::upsert_check(
+                    after,
+                    check,
+                    DefinitionSource::Http,
+                    self.options.script_policy,
+                )
             }
             None => {
                 after.checks.remove(id);

@@ -43,8 +43,8 @@ use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions, LocalVi
 /// An [`AgentAction`] with a channel for its result.
 pub(crate) struct ActionRequest {
     pub(crate) action: AgentAction,
-    /// Receives the result. It contains the generation to wait for if the change must be synced to
-    /// the catalog.
+    /// Receives the result. If the change must be synced to the catalog, the result is the
+    /// generation (sequence number) of the local view that contains it.
     pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentError>>,
 }
 
@@ -177,9 +177,9 @@ impl AgentTask {
             let next = self.next_deadline();
             tokio::select! {
                 biased;
-                // Poll results before requests, because the schedule bounds their rate while
-                // clients can send requests without limit. The timer can be last, because timeouts
-                // are handled after every branch.
+                // Poll probe results before API requests: the check schedule bounds the rate of
+                // results, but a flood of requests could starve them. The timer can be last,
+                // because due timers are also handled after every other branch.
                 () = stop.cancelled() => break,
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
                 request = requests.recv(), if is_open => match request {
@@ -318,7 +318,11 @@ fn restore_local_view(
     // displace them.
     local::upsert_configured_services(&mut view, files.services, options.script_policy)?;
     restore_services(&mut view, persisted.services, options);
-    warn_about_orphaned_checks(&local::upsert_configured_checks(&mut view, files.checks, options.script_policy)?);
+    warn_about_orphaned_checks(&local::upsert_configured_checks(
+        &mut view,
+        files.checks,
+        options.script_policy,
+    )?);
     restore_checks(&mut view, persisted.checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);

@@ -33,7 +33,8 @@ impl AgentTask {
             let probe_status = result.as_ref().map(|result| result.status);
             let Some(status) = self.tracker.finish_run(&due, probe_status) else { continue };
             let output = result.map(|result| result.output).unwrap_or_default();
-            change = more_significant_change(change, self.apply_and_log_result(&due.id, status, output));
+            change =
+                more_significant_change(change, self.apply_and_log_result(&due.id, status, output));
         }
         self.publish_change(change);
     }
@@ -47,8 +48,8 @@ impl AgentTask {
     ) -> CheckChange {
         let before = self.local.checks.get(id).map(|check| check.status);
         let change = self.apply_result(id, status, output);
-        // A new check starts as critical, so its first real failure is no status change, but must
-        // be logged too.
+        // A new check starts as critical, so its first failed run does not change its status. Log
+        // that failure too.
         let is_first = status != HealthStatus::Passing && self.tracker.record_failure(id);
         if (is_first || change == CheckChange::Status)
             && let Some(check) = self.local.checks.get(id)
@@ -60,11 +61,15 @@ impl AgentTask {
 
     fn apply_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
         let hold = GoDuration(self.options.flap_hold);
-        let (status, output) = if self.tracker.record_and_should_hold(id, status, hold.0, self.clock.now()) {
-            (HealthStatus::Critical, format!("Flapping: critical until it has passed for {hold}"))
-        } else {
-            (status, output)
-        };
+        let (status, output) =
+            if self.tracker.record_and_should_hold(id, status, hold.0, self.clock.now()) {
+                (
+                    HealthStatus::Critical,
+                    format!("Flapping: critical until it has passed for {hold}"),
+                )
+            } else {
+                (status, output)
+            };
         let output = if self.options.discard_check_output { String::new() } else { output };
         let change = local::set_check_result(&mut self.local, id, status, output);
         if change == CheckChange::Status {
@@ -83,7 +88,10 @@ impl AgentTask {
                 "" => "TTL expired".to_owned(),
                 last => format!("TTL expired (last output before timeout follows): {last}"),
             };
-            change = more_significant_change(change, self.apply_result(&id, HealthStatus::Critical, output));
+            change = more_significant_change(
+                change,
+                self.apply_result(&id, HealthStatus::Critical, output),
+            );
             if let Some(check) = self.local.checks.get(&id) {
                 self.log.log_ttl_expiry(&id, check, now);
             }
@@ -105,8 +113,8 @@ impl AgentTask {
                 {
                     self.tracker.resume_ttl(id, None, now);
                 }
-                // The age of the status is unknown (the file has an older format, or the status
-                // came from the catalog), so allow a full TTL.
+                // The expiry time is unknown, because the state file has an older format or the
+                // status came from the catalog. Allow a full TTL.
                 None => {}
             }
         }
@@ -179,7 +187,12 @@ impl AgentTask {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
                 let (node, now) = (&self.options.node, AgentClock::wall_time());
-                self.history.extend(history::build_status_change_entries(node, &before, &self.local, now));
+                self.history.extend(history::build_status_change_entries(
+                    node,
+                    &before,
+                    &self.local,
+                    now,
+                ));
                 let next = Generation(self.generation.borrow().0.saturating_add(1));
                 self.generation.send_replace(next);
                 Some(next)

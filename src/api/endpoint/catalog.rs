@@ -103,7 +103,8 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
-    // A filter can match on node fields, so a filtered query must also watch the nodes.
+    // A filter can match on node fields, so a filtered blocking query must also wake up when a node
+    // changes.
     let is_filtered = selection.is_active() || filter.is_active();
     let mut topics = vec![Topic::Services];
     topics.extend(is_filtered.then_some(Topic::Nodes));
@@ -168,7 +169,8 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
     empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// Validates a request for a service's mesh instances and responds with an empty list.
+/// Validates a request for the service mesh (Connect) instances of a service, and responds with an
+/// empty list.
 pub(crate) async fn empty_mesh_response(
     api: &Api,
     call: &ApiCall,

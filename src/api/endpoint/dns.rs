@@ -24,7 +24,8 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/dns/drain", get(drain::get_drain_report))
 }
 
-/// Traces a DNS query through the five stages of answering it. The parameters describe the query:
+/// Explains each stage of answering a DNS query, from the question to the encoded response. The
+/// parameters describe the query:
 /// - `name` and `type` (default A): the question
 /// - `transport`: `udp` or `tcp`
 /// - `size`: the advertised UDP payload size, or 0 for no EDNS
@@ -48,8 +49,8 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
     }
 }
 
-/// Appends to each critical instance's reason how often its check failed in the last 24 hours, if
-/// more than once.
+/// For each critical instance in the explanation, appends to its reason text how often its check
+/// failed in the last 24 hours, if more than once.
 async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
     let critical: Vec<_> = instances.filter(|it| it.verdict == InstanceVerdict::Critical).collect();

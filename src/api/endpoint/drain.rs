@@ -1,5 +1,6 @@
-//! Handles `/v1/dns/drain`, which reports what is needed to drain one or all of this agent's
-//! instances from DNS.
+//! Handles `/v1/dns/drain`, which reports the effect of taking one or all of this agent's instances
+//! out of DNS: which services would have no instance left, and how long resolvers may cache the old
+//! answers.
 //!
 //! Consul has no such endpoint.
 
@@ -22,7 +23,8 @@ use crate::request::call::ApiCall;
 use crate::request::guard::{PermissionExt as _, deny_unless};
 use crate::response::json;
 
-/// Returns the drain report for `?service=ID`, or for the whole node.
+/// Reports the effect of taking the instance `?service=ID` out of DNS, or all of this node's
+/// instances if that parameter is absent.
 pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
@@ -62,8 +64,8 @@ async fn build_drain_report(
         None => call.acl.can_write_node(node).or_deny("node:write", node.as_str())?,
         Some(id) => deny_unless(match view.instance(node, id) {
             Some(instance) => call.acl.can_write_service(&instance.service.name),
-            // Reveal that the ID is unused only to callers that could find out anyway by
-            // registering it.
+            // The report would reveal that no instance has this ID. Allow that only for callers
+            // that may register a service, since they could find it out by registering the ID.
             None => call.acl.has_any_service_write(),
         })?,
     }

@@ -61,7 +61,8 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let mut events = find();
     if let Some(block) = options.blocking {
         let changed = async {
-            // Event indexes are not monotonic, so any different index means a new event.
+            // Event indexes are not monotonic, so wait until the latest event's index differs from
+            // the client's, not until it is greater.
             while index(&events) == block.index.0 && count.changed().await.is_ok() {
                 events = find();
             }

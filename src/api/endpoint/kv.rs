@@ -17,7 +17,7 @@ use crate::Api;
 use crate::endpoint::session::parse_lock_session;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view_for_query, read_view};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_for_query};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
@@ -89,8 +89,10 @@ async fn list_keys(
 ) -> Result<Response, ApiError> {
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     // Old clients misspell this parameter, and Consul accepts the misspelling.
-    let separator =
-        call.params.non_empty_value("separator").or_else(|| call.params.non_empty_value("seperator"));
+    let separator = call
+        .params
+        .non_empty_value("separator")
+        .or_else(|| call.params.non_empty_value("seperator"));
     let read_topics = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
         revision_of: |view: &View| view.prefix_revision(prefix),

@@ -25,13 +25,17 @@ use crate::router::{Routes, get, post, put};
 
 /// Returns the mesh routes, with the same HTTP methods as in Consul.
 pub(crate) fn routes() -> Routes {
-    let intention = get(intention_not_found).put(reject_connect_request).delete(intention_not_found);
+    let intention =
+        get(intention_not_found).put(reject_connect_request).delete(intention_not_found);
     Routes::default()
         .route("/v1/agent/connect/ca/roots", get(reject_connect_request))
         .route("/v1/agent/connect/ca/leaf/", get(reject_connect_request))
         .route("/v1/agent/connect/authorize", post(reject_connect_request))
         .route("/v1/connect/ca/roots", get(reject_connect_request))
-        .route("/v1/connect/ca/configuration", get(reject_connect_request).put(reject_connect_request))
+        .route(
+            "/v1/connect/ca/configuration",
+            get(reject_connect_request).put(reject_connect_request),
+        )
         .route("/v1/connect/intentions", get(respond_with_empty_list).post(reject_connect_request))
         .route("/v1/connect/intentions/match", get(match_intentions))
         .route("/v1/connect/intentions/check", get(reject_connect_request))

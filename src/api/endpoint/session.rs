@@ -43,8 +43,8 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
     json(call.pretty, &SessionCreatedJson { id: id.to_string() })
 }
 
-/// Destroys a session. An unknown session counts as already destroyed, but is an error for a
-/// restricted token, whose ACL check needs the session's node.
+/// Destroys a session. An unknown session ID succeeds only if the caller has all permissions. Other
+/// callers get an error, because their ACL check needs the session's node.
 async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = session_id_from_path(&call)?.1;
     call.check_datacenter(&api.options)?;

@@ -39,7 +39,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
             Err(what) => failures.push(TxnErrorJson { op_index, what }),
         }
     }
-    for (position, error) in find_denied_operations(&call.acl, &api.services.reader.load(), &operations)
+    for (position, error) in
+        find_denied_operations(&call.acl, &api.services.reader.load(), &operations)
     {
         failures.extend(failure_to_json(&op_indexes, position, &error));
     }
@@ -49,8 +50,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     if must_fail {
-        // Skip `KvDeleteTree` operations: they cannot fail, and a transaction that is bound to
-        // abort must not scan the whole store.
+        // The transaction will abort, and is evaluated only to collect its errors. Skip
+        // `KvDeleteTree` operations, which cannot fail but may scan the whole store.
         let indexed = op_indexes.into_iter().zip(operations);
         (op_indexes, operations) =
             indexed.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
@@ -72,10 +73,11 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
 }
 
-/// Evaluates a transaction against the published view, like any other read, and never blocks.
+/// Evaluates a transaction against the current view without applying it. Blocking query parameters
+/// are ignored.
 ///
-/// Used for read-only transactions and for those that are bound to abort because they contain an
-/// impossible operation.
+/// Used for read-only transactions, and to collect the errors of a transaction that contains an
+/// operation that always fails (`TxnOperation::Impossible`).
 async fn dry_run_txn(
     api: &Api,
     call: &ApiCall,

@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
-use crate::read::blocking::{BlockingQuery, TopicScope, read_view_for_query, read_view};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_for_query};
 use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
@@ -86,7 +86,8 @@ async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         read_view(&api, options, topics, |view| view.node_revision(&target.folded)).await?;
     match target.find_node(&view, &call) {
         Some(entry) => {
-            // Build the dump before the headers, which report whether ACLs filtered anything out.
+            // Build the body before the headers, because a header reports whether ACLs filtered
+            // anything out of the body.
             let dump = build_node_dump(&call, entry);
             json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &dump)
         }
@@ -131,8 +132,8 @@ async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiE
     empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
-/// Performs a read that depends on nodes, services and checks, and responds with the JSON from
-/// `build_body`. Consul does not report freshness for these endpoints.
+/// Performs a possibly blocking read of nodes, services and checks, and responds with the JSON from
+/// `build_body`. As in Consul, the effective consistency and cache headers are omitted.
 async fn respond_from_catalog(
     api: &Api,
     call: &ApiCall,
@@ -151,7 +152,7 @@ async fn respond_from_catalog(
     Ok(json_bytes(index.headers(call), body))
 }
 
-/// Builds a node's dump from the services and checks that the caller may read.
+/// Builds the JSON for a node with those of its services and checks that the caller may read.
 fn build_node_dump<'a>(call: &ApiCall, entry: &'a NodeEntry) -> NodeDumpJson<'a> {
     let services = entry.services.values().filter(|service| call.can_see_service(&service.name));
     let checks = entry.checks.values().filter(|check| call.can_see_check(check));

@@ -70,7 +70,7 @@ pub(crate) struct AgentSelfJson<'a> {
     pub member: Option<MemberJson<'a>>,
     pub stats: BTreeMap<String, BTreeMap<String, String>>,
     pub meta: &'a Meta,
-    /// Mesh proxy support. Newer clients expect this field.
+    /// Support for xDS, Envoy's configuration API. Newer clients expect this field.
     #[serde(rename = "xDS")]
     pub xds: XdsJson,
 }
@@ -97,10 +97,10 @@ pub(crate) struct VersionJson {
     /// Identifies the program. Consul reports its Git commit here.
     #[serde(rename = "SHA")]
     sha: &'static str,
-    /// Empty if unknown.
+    /// The build date; empty if unknown.
     #[serde(rename = "BuildDate")]
     build_date: &'static str,
-    /// The Consul version that clients compare against.
+    /// The Consul version that lictor reports, which clients use to detect features.
     #[serde(rename = "HumanVersion")]
     human_version: &'static str,
     /// FIPS 140 compliance; always empty.

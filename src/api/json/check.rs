@@ -18,7 +18,7 @@ use lictor_agent::{LocalCheck, LocalView};
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CheckJson<'a> {
     node: &'a str,
-    /// Unique per node.
+    /// The check's ID, unique per node.
     #[serde(rename = "CheckID")]
     pub check_id: &'a str,
     name: &'a str,
@@ -26,7 +26,7 @@ pub(crate) struct CheckJson<'a> {
     notes: &'a str,
     /// Output of the most recent run.
     output: &'a str,
-    /// Empty for a node check.
+    /// The ID of the checked service; empty for a node check.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,

@@ -40,7 +40,7 @@ impl CoordinateJson {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeCoordinateJson<'a> {
     node: &'a str,
-    /// Empty for the default segment.
+    /// The name of the network segment; empty for the default segment.
     segment: &'a str,
     coord: CoordinateJson,
 }

@@ -24,7 +24,7 @@ pub(crate) struct RaftConfigurationJson {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RaftServerJson {
-    /// The server's public ID, as used in the HTTP API.
+    /// The server's node UUID, or its numeric Raft ID if the UUID is unknown.
     #[serde(rename = "ID")]
     pub id: String,
     pub node: String,
@@ -114,7 +114,7 @@ impl AutopilotHealthJson {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServerHealthJson {
-    /// The server's public ID, as used in the HTTP API.
+    /// The server's node UUID, or its numeric Raft ID if the UUID is unknown.
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
@@ -162,7 +162,7 @@ pub(crate) struct AutopilotStateJson {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServerStateJson {
-    /// The fields shared with the older health response.
+    /// The fields that `/v1/operator/autopilot/health` also reports.
     #[serde(flatten)]
     health: ServerHealthJson,
     /// The server's member status in the gossip pool.
@@ -232,7 +232,7 @@ pub(crate) struct UsageCountsJson {
     nodes: usize,
     services: usize,
     service_instances: usize,
-    /// Mesh instances by kind; all counts are 0.
+    /// The number of service mesh instances of each kind; always 0.
     connect_service_instances: BTreeMap<&'static str, usize>,
     /// All instances except those of the servers' own `consul` service.
     billable_service_instances: usize,

@@ -17,7 +17,7 @@ pub(crate) struct OverviewJson<'a> {
     nodes: FailureCounts,
     services: FailureCounts,
     instances: FailureCounts,
-    /// The latest `Since` of all failures, including those truncated from `urgent`.
+    /// When the most recent failure began. Failures that did not fit in `urgent` count too.
     last_failure: Option<String>,
     urgent: Vec<OverviewFailureJson<'a>>,
 }
@@ -65,7 +65,8 @@ impl<'a> OverviewJson<'a> {
         let (mut total, mut failing) = (0, Vec::new());
         for instance in instances {
             total += 1;
-            // Service checks come first, so that they win over equally severe node checks.
+            // Put service checks first, so that a service check is reported rather than an equally
+            // severe node check.
             let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
             failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }

@@ -38,14 +38,20 @@ pub(crate) fn parse_query(
     let root = root.with_type_name("PreparedQuery").reject_unknown_fields(QUERY_KEYS)?;
     let dns = root.get_object("DNS", "structs.QueryDNSOptions")?;
     let dns = dns
-        .map(|dns| dns.with_type_name("QueryDNSOptions.DNS").reject_unknown_fields(&["TTL"])?.get_str("TTL"))
+        .map(|dns| {
+            dns.with_type_name("QueryDNSOptions.DNS")
+                .reject_unknown_fields(&["TTL"])?
+                .get_str("TTL")
+        })
         .transpose()?
         .unwrap_or_default();
     let service = root.get_object("Service", "structs.ServiceQuery")?;
     let (template, unknown_template) =
         match root.get_object("Template", "structs.QueryTemplateOptions")? {
             Some(object) => parse_template(
-                &object.with_type_name("QueryTemplateOptions.Template").reject_unknown_fields(TEMPLATE_KEYS)?,
+                &object
+                    .with_type_name("QueryTemplateOptions.Template")
+                    .reject_unknown_fields(TEMPLATE_KEYS)?,
             )?,
             None => (QueryTemplate::default(), None),
         };
@@ -61,7 +67,9 @@ pub(crate) fn parse_query(
         template,
         service: match service {
             Some(object) => parse_service_query(
-                &object.with_type_name("ServiceQuery.Service").reject_unknown_fields(SERVICE_KEYS)?,
+                &object
+                    .with_type_name("ServiceQuery.Service")
+                    .reject_unknown_fields(SERVICE_KEYS)?,
             )?,
             None => ServiceQuery::default(),
         },
@@ -186,7 +194,8 @@ struct FailoverJson<'a> {
     nearest_n: i64,
     /// Explicit list of datacenters to try.
     datacenters: Option<&'a [String]>,
-    /// Explicit failover targets in the longer form, which Consul 1.8 does not support.
+    /// Failover targets as objects that name a datacenter or a cluster peer. Consul 1.8 does not
+    /// have this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     targets: Vec<FailoverTargetJson<'a>>,
 }

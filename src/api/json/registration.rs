@@ -33,7 +33,8 @@ pub(crate) struct DatacenterCommand {
 /// [`ApiError::Invalid`] for a missing or invalid field.
 pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
-    let root = JsonObject::from_value(&value, "RegisterRequest")?.reject_unknown_fields(REGISTER_KEYS)?;
+    let root =
+        JsonObject::from_value(&value, "RegisterRequest")?.reject_unknown_fields(REGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
     // Even with `SkipNodeUpdate`, an unknown node is created from the given fields, which may be
     // just its name.
@@ -68,7 +69,8 @@ pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiEr
 /// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
     let value = parse_json(body)?;
-    let root = JsonObject::from_value(&value, "DeregisterRequest")?.reject_unknown_fields(DEREGISTER_KEYS)?;
+    let root = JsonObject::from_value(&value, "DeregisterRequest")?
+        .reject_unknown_fields(DEREGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
     let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {

@@ -127,7 +127,7 @@ pub(crate) struct ServiceJson<'a> {
     /// The mesh kind; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
-    /// Unique per node.
+    /// The service ID, unique per node.
     #[serde(rename = "ID")]
     pub id: &'a str,
     /// The service name.
@@ -136,8 +136,8 @@ pub(crate) struct ServiceJson<'a> {
     address: ServiceAddressJson<'a>,
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
-    /// Always an object. Without metadata, Consul writes `null` for a catalog registration and `{}`
-    /// for an agent's service; every client accepts `{}`.
+    /// The service's metadata, serialized as `{}` if empty. Consul writes either `null` or `{}`,
+    /// depending on how the service was registered, so every client accepts `{}`.
     meta: &'a Meta,
     port: u16,
     weights: WeightsJson,
@@ -186,7 +186,7 @@ pub(crate) struct CatalogServiceJson<'a> {
     node_meta: Option<&'a Meta>,
     /// The mesh kind; empty for an ordinary service.
     service_kind: &'a str,
-    /// Unique per node.
+    /// The service ID, unique per node.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,
@@ -269,7 +269,7 @@ pub(crate) struct AgentServiceJson<'a> {
     /// The mesh kind; empty for an ordinary service.
     #[serde(skip_serializing_if = "str::is_empty")]
     kind: &'a str,
-    /// Unique per agent.
+    /// The service ID, unique per agent.
     #[serde(rename = "ID")]
     pub id: &'a str,
     /// The service name.
@@ -283,12 +283,12 @@ pub(crate) struct AgentServiceJson<'a> {
     weights: WeightsJson,
     /// If true, tags in the catalog take precedence over the agent's.
     enable_tag_override: bool,
-    /// Newer clients expect this field.
+    /// The agent's datacenter, which newer clients expect.
     datacenter: &'a str,
     /// A hash of the other fields. Only set when a single service is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_hash: Option<String>,
-    /// Only set for mesh services.
+    /// The proxy settings; only set for service mesh services.
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy: Option<ProxyJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]

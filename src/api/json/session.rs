@@ -21,7 +21,7 @@ pub(crate) struct SessionJson<'a> {
     #[serde(rename = "ID")]
     id: AsDisplay<'a, SessionId>,
     name: &'a str,
-    /// The session is invalidated together with this node.
+    /// The session's node. The session is invalidated when this node is deregistered.
     node: &'a str,
     /// Nanoseconds for which the session's locks cannot be acquired after it ends.
     lock_delay: u64,

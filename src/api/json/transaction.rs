@@ -84,7 +84,8 @@ fn parse_txn_op(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperati
         return parse_node_op(&object.reject_unknown_fields(&["Verb", "Node"])?).map(Some);
     }
     if let Some(object) = root.get_object("Service", "api.ServiceTxnOp")? {
-        return parse_service_op(&object.reject_unknown_fields(&["Verb", "Node", "Service"])?).map(Some);
+        return parse_service_op(&object.reject_unknown_fields(&["Verb", "Node", "Service"])?)
+            .map(Some);
     }
     if let Some(object) = root.get_object("Check", "api.CheckTxnOp")? {
         return parse_check_op(&object.reject_unknown_fields(&["Verb", "Check"])?).map(Some);
@@ -189,7 +190,8 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
         return Err(refusal_error("Missing node registration"));
     }
     let node = registration::require_valid(NodeName::new(node), "node name")?;
-    let input = require_object(object, "Service", "api.AgentService")?.reject_unknown_fields(SERVICE_KEYS)?;
+    let input = require_object(object, "Service", "api.AgentService")?
+        .reject_unknown_fields(SERVICE_KEYS)?;
     // The ID defaults to the service name.
     let id = match input.get_str("ID")? {
         "" => input.get_str("Service")?,
@@ -209,7 +211,8 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
 
 fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = require_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
+    let input =
+        require_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
     let node = input.get_str("Node")?;
     if node.is_empty() {
         return Err(refusal_error("Missing node registration"));
@@ -320,7 +323,7 @@ pub(crate) struct TxnResponseJson<'a> {
     pub results: Option<Vec<TxnResultJson<'a>>>,
     /// The reasons why the transaction was aborted.
     pub errors: Option<Vec<TxnErrorJson>>,
-    /// Only set for read-only transactions.
+    /// Index and leader contact metadata; only set for read-only transactions.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub meta: Option<TxnQueryMetaJson>,
 }

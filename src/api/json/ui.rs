@@ -1,4 +1,5 @@
-//! Serializes the `/v1/internal/ui/*` responses: node dumps, and summaries of nodes and services.
+//! Serializes the `/v1/internal/ui/*` responses: nodes with their services and checks, and
+//! summaries of nodes and services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,7 +104,8 @@ pub(crate) struct ServiceSummaryJson<'a> {
     /// The node name of each instance, in instance order.
     nodes: Vec<&'a str>,
     instance_count: usize,
-    /// As in Consul, a node check is counted once per instance on that node.
+    /// The number of checks in each status. As in Consul, a node check is counted once per instance
+    /// on that node.
     #[serde(flatten)]
     checks: CheckCounts,
     /// The distinct `external-source` metadata values, which name the tools that registered the

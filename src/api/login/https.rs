@@ -109,7 +109,8 @@ fn build_client(
     ca_certs: Vec<CertificateDer<'static>>,
     redirects_max: usize,
 ) -> Result<Client, String> {
-    // Fails only if a provider is already installed, and every caller installs the same one.
+    // Fails only if a rustls crypto provider is already installed. That is harmless, because lictor
+    // always installs `ring`.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let policy = if redirects_max == 0 { Policy::none() } else { Policy::limited(redirects_max) };
     let roots = if ca_certs.is_empty() { TrustRoots::System } else { TrustRoots::Custom(ca_certs) };

@@ -62,7 +62,7 @@ pub struct ServiceAccount {
     pub uid: String,
 }
 
-/// A login failure. The messages match those that Consul's users search for.
+/// A login failure. The messages are Consul's, so that users can search for them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The auth method's settings are invalid, or the identity provider does not match them.

@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 
 use crate::login::LoginError;
 
-/// The settings that have not been consumed yet.
+/// An auth method's settings. Each `take_*` method removes one, so any that remain at the end are
+/// unknown.
 pub(in crate::login) struct AuthMethodSettings(Map<String, Value>);
 
 impl AuthMethodSettings {
@@ -40,8 +41,8 @@ impl AuthMethodSettings {
         }
     }
 
-    /// Takes a list of strings. Rejects blank items: one left by an unset variable would silently
-    /// remove a restriction.
+    /// Removes and returns a list of strings. Blank items are rejected, because an unset template
+    /// variable could leave one and silently disable a restriction.
     pub(in crate::login) fn take_string_list(
         &mut self,
         key: &str,
@@ -76,8 +77,8 @@ impl AuthMethodSettings {
         fields.into_iter().map(text).collect()
     }
 
-    /// Takes a leeway, given in nanoseconds or as a string such as `30s`. Zero selects the default,
-    /// and a negative value means no leeway.
+    /// Removes and returns a tolerance for a JWT's time claims, given in nanoseconds or as a string
+    /// such as `30s`. Zero selects `default`, and a negative value means no tolerance.
     pub(in crate::login) fn take_leeway(
         &mut self,
         key: &str,

@@ -22,7 +22,8 @@ use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
 use crate::serve::check_access_restrictions;
 
-/// Returns whether [`serve`] handles this path, even if only to report that the UI is disabled.
+/// Returns whether `serve_web_ui` handles this path, even if only to report that the UI is
+/// disabled.
 pub(crate) fn is_ui_path(api: &Api, path: &str) -> bool {
     let ui_path = &api.options.ui.content_path;
     path == "/" || path.starts_with(ui_path) || ui_path.strip_suffix('/') == Some(path)
@@ -118,8 +119,8 @@ async fn serve_file_or_index(api: &Api, subpath: &str) -> io::Result<Response> {
     })
 }
 
-/// Renders the index template. The request path affects the output only through its number of
-/// slashes.
+/// Fills in the placeholders of `index.html`. `subpath` is never copied into the HTML: only its
+/// number of slashes is used, to build the relative base URL.
 fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
     let agent = serde_json::json!({
         "datacenter": api.options.datacenter.folded(),
@@ -139,7 +140,8 @@ fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
             &utf8_percent_encode(&agent.to_string(), NON_ALPHANUMERIC).to_string(),
         );
     let mut response = file_response(INDEX, NO_CACHE, html.into());
-    // A third-party UI in `ui_config.dir` was not written for this Content Security Policy.
+    // Send the Content Security Policy only for templates that contain `{{agent}}`, as lictor's own
+    // does. It could break a third-party UI in `ui_config.dir`.
     if template.contains("{{agent}}") {
         response.headers_mut().insert(
             header::CONTENT_SECURITY_POLICY,
@@ -166,7 +168,8 @@ const CACHE_FOREVER: &str = "max-age=31536000, immutable";
 const UI_DISABLED_MESSAGE: &str =
     "the web UI is disabled: start the agent with `-ui`, or set `ui_config.enabled`";
 
-/// Trusted Types prevent a script from turning a string into HTML, even by mistake.
+/// The web UI's Content Security Policy. It requires Trusted Types, so that a script cannot turn a
+/// string into HTML, even by mistake.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
     connect-src 'self'; base-uri 'self'; form-action 'self'; frame-ancestors 'self'; \
     require-trusted-types-for 'script'";

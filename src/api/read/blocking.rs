@@ -27,7 +27,8 @@ pub(crate) struct BlockingQuery<R> {
     pub scope: TopicScope,
 }
 
-/// How much of the data under a query's topics appears in its response.
+/// Whether every change to a blocking query's topics also changes its response. If not, the query
+/// compares responses before it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicScope {
     /// Every change to the topics changes the response.
@@ -63,7 +64,8 @@ pub(crate) async fn respond_json(
     Ok(json_bytes(index.headers_with_consistency(call), body))
 }
 
-/// Calls [`read_view_for_query`] with `TopicScope::Full`.
+/// Returns a View with the requested consistency. A blocking query first waits until `revision_of`
+/// exceeds the index that the client sent, or until the wait expires.
 ///
 /// # Errors
 /// Returns an error if the requested consistency cannot be met.
@@ -131,8 +133,8 @@ pub(crate) async fn read_view_for_query(
     }
     let contact = api.services.proposer.leader_contact();
     let index = QueryMeta {
-        // Clients ignore a response whose index they have already seen, so an ACL change must raise
-        // it.
+        // Clients ignore a response whose index they have already seen, so raise the index if the
+        // caller's permissions changed during the wait.
         revision: revision_to_report(&revision_of, &view).max(acl_changed_at.unwrap_or_default()),
         has_leader: contact.has_leader,
         last_contact_ms: contact.last_contact.as_millis(),
@@ -258,6 +260,6 @@ fn with_jitter(wait: Duration) -> Duration {
 /// Jitter adds at most the wait divided by this value (Consul's `JitterFraction`).
 const JITTER_FRACTION: u32 = 16;
 
-/// A blocked summary query sleeps this many times as long as its last evaluation took, which limits
-/// it to 5% of a core.
+/// A blocking query with `TopicScope::Summary` sleeps this many times as long as its last
+/// evaluation took, which limits it to 5% of a core.
 const SUMMARY_BACKOFF_FACTOR: u32 = 20;

@@ -1,4 +1,5 @@
-//! Provides what all read endpoints share: target lookup, consistency modes and blocking queries.
+//! Provides what all read endpoints share: lookup of the service or node in the path, consistency
+//! modes and blocking queries.
 
 pub(crate) mod blocking;
 

@@ -35,7 +35,7 @@ pub trait Relay: Send + Sync {
     fn relay(&self, request: Request<RelayBody>) -> RelayFuture;
 }
 
-/// A server's view of all datacenters.
+/// Lists the datacenters that a server knows, and provides relays that forward requests to them.
 pub trait DatacenterDirectory: Send + Sync {
     /// Returns all datacenters: the local one first, then by distance.
     fn list(&self) -> Vec<DatacenterServers>;
@@ -85,7 +85,8 @@ pub struct RelayingAgent {
     pub(crate) node: Option<NodeName>,
     /// The agent's `discovery_max_stale` setting.
     pub(crate) discovery_stale_max: Option<Duration>,
-    /// The agent's HTTP rules. A server receives only those that the agent has not already applied.
+    /// The forwarding agent's HTTP settings. Only `allows_unprintable` and `allows_cached` are sent
+    /// to the server; the agent enforces the others itself.
     pub(crate) rules: Arc<HttpRules>,
     /// The agent's `translate_wan_addrs` setting.
     pub(crate) translates_wan: bool,
@@ -95,7 +96,8 @@ pub struct RelayingAgent {
     pub(crate) default_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
-    /// The agent's DNS permissions, sent when it asks a server to explain a DNS answer.
+    /// The permissions of the agent's DNS server, sent with `/v1/dns/*` requests so that the server
+    /// evaluates them as the agent would.
     pub(crate) dns_permissions: Option<Arc<DnsPermissions>>,
 }
 
@@ -192,8 +194,8 @@ pub(crate) fn local_relaying_agent(api: &Api, rules: Arc<HttpRules>) -> Relaying
     }
 }
 
-/// Returns a relay to another datacenter and the agent to present there: `caller` if set, otherwise
-/// this agent.
+/// Returns a relay to another datacenter, and the description of the forwarding agent to send with
+/// the request: `caller` if set, otherwise this agent.
 ///
 /// Returns `None` if the datacenter is unknown or unreachable, or if the request already came from
 /// another datacenter: two datacenters could otherwise forward it to each other in a loop.
@@ -248,7 +250,8 @@ pub(crate) async fn forward_to_primary(
     send_request(call, relay, (method, &target), body).await
 }
 
-/// Forwards a read about this agent's DNS to a server, along with this agent's DNS permissions.
+/// Forwards a `/v1/dns/*` GET request to a server, along with the ACL permissions of this agent's
+/// DNS server.
 pub(crate) async fn forward_dns_read(
     api: &Api,
     call: &ApiCall,
@@ -263,7 +266,7 @@ pub(crate) async fn forward_dns_read(
     send_request(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
 }
 
-/// Sends `body` to the call's path through `relay`.
+/// Forwards the request through `relay` to the same path, with the given method and body.
 pub(crate) async fn forward_via_relay(
     call: &ApiCall,
     relay: (Arc<dyn Relay>, RelayingAgent),
@@ -344,7 +347,8 @@ fn is_connection_option(headers: &HeaderMap, name: &HeaderName) -> bool {
     names.any(|option| option.trim().eq_ignore_ascii_case(name.as_str()))
 }
 
-/// Hop-by-hop headers, and those that this agent has already used for its cross-site check.
+/// Headers that are not forwarded: the hop-by-hop headers, and those that this agent has already
+/// used to check for cross-site requests.
 const UNFORWARDED_HEADERS: [HeaderName; 11] = [
     header::CONNECTION,
     header::HOST,

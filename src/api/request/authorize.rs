@@ -56,7 +56,8 @@ pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> b
             Command::Transact(transaction) => {
                 find_denied_operations(acl, view, &transaction.operations).is_empty()
             }
-            // The remaining commands only come from HTTP requests, which servers handle themselves.
+            // Of the remaining commands, only catalog writes can be allowed. The others come only
+            // from HTTP requests, which client agents forward to a server.
             _ => authorize_catalog_write(acl, view, command).is_ok(),
         }
 }

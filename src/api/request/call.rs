@@ -50,8 +50,8 @@ pub(crate) struct ApiCall {
     allows_unprintable: bool,
     /// Whether `?cached` is honored.
     allows_cached: bool,
-    /// The revision at which the caller's permissions changed while this query was blocked, if they
-    /// did.
+    /// Set if the caller's permissions changed while this blocking query was waiting: the revision
+    /// of that change.
     pub(crate) acl_changed_at: Option<Revision>,
     /// The agent that forwarded the request, if any.
     agent: Option<Arc<RelayingAgent>>,
@@ -233,7 +233,10 @@ impl ApiCall {
     }
 
     /// Parses the options of a read that supports `?cached`.
-    pub(crate) fn cacheable_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+    pub(crate) fn cacheable_read_options(
+        &self,
+        options: &ApiOptions,
+    ) -> Result<ReadOptions, ApiError> {
         let requested = self.read_options(options)?;
         if !self.wants_cached() {
             return Ok(requested);
@@ -243,7 +246,10 @@ impl ApiCall {
 
     /// Parses the options of a catalog read, which supports `?cached` and applies
     /// `discovery_max_stale` if the client chose no consistency mode.
-    pub(crate) fn discovery_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+    pub(crate) fn discovery_read_options(
+        &self,
+        options: &ApiOptions,
+    ) -> Result<ReadOptions, ApiError> {
         let requested = self.cacheable_read_options(options)?;
         let has_consistency_param =
             ["consistent", "leader", "stale"].iter().any(|p| self.params.has(p));
@@ -328,7 +334,8 @@ impl ApiCall {
     ) -> Result<Option<(&str, Duration)>, ApiError> {
         // `?index` is not used here, but must still be valid.
         self.blocking_options(options)?;
-        let wait = self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
+        let wait =
+            self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
         Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
     }
 

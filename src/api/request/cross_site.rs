@@ -1,5 +1,5 @@
-//! Rejects cross-site writes from browsers, which would let any website act from its visitor's
-//! network position.
+//! Rejects cross-site writes from browsers. Otherwise any website could use a visitor's browser to
+//! write to an agent on the visitor's network.
 //!
 //! A website may write only if the operator lists its origin in the `Access-Control-Allow-Origin`
 //! response header (`http_config.response_headers`). CORS preflight requests from such origins are

@@ -18,11 +18,12 @@ use crate::request::call::ApiCall;
 /// Converts the boolean result of an ACL check into a `Result`.
 pub(crate) trait PermissionExt {
     /// Fails with an error that names the missing permission:
-    /// `call.acl.can_write_key(&key).or_deny("key:write", &key)?`. `name` must come from the
-    /// request or be known to the caller anyway; it is empty for unnamed resources.
+    /// `call.acl.can_write_key(&key).or_deny("key:write", &key)?`. The error reveals `name`, so it
+    /// must be a name that the caller already knows, such as one from the request. Pass `""` for
+    /// unnamed resources.
     ///
     /// # Errors
-    /// Returns [`ApiError::MissingPermission`] if `self` is false.
+    /// Returns `ApiError::MissingPermission` if `self` is false.
     fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError>;
 }
 
@@ -80,8 +81,8 @@ impl ApiCall {
         )
     }
 
-    /// Returns whether the caller may see a prepared query. A query without a name for ACL rules to
-    /// match requires `acl:write`.
+    /// Returns whether the caller may see a prepared query. No `query` rule can match an unnamed
+    /// query, so seeing one requires `acl:write`.
     pub(crate) fn can_see_query(&self, query: &PreparedQuery) -> bool {
         let is_allowed = match query.acl_name() {
             Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),

@@ -41,7 +41,8 @@ pub(crate) const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-to
 
 /// Endpoints that Consul serves regardless of the token. Some are used as agent liveness checks.
 const TOKEN_EXEMPT_PATHS: [&str; 7] = [
-    // An operator who lost the bootstrap token may still send a deleted one.
+    // An operator who bootstraps ACLs again after losing the management token may still be sending
+    // a deleted token.
     "/v1/acl/bootstrap",
     // A new login does not depend on the token from a previous one.
     "/v1/acl/login",

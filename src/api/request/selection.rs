@@ -37,13 +37,14 @@ impl NodeSelection {
         self.targets_peer || !self.meta.is_empty()
     }
 
-    /// Returns `base`, plus `Topic::Nodes` if the selection depends on node metadata.
+    /// Returns the topics that a blocking query must wait on: `base`, plus `Topic::Nodes` if it
+    /// filters by node metadata.
     pub(crate) fn topics_to_watch(&self, base: Topic) -> Vec<Topic> {
         if self.meta.is_empty() { vec![base] } else { vec![base, Topic::Nodes] }
     }
 
-    /// Returns `base`, raised to the node table's revision if the selection depends on node
-    /// metadata.
+    /// Returns the revision of a query's result: `base`, or the node table's revision if that is
+    /// newer and the query filters by node metadata.
     pub(crate) fn result_revision(&self, base: Revision, view: &View) -> Revision {
         if self.meta.is_empty() { base } else { base.max(view.tables().nodes) }
     }

@@ -15,8 +15,8 @@ use crate::not_found::collapse_slashes;
 use crate::request::params::decode_lossy;
 use crate::router::ResponseFuture;
 
-/// Logs a request when dropped. The line has no status if the client disconnected first, or if the
-/// request shared one response with identical blocking queries.
+/// Logs a request when dropped. The log line has no HTTP status if the client disconnected first,
+/// or if the request was a blocking query that was answered with the response to an identical one.
 pub(crate) struct RequestLog {
     method: Method,
     /// Path and query string, with secrets redacted.

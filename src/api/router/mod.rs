@@ -27,8 +27,8 @@ use crate::{Api, HttpCaller, page};
 pub trait HttpService: Send + Sync {
     fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture;
 
-    /// Returns whether `http_config.block_endpoints` covers `path`. Used by endpoints that share a
-    /// port with the API.
+    /// Returns whether `http_config.block_endpoints` covers `path`. Used for DNS over HTTPS, which
+    /// can share a port with the API.
     fn is_blocked(&self, _path: &str) -> bool {
         false
     }
@@ -94,8 +94,8 @@ where
 }
 
 impl Route {
-    /// Returns whether every agent serves this route itself. All other routes are served by
-    /// servers.
+    /// Returns whether every agent serves this route itself. Client agents forward all other routes
+    /// to a server.
     pub(crate) fn is_agent_local(&self) -> bool {
         self.first_segment_after_v1().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
     }
@@ -160,9 +160,9 @@ impl HttpService for Router {
                 let location = format!("{path}/");
                 Box::pin(redirect(request, StatusCode::MOVED_PERMANENTLY, location))
             }
-            None if caller.agent.is_none() && page::is_ui_path(&self.api, path) => {
-                Box::pin(page::serve_web_ui(self.api.clone(), request, caller.client.to_canonical()))
-            }
+            None if caller.agent.is_none() && page::is_ui_path(&self.api, path) => Box::pin(
+                page::serve_web_ui(self.api.clone(), request, caller.client.to_canonical()),
+            ),
             None => Box::pin(handle_unknown_path(request)),
         };
         match log {

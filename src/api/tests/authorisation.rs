@@ -12,7 +12,8 @@ use crate::fixture::{TestApi, render_response, test_api_with_acls};
 
 const TABLE: &str = include_str!("../../../tests/acl/endpoints.txt");
 
-/// Splits each table line into its prefix and its request (`METHOD PATH < BODY`).
+/// Splits each line of `tests/acl/endpoints.txt` into its leading columns (the expected statuses,
+/// or `first` for a setup request) and its request (`METHOD PATH < BODY`).
 fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let method = line[..line.find(" /v1/")?].rfind(' ')?;
@@ -20,7 +21,7 @@ fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// Returns the table's test rows, skipping the setup requests.
+/// Returns the test rows of `tests/acl/endpoints.txt`, skipping the setup requests.
 fn table_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
     table_requests().filter(|(prefix, _)| !prefix.starts_with("first"))
 }

@@ -1,4 +1,4 @@
-//! Tests that blocking queries with a partial scope return only when their response changes.
+//! Tests that blocking queries with `TopicScope::Partial` return only when their response changes.
 
 use std::time::Duration;
 
@@ -84,7 +84,8 @@ async fn outdated_index_returns_immediately() {
     }
     server.request(CRITICAL_AGAIN).await;
     let started = tokio::time::Instant::now();
-    // The server does not know the response at that old index, so it must assume a change.
+    // The server cannot reconstruct the response that the client saw at index 1, so it must assume
+    // a change and return immediately.
     server.request("GET /v1/health/service/web?passing&index=1&wait=10m").await;
     assert_eq!(started.elapsed(), Duration::ZERO);
 }

@@ -61,7 +61,8 @@ impl ConnectionLimiter {
         self.per_client_max.store(per_client_max, Ordering::Relaxed);
     }
 
-    /// Returns a permit for a new connection, or `None` if a limit has been reached.
+    /// Returns a permit for a new connection, or `None` if the total or the per-client connection
+    /// limit has been reached.
     pub fn try_acquire(self: &Arc<Self>, peer: PeerAddress) -> Option<ConnectionPermit> {
         let per_client_max = self.per_client_max.load(Ordering::Relaxed);
         let mut open = self.lock();

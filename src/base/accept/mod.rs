@@ -41,7 +41,9 @@ pub trait Accept {
     /// Identifies the remote end of a connection.
     type Peer;
     /// Waits for the next incoming connection.
-    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
+    fn run_accept_loop(
+        &self,
+    ) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
 }
 
 impl Accept for TcpListener {
@@ -66,7 +68,13 @@ pub async fn accept_until_stopped<L: Accept>(
 ) {
     let mut supervisor = TaskSupervisor::new(protocol, stop);
     while supervisor
-        .should_restart_after(run_accept_loop(listener, protocol, connections, stop, &mut on_connection))
+        .should_restart_after(run_accept_loop(
+            listener,
+            protocol,
+            connections,
+            stop,
+            &mut on_connection,
+        ))
         .await
     {}
 }

@@ -36,8 +36,8 @@ pub struct Check {
     /// How to run the check, if it was registered for an external monitor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Box<ExternalCheckDefinition>>,
-    /// Time of the last status change, by the clock of the proposing node; 0 if it was not
-    /// recorded.
+    /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
+    /// if it was not recorded.
     #[serde(default)]
     pub status_since: Now,
     #[serde(default)]
@@ -125,7 +125,8 @@ pub fn format_awaiting_agent_output(until: Now) -> String {
     format!("{AWAITING_AGENT_PREFIX} until {until} to join")
 }
 
-/// Prefix by which the output of `awaiting_agent_output` is recognized.
+/// Prefix of the `serfHealth` output that identifies a node that was restored from a snapshot and
+/// whose agent has not joined yet.
 pub const AWAITING_AGENT_PREFIX: &str = "its node was restored from a snapshot, and its agent has";
 
 /// ID of the critical check that marks a node as in maintenance.

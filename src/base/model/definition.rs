@@ -85,7 +85,8 @@ pub struct CheckDefinition {
     /// Consecutive failures required to become critical; 0 is treated as 1.
     #[serde(default)]
     pub failures_before_critical: u32,
-    /// Limit on the stored output. Defaults to the agent's setting.
+    /// Maximum size of the check's stored output, in bytes. Defaults to the agent's
+    /// `check_output_max_size`.
     #[serde(default)]
     pub output_bytes_max: Option<usize>,
     /// How long the check may be critical before its service is deregistered.
@@ -96,7 +97,8 @@ pub struct CheckDefinition {
     pub token: String,
 }
 
-/// State left on disk by the agent that previously ran on this host.
+/// The services, checks and TTL results read from the data directory of the Consul agent that
+/// previously ran on this host.
 #[derive(Debug)]
 pub struct InheritedState {
     /// Services that were registered over HTTP, without their checks.

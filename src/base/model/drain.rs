@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 pub struct DrainReport {
     /// Names of the services being drained.
     pub services: BTreeSet<String>,
-    /// The drained services that are in DNS now but would have no instance left there.
+    /// The drained services that currently resolve in DNS, but would have no instance left in DNS
+    /// after the drain.
     pub last_of: BTreeSet<String>,
-    /// Whether the catalog shows all of the instances in maintenance.
+    /// Whether the catalog shows every drained instance as in maintenance.
     pub is_out: bool,
     /// The longest TTL, in seconds, of an answer that contains a drained instance.
     #[serde(rename = "TTL")]

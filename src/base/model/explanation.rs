@@ -34,8 +34,8 @@ impl ExplainRequest {
     pub const UDP_SIZE_DEFAULT: u16 = EDNS_UDP_SIZE;
 }
 
-/// The five stages of answering a query: the question, the target and the outcome of each name, the
-/// answer, and the encoded message.
+/// Explains a DNS answer in five stages: (1) the question, (2) what each name refers to, (3) the
+/// result of each lookup, (4) the complete answer and (5) the encoded response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsExplanation {
     pub question: QuestionReport,
@@ -138,7 +138,8 @@ pub enum InstanceVerdict {
     /// The instance is included in the response.
     #[serde(rename = "told")]
     Included,
-    /// The instance is eligible, but no response was built.
+    /// No rule excludes the instance, but the explanation contains no encoded response that could
+    /// include it.
     #[serde(rename = "kept")]
     Eligible,
     /// The agent's token may not read the instance.
@@ -167,7 +168,8 @@ pub enum InstanceVerdict {
 }
 
 impl InstanceVerdict {
-    /// Returns the label that `dig -explain` prints. The JSON values are fixed by released clients.
+    /// Returns the label that `dig -explain` prints. It may differ from the JSON value, which
+    /// cannot change because released clients parse it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -246,7 +248,7 @@ mod verdict_fields {
     #[derive(Serialize, Deserialize)]
     struct Fields {
         verdict: InstanceVerdict,
-        /// Older agents do not send it.
+        /// Whether the instance is in the DNS response. Older agents omit this field.
         #[serde(default)]
         included: bool,
     }

@@ -11,8 +11,8 @@ pub enum Principal {
     /// The agent itself, for example when it registers its services or, as the leader, expires
     /// sessions.
     Agent,
-    /// The agent acting for a service or check that has no token. The agent's default token
-    /// applies.
+    /// The agent, when it registers a service or check whose definition has no token. The agent's
+    /// default token applies.
     Services,
     /// A client that presented a token.
     Token(TokenSecret),

@@ -117,7 +117,12 @@ pub struct WatchProgress {
 impl WatchProgress {
     /// Processes a response, in which `null` represents a 404. Returns the handler's input, or
     /// `None` if nothing changed.
-    pub fn process_response(&mut self, query: &WatchQuery, index: u64, response: Value) -> Option<Value> {
+    pub fn process_response(
+        &mut self,
+        query: &WatchQuery,
+        index: u64,
+        response: Value,
+    ) -> Option<Value> {
         // A decreasing index means that a snapshot was restored. Event indexes are exempt because
         // they are not monotonic.
         let has_index_reset =

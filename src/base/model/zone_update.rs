@@ -30,8 +30,8 @@ pub struct ZoneRecord {
     /// The canonical RDATA, used for comparisons.
     pub data: Bytes,
     /// The RDATA with names in the client's original case, if that differs from `data`. It must not
-    /// affect any outcome, limit or serial, because older servers ignore this field and must reach
-    /// the same state.
+    /// affect the result of an update, a size limit or the SOA serial, because older servers ignore
+    /// this field and must reach the same state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spelling: Option<Bytes>,
 }
@@ -134,8 +134,8 @@ pub enum UpdateOutcome {
     ZoneFull,
 }
 
-/// How long a receipt outlives its signature, since another server's clock may be behind the
-/// leader's.
+/// How long an update is remembered for replay detection after its TSIG signature expires, since
+/// another server's clock may be behind the leader's.
 const CLOCK_SKEW_SECONDS: u64 = 60;
 
 const SOA_TYPE: u16 = 6;

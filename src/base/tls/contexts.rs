@@ -39,8 +39,8 @@ impl TlsContexts {
         config: &TlsConfig,
         names: ServerCertNames,
     ) -> Result<Self, TlsError> {
-        // ALPN selects the first of these protocols that the client offers, so API clients stay on
-        // HTTP/1.1 and its limits.
+        // ALPN selects the first of these protocols that the client offers. HTTP/1.1 comes first,
+        // so that API clients keep using it and its request limits apply.
         let http: &[_] =
             if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
         let dns = config.dns.as_ref().map(dns_server_config).transpose()?;

@@ -38,7 +38,8 @@ impl TlsFinding {
     }
 }
 
-/// Checks the local agent's certificate against its own CA, which other agents use as well.
+/// Checks the local agent's certificate against the locally configured CA, assuming that other
+/// agents trust the same CA.
 #[must_use]
 pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
     let authorities = match files::load_ca_certificates(files) {
@@ -109,8 +110,9 @@ pub async fn check_peer(
     Ok(findings)
 }
 
-/// Checks whether the peer accepts the local certificate. With TLS 1.3 a rejection may arrive after
-/// the handshake; a peer that accepts it closes the connection silently.
+/// Checks whether the peer accepts the local certificate. With TLS 1.3, a rejection may arrive
+/// after the handshake, so acceptance shows only as the peer closing the connection without an
+/// error.
 async fn check_client_auth(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {

@@ -38,8 +38,8 @@ pub(in crate::tls) fn read_expiries(
     Ok(expiries.into_values().collect())
 }
 
-/// Returns when a file's certificates expire. An identity chain expires with its first certificate,
-/// and a CA bundle with its last.
+/// Returns when a file's certificates expire: the earliest expiry for the agent's own certificate
+/// chain, and the latest for a CA bundle.
 fn read_expiry(path: &Path, is_identity: bool) -> Result<Option<ASN1Time>, TlsError> {
     let certificates = files::read_certificates(path)?;
     let parsed =
@@ -77,7 +77,13 @@ impl AgentTls {
     /// Returns a warning for each file whose certificate has expired or expires within 30 days.
     #[must_use]
     pub fn expiry_warnings(&self, now: Now) -> Vec<String> {
-        self.0.contexts.load().expiries.iter().filter_map(|expiry| expiry.expiry_warning(now)).collect()
+        self.0
+            .contexts
+            .load()
+            .expiries
+            .iter()
+            .filter_map(|expiry| expiry.expiry_warning(now))
+            .collect()
     }
 
     /// Returns the time until the first of the agent's own certificates expires, which is negative

@@ -40,16 +40,16 @@ pub(in crate::tls) struct CheckTlsContext {
     settings: TlsFiles,
     authorities: Vec<CertificateDer<'static>>,
     identity: Option<TlsIdentity>,
-    /// Built on first use, so that an agent without TLS checks never loads the system's root
-    /// certificates.
+    /// The configuration for checks that verify the server's certificate. Built on first use, so
+    /// that an agent without TLS checks never loads the system's root certificates.
     verified: OnceCell<ClientConfig>,
     /// The configuration for checks with `tls_skip_verify`.
     unverified: OnceCell<ClientConfig>,
 }
 
 impl CheckTlsContext {
-    /// Reads the agent's certificate files eagerly, so that checks never use files that a reload
-    /// has not accepted.
+    /// Reads the agent's certificate files immediately instead of on first use, so that later
+    /// changes to the files reach checks only through a successful reload.
     pub(in crate::tls) fn new(config: &TlsConfig) -> Result<Self, TlsError> {
         if !config.checks_use_agent_tls {
             return Ok(Self::default());

@@ -94,8 +94,8 @@ impl<V: ?Sized> PinningVerifier<V> {
             return Err(CertificateError::Expired.into());
         }
         if let Some(name) = name {
-            // Without a readable subjectAltName the certificate matches no name, but it is still
-            // trusted: callers that do not verify names ignore exactly this error.
+            // A pinned certificate without a readable subjectAltName matches no name. Return
+            // `NotValidForName`, the one error that callers ignore if they do not verify names.
             if !matches!(parsed.subject_alternative_name(), Ok(Some(_))) {
                 return Err(CertificateError::NotValidForName.into());
             }

@@ -4,7 +4,9 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_auth_method, format_auth_methods};
-use crate::cli::acl::{AclOutputFlags, initial_fields_for_update, save_acl_object, read_file_or_literal, set_field};
+use crate::cli::acl::{
+    AclOutputFlags, initial_fields_for_update, read_file_or_literal, save_acl_object, set_field,
+};
 use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
 use crate::cli::error::CliError;
 use crate::cli::operator::validate_duration;
@@ -120,14 +122,16 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
         AuthMethodCommand::Update(flags) => {
             let name = require_name(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
-            let existing = initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
+            let existing =
+                initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
             flags.save_with_changes(&client, "Error updating auth method", name, existing, output)
         }
     }
 }
 
 impl AuthMethodFlags {
-    /// Applies the flags to `method`, stores it, and prints the result.
+    /// Applies the flags to `method`, sends it to the agent with a PUT request, and prints the
+    /// stored auth method.
     fn save_with_changes(
         &self,
         client: &AgentClient,

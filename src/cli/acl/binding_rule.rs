@@ -6,7 +6,9 @@ use serde_json::{Map, Value};
 use crate::cli::acl::auth_method::require_flag;
 use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
 use crate::cli::acl::token::AclIdFlags;
-use crate::cli::acl::{AclOutputFlags, initial_fields_for_update, save_acl_object, resolve_id_prefix, set_field};
+use crate::cli::acl::{
+    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object, set_field,
+};
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -109,7 +111,8 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
         BindingRuleCommand::Update(flags) => {
             let client = flags.listing.open_client(output)?;
             let id = resolve_rule_id(&client, flags.id.as_ref())?;
-            let existing = initial_fields_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
+            let existing =
+                initial_fields_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
             flags.save_with_changes(
                 &client,
                 "Error updating binding rule",
@@ -122,7 +125,8 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
 }
 
 impl BindingRuleFlags {
-    /// Applies the flags to `rule`, stores it, and prints the result.
+    /// Applies the flags to `rule`, sends it to the agent with a PUT request, and prints the stored
+    /// binding rule.
     fn save_with_changes(
         &self,
         client: &AgentClient,
@@ -136,7 +140,11 @@ impl BindingRuleFlags {
         set_field(&mut rule, "BindName", self.bind_name.clone());
         set_field(&mut rule, "Selector", self.selector.clone());
         set_field(&mut rule, "Description", self.description.clone());
-        self.listing.print(&save_acl_object(client, context, path, rule)?, output, format_binding_rule)
+        self.listing.print(
+            &save_acl_object(client, context, path, rule)?,
+            output,
+            format_binding_rule,
+        )
     }
 }
 

@@ -167,7 +167,8 @@ fn write_binding_fields(text: &mut String, rule: &Value, indent: &str) {
     write_hash_and_indexes(text, rule, indent, 14);
 }
 
-/// Writes the hash and the indexes, if present. The hash is in hexadecimal, as in Consul's CLI.
+/// Appends an ACL object's hash and Raft indexes to `text`, if it has them. The hash is in
+/// hexadecimal, as in Consul's CLI.
 fn write_hash_and_indexes(text: &mut String, object: &Value, indent: &str, width: usize) {
     let hash = BASE64_STANDARD.decode(string_field(object, "Hash")).unwrap_or_default();
     if !hash.is_empty() {

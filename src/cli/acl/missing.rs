@@ -60,8 +60,9 @@ fn format_missing_rules(
 ) -> String {
     let mut lines = vec![format!("# Token {accessor} {description:?}")];
     lines.extend(rules.iter().map(|CountedRule { rule, count }| {
-        // Agents without a token register as anonymous. Comment these rules out, because granting
-        // them would let any client redirect DNS names.
+        // Agents without a token register nodes and services with the anonymous token. Comment out
+        // that token's node and service write rules, because granting them would let any client
+        // redirect DNS names.
         let registers = (rule.starts_with("node") || rule.starts_with("service"))
             && rule.ends_with("\"write\" }");
         if registers && accessor == ANONYMOUS_ACCESSOR {

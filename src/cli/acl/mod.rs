@@ -170,7 +170,9 @@ impl AclOutputFlags {
         output: &mut Output,
         pretty: impl FnOnce(&Value) -> String,
     ) -> Result<(), CliError> {
-        let trim = |object: &Value| if self.meta { object.clone() } else { without_hash_and_indexes(object) };
+        let trim = |object: &Value| {
+            if self.meta { object.clone() } else { without_hash_and_indexes(object) }
+        };
         self.listing.print(object, output, |object| pretty(&trim(object)))
     }
 }
@@ -266,8 +268,8 @@ fn save_acl_object(
     ))
 }
 
-/// Returns the fields that an update starts from: the existing ones, or none if the object is being
-/// replaced.
+/// Returns the fields to which an update applies its flags: those of `existing`, or an empty map if
+/// `is_replaced` is set.
 fn initial_fields_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
     match existing {
         Value::Object(fields) if !is_replaced => fields,

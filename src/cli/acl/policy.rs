@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 
 use crate::cli::acl::format::{format_policies, format_policy, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, initial_fields_for_update, delete_object, save_acl_object,
-    read_file_or_literal, set_field,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_object, initial_fields_for_update,
+    read_file_or_literal, save_acl_object, set_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest};
 use crate::cli::error::CliError;

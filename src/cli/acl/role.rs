@@ -5,8 +5,9 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_role, format_roles, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, initial_fields_for_update, build_references, delete_object,
-    parse_node_identity, parse_service_identity, save_acl_object, set_field, set_list_field,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, build_references, delete_object,
+    initial_fields_for_update, parse_node_identity, parse_service_identity, save_acl_object,
+    set_field, set_list_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::cli::acl::format::{format_token, format_tokens};
 use crate::cli::acl::role::{GrantFlags, merge_list_field};
 use crate::cli::acl::{
-    AclOutputFlags, build_references, delete_object, save_acl_object, resolve_id_prefix, set_field,
+    AclOutputFlags, build_references, delete_object, resolve_id_prefix, save_acl_object, set_field,
     set_list_field,
 };
 use crate::cli::client::{AgentClient, ApiRequest, endpoint};

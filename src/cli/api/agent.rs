@@ -15,7 +15,8 @@ pub(in crate::cli) struct AgentSelf {
     pub(in crate::cli) config: AgentConfig,
     #[serde(deserialize_with = "null_is_default")]
     pub(in crate::cli) debug_config: DebugConfig,
-    /// Statistics by section and key.
+    /// The agent's runtime statistics, keyed by section and then by name, as `lictor info` prints
+    /// them.
     #[serde(deserialize_with = "null_is_default")]
     pub(in crate::cli) stats: BTreeMap<String, BTreeMap<String, String>>,
 }

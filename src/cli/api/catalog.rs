@@ -46,14 +46,15 @@ pub(in crate::cli) struct AgentService {
     pub(in crate::cli) id: String,
     pub(in crate::cli) service: String,
     pub(in crate::cli) tags: Option<Vec<String>>,
-    /// Empty if the service uses the node's address.
+    /// The service's address. Empty if the service uses its node's address.
     #[serde(default)]
     pub(in crate::cli) address: String,
     #[serde(default)]
     pub(in crate::cli) port: u16,
 }
 
-/// A health check. With `S = Option<String>`, an unknown or missing status is not an error.
+/// A health check. `S` is the type of its status; `Option<String>` also accepts an unknown or
+/// missing status.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
@@ -63,12 +64,12 @@ pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
     #[serde(default)]
     name: String,
     pub(in crate::cli) status: S,
-    /// For a maintenance check, the reason.
+    /// The check's notes. For a maintenance check, they contain the reason for the maintenance.
     #[serde(default)]
     pub(in crate::cli) notes: String,
     #[serde(default)]
     pub(in crate::cli) output: String,
-    /// Empty for a node check.
+    /// The ID of the checked service. Empty for a node-level check.
     #[serde(rename = "ServiceID", default)]
     pub(in crate::cli) service_id: String,
 }

@@ -12,7 +12,7 @@ pub(in crate::cli) struct KvPair {
     pub(in crate::cli) lock_index: u64,
     pub(in crate::cli) key: String,
     pub(in crate::cli) flags: u64,
-    /// Base64; `None` for an empty value.
+    /// The value in Base64, or `None` if it is empty.
     pub(in crate::cli) value: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) session: Option<String>,

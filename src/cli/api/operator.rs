@@ -101,7 +101,7 @@ pub(in crate::cli) struct ServiceUsage {
     pub(in crate::cli) nodes: u64,
     pub(in crate::cli) services: u64,
     pub(in crate::cli) service_instances: u64,
-    /// Excludes the servers' own instances.
+    /// The number of service instances, excluding those that the servers register for themselves.
     pub(in crate::cli) billable_service_instances: u64,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,

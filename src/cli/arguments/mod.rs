@@ -26,8 +26,8 @@ pub(super) enum CommandLine {
     Version,
 }
 
-/// Rewrites a command line, which starts with the program name, into clap's syntax. `tree` must
-/// already be built.
+/// Rewrites a command line, which starts with the program name, into clap's syntax. The caller must
+/// have called `clap::Command::build` on `tree`.
 ///
 /// # Errors
 /// Returns an [`ArgumentError`], worded as in Consul, if a command or flag is invalid.
@@ -66,7 +66,8 @@ pub(super) fn rewrite_for_clap(
         rewritten.push(word);
         command = found;
     }
-    // Commands that Consul does not have need not follow its flags-first rule.
+    // `dig` and the `dev` subcommands do not exist in Consul, so they may accept flags after
+    // positional arguments.
     let is_lictor_only =
         path == ["dig"] || (path.len() == 2 && path.first().is_some_and(|p| p == "dev"));
     let order = if is_lictor_only { FlagOrder::Anywhere } else { FlagOrder::FlagsFirst };

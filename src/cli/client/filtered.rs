@@ -25,7 +25,7 @@ impl AgentClient {
         let body = json!(permissions).to_string().into_bytes();
         let request =
             ApiRequest::put("Error checking permissions", "/v1/internal/acl/authorize", body);
-        // The request fails if ACLs are disabled.
+        // The request fails if ACLs are disabled, so treat a failure as unrestricted access.
         let decisions: Result<Vec<Value>, _> =
             self.fetch_json(&ApiRequest { method: Method::POST, ..request });
         decisions.is_ok_and(|all| all.iter().any(|it| it.get("Allow") == Some(&Value::Bool(false))))

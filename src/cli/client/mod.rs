@@ -151,7 +151,9 @@ impl AgentClient {
         flags: &ClientFlags,
         output: &mut Output,
     ) -> Result<Self, CliError> {
-        Self::new_with_timeout(flags, output, |builder| builder.read_timeout(WAIT_MAX + READ_TIMEOUT))
+        Self::new_with_timeout(flags, output, |builder| {
+            builder.read_timeout(WAIT_MAX + READ_TIMEOUT)
+        })
     }
 
     fn new_with_timeout(
@@ -164,7 +166,8 @@ impl AgentClient {
                 "warning: -rpc-addr is ignored: commands use the HTTP API (-http-addr)",
             );
         }
-        // An environment file with Windows line endings leaves a `\r` after each value.
+        // Strip a trailing `\r`, which an environment file with Windows line endings leaves after
+        // each value.
         let env = |name: &str| Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned());
         let endpoint = endpoint::resolve_endpoint(flags, &env)?;
         let runtime = tokio::runtime::Builder::new_current_thread()

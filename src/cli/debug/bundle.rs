@@ -13,7 +13,8 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::cli::error::CliError;
 
 pub(super) struct DebugBundle {
-    /// Temporary directory next to the target, so that a full disk is detected at the start.
+    /// Temporary directory that collects the files until `finish`. It is next to the output path,
+    /// so that a full disk is detected at the start.
     staging: TempDir,
     /// The target directory, or the name of the top-level directory in the archive.
     dir: PathBuf,
@@ -46,7 +47,8 @@ impl DebugBundle {
         file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(write_error)
     }
 
-    /// Moves or archives the files to the target, and returns its path.
+    /// Moves the collected files to the output directory or packs them into the archive, and
+    /// returns the resulting path.
     pub(super) fn finish(self) -> Result<PathBuf, CliError> {
         match &self.archive {
             Some(archive) => self.write_archive(archive),

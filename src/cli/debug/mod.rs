@@ -69,8 +69,8 @@ struct DebugCapture<'a> {
     client: &'a AgentClient,
     flags: &'a Flags,
     bundle: &'a DebugBundle,
-    /// Errors for the parts that could not be captured. Recording continues, because a bundle is
-    /// needed most when the agent is unhealthy.
+    /// One error message for each bundle file that could not be fetched from the agent. Recording
+    /// continues after such errors, because a bundle is needed most when the agent is unhealthy.
     missing: RefCell<Vec<String>>,
 }
 
@@ -157,8 +157,8 @@ impl DebugCapture<'_> {
         decode_json(ERROR_CONTEXT, &response?.into_body(ERROR_CONTEXT)?)
     }
 
-    /// Records an error from the agent as a missing part. A local I/O error is returned and stops
-    /// the recording.
+    /// Adds a failure to fetch `file` from the agent to `self.missing`, and returns `Ok`. A local
+    /// I/O error is returned instead, and stops the recording.
     fn tolerate_agent_error(
         &self,
         file: &str,

@@ -1,7 +1,7 @@
 //! Redacts the files of a debug bundle, and escapes their control characters.
 //!
-//! A bundle leaves the organization, so these patterns are broader than the log's. The log's
-//! patterns are applied too, since the agent may be an older version.
+//! A bundle is shared outside the organization, so it is redacted more broadly than the agent's
+//! log. The log's redaction is repeated here, because an older agent may not have applied it.
 
 use std::sync::LazyLock;
 

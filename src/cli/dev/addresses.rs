@@ -86,12 +86,14 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
     let on_default_ports = addresses
         .filter_map(|address| ReservedSockets::bind_default_ports(address).ok())
         .take(count);
-    // Keep all sockets bound until the end, or two agents could get the same ports.
+    // Keep all sockets bound until every agent has its ports, or two agents could get the same
+    // ones.
     let mut sockets: Vec<ReservedSockets> = on_default_ports.collect();
     while sockets.len() < count {
         sockets.push(ReservedSockets::bind(Ipv4Addr::LOCALHOST, [0; 5])?);
     }
-    // Numbering continues across datacenters, because each name is also used for a data directory.
+    // Agent names (`s1`, `s2`, …) are numbered across all datacenters, because each name also names
+    // a data directory and must be unique.
     let agents = (0..datacenters).flat_map(|before| {
         let datacenter = format!("dc{}", before + 1);
         let server = move |number| (format!("s{}", before * servers + number), false);

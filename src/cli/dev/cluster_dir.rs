@@ -174,14 +174,15 @@ impl RequestedSize {
     }
 }
 
-/// The smallest cluster that tolerates the failure of one server.
+/// Default number of servers: the smallest cluster that tolerates the failure of one.
 const SERVERS_DEFAULT: usize = 3;
 
-/// More servers would only slow each other down.
+/// Maximum value of `-servers`. More servers on one machine would only slow each other down.
 const SERVERS_MAX: usize = 9;
 
-/// Limit for client agents, which all share one machine.
+/// Maximum value of `-clients`. All client agents run on one machine.
 const CLIENTS_MAX: usize = 50;
 
-/// Three datacenters are enough to query one and have it choose between two others.
+/// Maximum value of `-datacenters`. Three are enough for one datacenter to choose between two
+/// remote ones.
 const DATACENTERS_MAX: usize = 3;

@@ -30,7 +30,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     ensure_not_running(&cluster_dir)?;
     let port_lock = ClusterDir::lock_port_allocation()?;
     let Flags { datacenters, servers, clients, .. } = *flags;
-    let agents = cluster_dir.prepare_and_assign_addresses(&RequestedSize { datacenters, servers, clients })?;
+    let agents = cluster_dir.prepare_and_assign_addresses(&RequestedSize {
+        datacenters,
+        servers,
+        clients,
+    })?;
     let security = if flags.secure {
         Some(ClusterSecurity::load_or_create(&cluster_dir, &agents)?)
     } else {
@@ -173,8 +177,10 @@ async fn handle_control_connection(
             if names.is_empty() {
                 let _ = servers.apply_action(&servers.agent_names(), action).await;
                 // If shutdown was already requested, this second client gets no response.
-                let _ = end
-                    .try_send(StopRequest { connection: stream, report: servers.query_agent_states().await });
+                let _ = end.try_send(StopRequest {
+                    connection: stream,
+                    report: servers.query_agent_states().await,
+                });
                 return Ok(());
             }
             servers.apply_action(names, action).await
@@ -194,7 +200,8 @@ struct ClusterReporter<'a> {
     /// The `-dir` argument as the user typed it.
     dir: Option<&'a Path>,
     output: &'a mut Output,
-    /// The last settled state of each agent. `None` until the cluster is first ready.
+    /// Each agent's most recent stable state (see `AgentRole::is_settled`). `None` until the
+    /// cluster is first ready.
     last: Option<Vec<ServerReport>>,
     /// When a leader was last seen; initially the start time.
     leader_seen_at: Instant,
@@ -205,8 +212,9 @@ struct ClusterReporter<'a> {
 }
 
 impl ClusterReporter<'_> {
-    /// Prints what changed since the last report. If `was_controlled` is set, an exited agent is
-    /// not treated as a startup failure.
+    /// Prints what changed since the last report. An agent that exits before the cluster is first
+    /// ready is a startup error, unless `was_controlled` indicates that a control request has
+    /// started or stopped an agent.
     fn print_changes(
         &mut self,
         report: Vec<ServerReport>,

@@ -123,8 +123,8 @@ impl ClusterSecurity {
     }
 }
 
-/// Returns the HTTPS port, if any. An agent on the default HTTP port has its own address, so the
-/// default HTTPS port is free too.
+/// Returns the default HTTPS port for an agent on the default HTTP port, and otherwise `None`. Only
+/// such an agent has its own loopback address, on which that port is free.
 fn https_port(http: u16) -> Option<u16> {
     (http == DEFAULT_HTTP_PORT).then_some(8501)
 }

@@ -36,7 +36,7 @@ pub(super) enum AgentRole {
 }
 
 impl AgentRole {
-    /// Returns whether the state is stable, as opposed to transient.
+    /// Returns whether the state is stable. `Leaderless` and `Silent` are transient.
     pub(super) fn is_settled(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
     }
@@ -217,8 +217,9 @@ impl DevCluster {
         let Ok(text) = response.text().await else { return AgentRole::Silent };
         let leader = text.trim().trim_matches('"').parse::<SocketAddr>();
         match leader {
-            // The first leader stores the token shortly after its election, and the other agents
-            // learn it later still.
+            // Report the agent as not ready until it accepts the management token. The first leader
+            // stores that token shortly after its election, and the other agents learn it later
+            // still.
             Ok(_) if !self.accepts_token(server).await => AgentRole::Leaderless,
             Ok(_) if server.addresses.is_client => AgentRole::Client,
             Ok(leader) if leader == server.addresses.rpc() => AgentRole::Leader,

@@ -101,7 +101,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         };
         // Destroy the session first, so that no agent can write a key after the keys are deleted.
         session.destroy().await;
-        // Destroying the session deleted nearly all keys; delete the rest.
+        // Destroying the session deleted the keys that it held. Delete any others under the job's
+        // prefix.
         if let Ok(path) = key_url_path(&keys.prefix()) {
             let _ = client.send(&ApiRequest::delete("", path).with_param("recurse", None)).await;
         }

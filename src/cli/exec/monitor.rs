@@ -59,8 +59,8 @@ impl<'a> JobMonitor<'a> {
         }
     }
 
-    /// Prints the agents' updates until none arrives within the wait time. The number of
-    /// participating agents is unknown.
+    /// Prints the agents' updates until none arrives within `self.wait`. Only this timeout can end
+    /// the job, because the number of participating agents is unknown.
     pub(super) async fn run(mut self, output: &mut Output) -> Result<(), CliError> {
         let started = Instant::now();
         let mut last = started;
@@ -144,7 +144,8 @@ impl<'a> JobMonitor<'a> {
             RemoteJobUpdate::Output(_) | RemoteJobUpdate::Exited => {
                 let request =
                     ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?).with_param("raw", None);
-                // A missing key was deleted with the session, whose expiry is reported elsewhere.
+                // Treat a missing key as empty: it was deleted when the session expired, which
+                // `exec::run` reports.
                 self.client
                     .send(&request)
                     .await?

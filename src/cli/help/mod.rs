@@ -24,7 +24,8 @@ pub(super) fn run(
     if let [topic] = flags.words.as_slice()
         && let Some(page) = manual::find_page(topic)
     {
-        // `kv` is both a command and a page.
+        // If a command has the same name as the manual page, such as `kv`, append its usage to the
+        // page.
         let usage = tree.find_subcommand(topic).map(|command| {
             format!(
                 "\n## The command `lictor {topic}`\n\n```text\n{}\n```",
@@ -50,7 +51,8 @@ pub(super) fn resolve_command<'a>(
     Ok(command)
 }
 
-/// Renders the help of a command. The command tree must already be built.
+/// Renders the help of a command. The caller must have called `clap::Command::build` on the root
+/// command.
 pub(super) fn render(command: &clap::Command) -> String {
     without_connection_flags(command).render_help().to_string()
 }

@@ -67,7 +67,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         )));
     }
     let value = if flags.base64 { decode_base64(&value)? } else { value };
-    // Consul treats 0 as unset here, so its CLI cannot express "only if the key does not exist".
+    // Accept `-modify-index=0`, which means "only if the key does not exist". Consul's CLI treats 0
+    // as unset.
     if flags.cas && flags.modify_index.is_none() {
         return Err(CliError::Message("Must specify -modify-index with -cas!".to_owned()));
     }
@@ -115,11 +116,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 #[derive(Clone, Copy)]
 enum WriteCondition {
     Unconditional,
-    /// The entry has not changed since `-modify-index`.
+    /// Write only if the entry has not changed since `-modify-index`.
     Cas,
-    /// No other session holds the lock.
+    /// Write and acquire the key's lock, unless another session holds it.
     Acquire,
-    /// The session holds the lock.
+    /// Write and release the key's lock, only if this session holds it.
     Release,
 }
 
@@ -147,7 +148,8 @@ fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
 }
 
 fn decode_base64(value: &[u8]) -> Result<Vec<u8>, CliError> {
-    // A file usually ends in a newline, and may be UTF-16.
+    // Decode the text and trim it first, because input from a file usually ends in a newline and
+    // may be UTF-16.
     STANDARD
         .decode(text::decode_lossy(value).trim())
         .map_err(|error| CliError::Message(format!("Error! Cannot base 64 decode data: {error}")))

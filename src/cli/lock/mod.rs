@@ -121,7 +121,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         match released {
             Ok(true) => job.print_verbose("Cleanup succeeded"),
             Ok(false) => job.print_verbose("Cleanup aborted, lock in use"),
-            // Report the earlier error, if there is one, since it is the cause.
+            // If acquiring the lock or running the program also failed, report that error, since it
+            // is the cause.
             Err(error) => return outcome.and(Err(error)),
         }
         outcome
@@ -258,7 +259,8 @@ const INTERRUPTED_MESSAGE: &str = "Shutdown triggered during lock acquisition";
 
 const TIMEOUT_MESSAGE: &str = "Shutdown triggered or timeout during lock acquisition";
 
-/// Timeout for releasing the lock; by then the session is about to expire anyway.
+/// Timeout for releasing the lock. After this long the session is about to expire, which also
+/// releases the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Exit code with `-child-exit-code` if the program fails, regardless of the program's own code.

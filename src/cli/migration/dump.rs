@@ -17,7 +17,8 @@ pub(super) struct CatalogDump(pub(super) BTreeMap<String, DumpedNode>);
 pub(super) struct DumpedNode {
     /// The fields `Node`, `ID`, `Address` and `TaggedAddresses`.
     pub(super) attributes: Value,
-    /// Node metadata, without the key that marks an imported copy.
+    /// Node metadata, without the key that `lictor import -follow` adds to the nodes that it
+    /// imports.
     pub(super) meta: Map<String, Value>,
     pub(super) is_copy: bool,
     pub(super) is_server: bool,
@@ -39,8 +40,9 @@ impl CatalogDump {
         )
     }
 
-    /// Marks the servers listed in a `/v1/agent/members` response. After a restore, Consul's
-    /// servers lack the service `consul` for up to a minute.
+    /// Sets `is_server` on the nodes that a `/v1/agent/members` response lists as servers. The
+    /// catalog is not enough: after a snapshot restore, Consul's servers lack the service `consul`
+    /// for up to a minute.
     pub(super) fn mark_servers(&mut self, members: &Value) {
         for member in members.as_array().into_iter().flatten() {
             if let Some(node) = self.0.get_mut(&str_field(member, "Name").to_lowercase()) {

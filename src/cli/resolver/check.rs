@@ -57,9 +57,9 @@ struct ResolutionHop {
 
 enum HopState {
     Passed,
-    /// The hop has a problem that does not break the lookup.
+    /// This resolution step has a problem that does not break the lookup.
     Warning,
-    /// The hop fails only because a later hop is broken.
+    /// This resolution step fails only because a later step is broken.
     Blocked,
     Broken {
         remedy: String,
@@ -94,7 +94,8 @@ impl ResolutionHop {
     }
 }
 
-/// A name to trace, and the agent's answer that each hop is compared with.
+/// A name whose lookup is traced, and the agent's answer, with which the result of each resolution
+/// step is compared.
 struct ResolutionTrace<'a> {
     agent: &'a AgentDns,
     name: String,
@@ -123,7 +124,8 @@ impl<'a> ResolutionTrace<'a> {
     fn check_resolution_steps(&self) -> Vec<ResolutionHop> {
         let agent = self.check_agent();
         if agent.is_broken() {
-            // Without the agent's answer, there is nothing to compare the other hops with.
+            // Without the agent's answer, there is nothing to compare the other resolution steps
+            // with.
             return vec![agent];
         }
         let mut hops = self.check_nsswitch();
@@ -146,7 +148,8 @@ impl<'a> ResolutionTrace<'a> {
         ResolutionHop { name: "getent", text: found.to_string(), state }
     }
 
-    /// Checks nsswitch.conf, and then the hops behind the source that handles the name.
+    /// Checks nsswitch.conf, and then the resolution steps of the first source (`files`, `resolve`
+    /// or `dns`) that handles the name.
     fn check_nsswitch(&self) -> Vec<ResolutionHop> {
         let sources = NssHostSources::parse(&read_lossy("/etc/nsswitch.conf").unwrap_or_default());
         let downstream = sources.reachable_sources().into_iter().find_map(|source| match source {
@@ -205,8 +208,9 @@ impl<'a> ResolutionTrace<'a> {
         let unlisted = unlisted.filter(|other| !servers.contains(other));
         let mut others = working.into_iter().map(|(other, _)| other).chain(unlisted);
         if !self.matches_agent_answer(&found)
-            && let Some(better) = others
-                .find(|&other| self.matches_agent_answer(&lookup::query_addresses(other, &self.name)))
+            && let Some(better) = others.find(|&other| {
+                self.matches_agent_answer(&lookup::query_addresses(other, &self.name))
+            })
         {
             let remedy = format!(
                 "# Replace the `nameserver` lines of /etc/resolv.conf:\nnameserver {}\n\

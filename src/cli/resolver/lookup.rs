@@ -62,7 +62,10 @@ pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupRe
 }
 
 /// Queries a server like [`query_addresses`], with DNSSEC validation disabled (RFC 4035 §3.2.2).
-pub(super) fn query_without_dnssec_validation(server: SocketAddr, name: &str) -> AddressLookupResult {
+pub(super) fn query_without_dnssec_validation(
+    server: SocketAddr,
+    name: &str,
+) -> AddressLookupResult {
     // systemd-resolved honors the CD bit only if DO is also set.
     let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
     query_with_options(

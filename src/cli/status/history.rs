@@ -66,5 +66,6 @@ fn format_minute(timestamp: &str) -> String {
     timestamp.get(5..16).unwrap_or(timestamp).replace('T', " ")
 }
 
-/// Line limit without `-all`. Flapping checks take priority.
+/// Maximum number of history lines printed without `-all`. If there are more, those about flapping
+/// checks are kept first.
 const LINES_MAX: usize = 20;

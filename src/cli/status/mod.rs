@@ -58,7 +58,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
-            // Print the notices anyway, since they may explain why the catalog is unavailable.
+            // Print the agent's messages for the operator before the error, since they may explain
+            // why the catalog is unavailable.
             for notice in notices.iter().filter(|_| matches!(flags.format, OutputFormat::Pretty)) {
                 output.print_text(&format!("Notice     {notice}"))?;
             }
@@ -86,7 +87,8 @@ async fn fetch_status_data(
     Ok(StatusData { leader, servers, nodes, notices })
 }
 
-/// Fetches the agent's notices about itself. The list is empty if the token lacks `agent:read`.
+/// Fetches the agent's messages for the operator (`Stats.notices` in `/v1/agent/self`). The list is
+/// empty if the token lacks `agent:read`.
 async fn fetch_operator_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {

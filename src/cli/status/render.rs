@@ -58,7 +58,8 @@ pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bo
     text.trim_end().to_owned()
 }
 
-/// Renders the summary at the top of the report: the leader, notices and counts.
+/// Renders the summary at the top of the report: the leader, the agent's messages for the operator,
+/// and the numbers of nodes and services.
 fn render_summary(report: &StatusReport) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
         ("", _) => "none: writes fail, and answers may be stale".to_owned(),

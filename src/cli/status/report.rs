@@ -29,7 +29,7 @@ pub(super) struct StatusReport {
     /// Names of the servers whose disk is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) full_disks: Vec<String>,
-    /// The queried agent's notices about itself.
+    /// The queried agent's messages for the operator, from `Stats.notices` in `/v1/agent/self`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) notices: Vec<String>,
     /// Sorted by severity, most urgent first, and then by name.

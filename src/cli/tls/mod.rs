@@ -185,7 +185,8 @@ fn ca_file_paths(domain: &str) -> [PathBuf; 2] {
     ["", "-key"].map(|suffix| format!("{domain}-agent-ca{suffix}.pem").into())
 }
 
-/// Returns the certificate and key paths with the lowest number that is not in use yet.
+/// Returns the paths `DC-ROLE-DOMAIN-N.pem` and `DC-ROLE-DOMAIN-N-key.pem` with the lowest `N` for
+/// which neither file exists.
 fn next_unused_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
     let names = (0_u32..).map(|number| format!("{dc}-{role}-{domain}-{number}"));
     let mut files = names.map(|name| {

@@ -111,8 +111,8 @@ struct FinishedExchange {
 /// The initiator of a state exchange.
 pub(in crate::gossip) enum ExchangeOrigin {
     Membership(ExchangePurpose),
-    /// A join request. `is_last` is set if this exchange announces the local agent, so that no
-    /// second exchange is needed.
+    /// A join request. A new agent joins in two exchanges: it first pulls the pool's state, then
+    /// announces itself. `is_last` is set for the exchange that announces it.
     Join {
         reply: JoinReplySender,
         is_last: bool,
@@ -188,8 +188,9 @@ impl PoolDriver {
                     Some(request) => self.handle_request(request),
                     None => return,
                 },
-                // Read in batches: when many agents join, every datagram carries updates, and the
-                // member list is rebuilt after each iteration.
+                // Read datagrams in batches, because the member list is rebuilt after each loop
+                // iteration that changed it. When many agents join, that would be once per
+                // datagram.
                 () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
             }
         }
@@ -210,20 +211,23 @@ impl PoolDriver {
         }
         let datagram = match self.keyring.decrypt_datagram(datagram) {
             Ok(datagram) => datagram,
-            Err(error) => return self.log.log_rejected_message(source.ip(), &error, self.clock.now()),
+            Err(error) => {
+                return self.log.log_rejected_message(source.ip(), &error, self.clock.now());
+            }
         };
         if let Some(tracker) = &mut self.coordinate_tracker
             && tracker.on_receive(&datagram, self.clock.elapsed())
         {
             self.coordinates.send_replace(tracker.coordinates());
         }
-        // An empty datagram only tests whether the port is open.
+        // Ignore empty datagrams: other agents send them only to test whether this UDP port is
+        // open.
         if !datagram.is_empty()
             && let Err(error) = self.membership.receive(&datagram, self.clock.now())
         {
             match error {
-                // Log at debug level: these are frequent during a rolling upgrade or while
-                // encryption is being enabled.
+                // Log an unsupported protocol version at debug level: it is frequent during a
+                // rolling upgrade or while encryption is being enabled.
                 DatagramError::Version(WireFormatError::UnsupportedVersion(_)) => {
                     tracing::debug!(%source, reason = %error, "ignored a datagram");
                 }
@@ -391,7 +395,8 @@ const EXCHANGES_MAX: usize = 128;
 /// Timeout for a liveness check over TCP.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Timeout for polling an agent that has this agent's name or node ID. That agent may be far away.
+/// Timeout for querying another agent that claims this agent's name or node ID. It allows for a
+/// high-latency link.
 const RIVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum time to wait for other members to acknowledge a leave.

@@ -1,4 +1,5 @@
-//! Carries datagrams over TCP while UDP is blocked. `membership/fallback.rs` selects the datagrams.
+//! Sends and receives gossip datagrams over TCP while UDP is blocked (the TCP fallback).
+//! `membership/fallback.rs` decides which datagrams need it.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -20,13 +21,14 @@ use crate::gossip::wire::{self, MemberFilter, StreamFrame};
 /// Members that reply to probes over TCP but not over UDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedUdp {
-    /// This agent's gossip port. A missing reply does not show which direction is blocked.
+    /// This agent's gossip port. It is reported along with the members' ports, because the firewall
+    /// may be on either side.
     pub local_port: u16,
     /// The gossip addresses of the members; never empty.
     pub members: Vec<SocketAddr>,
 }
 
-/// The outgoing connections of the TCP fallback.
+/// The outgoing TCP connections that carry gossip datagrams while UDP is blocked.
 pub(in crate::gossip) struct FallbackStreams {
     pub(in crate::gossip) running: JoinSet<(SocketAddr, FallbackReply)>,
     dialer: Arc<dyn StreamDialer>,
@@ -44,8 +46,8 @@ impl FallbackStreams {
 
 impl PoolDriver {
     pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
-        // Versions without the TCP fallback treat this frame as a query for one member, which is
-        // cheap to answer.
+        // Older agents, which cannot receive datagrams over TCP, treat this frame as a state
+        // exchange. Request only one member, so that their response is small.
         let filter = MemberFilter::One(self.membership.identity().name.clone());
         let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
         let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());

@@ -59,8 +59,8 @@ impl Eq for MemberIdentity {}
 impl foca::Identity for MemberIdentity {
     type Addr = u64;
 
-    /// Disables automatic renewal: an agent that is declared dead must first check whether another
-    /// agent has taken its name.
+    /// Stops foca from rejoining automatically with a new identity. An agent that is declared dead
+    /// must first check whether another agent has taken its name.
     fn renew(&self) -> Option<Self> {
         None
     }

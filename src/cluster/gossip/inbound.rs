@@ -92,7 +92,8 @@ async fn handle_stream(
     }
 }
 
-/// Merges each frame on arrival, so that a large state is never buffered, then sends the response.
+/// Reads the frames of a request, then sends the response. Each frame's member records are merged
+/// on arrival, so that a large member list is never buffered.
 async fn process_frames(
     stream: &mut GossipStream,
     source: SocketAddr,
@@ -124,8 +125,8 @@ async fn process_frames(
 }
 
 impl PoolDriver {
-    /// Handles one frame from another agent: merges its member records, or processes its fallback
-    /// datagram.
+    /// Handles one frame from another agent: merges its member records, or processes the gossip
+    /// datagram that it carries while UDP is blocked.
     pub(in crate::gossip) fn handle_frame(
         &mut self,
         frame: StreamFrame,
@@ -141,7 +142,9 @@ impl PoolDriver {
         let now = self.clock.now();
         let reason = if frame.datacenter == self.datacenter {
             let response = if frame.continues {
-                self.membership.merge_record_chunk(frame.records, now).map(|()| FrameResponse::Continue)
+                self.membership
+                    .merge_record_chunk(frame.records, now)
+                    .map(|()| FrameResponse::Continue)
             } else {
                 let reply = self.membership.answer_exchange(
                     &frame.sender,
@@ -184,7 +187,7 @@ pub(in crate::gossip) enum FrameResponse {
     State(StateMessage),
     /// The frame was rejected; the response carries the reason.
     Refused(StreamFrame),
-    /// The response to a datagram sent over the TCP fallback.
+    /// The replies to a gossip datagram that arrived over TCP because UDP is blocked.
     Datagrams(StreamFrame),
 }
 

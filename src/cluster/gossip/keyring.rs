@@ -89,7 +89,10 @@ impl Keyring {
     }
 
     /// Lists or changes the keys. The error messages match Consul's.
-    pub(in crate::gossip) fn execute_operation(&self, operation: &KeyringOperation) -> KeyringReport {
+    pub(in crate::gossip) fn execute_operation(
+        &self,
+        operation: &KeyringOperation,
+    ) -> KeyringReport {
         let Some(encryption) = &self.0 else {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
             return KeyringReport { keys: Vec::new(), refusal };
@@ -151,8 +154,8 @@ impl Keyring {
         }
     }
 
-    /// Encrypts the bytes that follow the version byte. Returns `None` if this agent sends
-    /// plaintext.
+    /// Encrypts a message body, which excludes the leading version byte. Returns `None` if this
+    /// agent sends plaintext.
     pub(in crate::gossip) fn encrypt_if_enabled(&self, body: &[u8]) -> Option<Vec<u8>> {
         let sends_plain = self.0.as_ref().is_none_or(|encryption| encryption.sends_plain);
         if sends_plain { None } else { self.encrypt_body(body) }
@@ -254,8 +257,8 @@ mod tests {
             for agent in [&one, &persisted, &other] {
                 let report = agent.execute_operation(operation);
                 assert_eq!((report.keys.len(), report.refusal), (count, None), "{operation:?}");
-                // Agents that have applied the operation can still communicate with those that have
-                // not.
+                // Agents that have applied the keyring operation can still communicate with those
+                // that have not.
                 for (from, to) in [(&one, &other), (&other, &persisted), (&persisted, &one)] {
                     let datagram = vec![VERSION_BYTE, 1];
                     assert_eq!(

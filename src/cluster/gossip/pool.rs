@@ -308,8 +308,7 @@ impl GossipPool {
     /// Probes a member immediately, e.g. because a connection to it broke. The result appears in
     /// the member list.
     pub fn probe(&self, name: &NodeName) {
-        // If the queue is full, drop the request: the regular probe cycle reaches the member soon
-        // anyway.
+        // If the queue is full, drop the request: SWIM's regular probes will reach the member soon.
         let _ = self.requests.try_send(PoolRequest::Probe(name.clone()));
     }
 

@@ -162,14 +162,17 @@ impl Accept for IncomingStreams {
     type Stream = GossipStream;
     type Peer = SocketAddr;
 
-    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
+    fn run_accept_loop(
+        &self,
+    ) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
         self.0.accept()
     }
 }
 
 /// Opens streams using the operating system's sockets.
 struct SystemDialer {
-    /// The pool's bind address. Several addresses are bound only if they are all wildcards.
+    /// The IP address to which the pool is bound, preferred as the source address of outgoing
+    /// streams. One address is enough, because a pool binds several only if they are all wildcards.
     bound: Option<IpAddr>,
 }
 

@@ -14,7 +14,7 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::sockets::{GossipStream, StreamDialer};
 use crate::gossip::wire::{self, FrameError, MemberFilter, MemberRecord, StreamFrame};
 
-/// One side of a state exchange, before it is split into frames.
+/// The request or response of a state exchange, before it is split into frames.
 #[derive(Clone, Debug)]
 pub(in crate::gossip) struct StateMessage {
     pub(in crate::gossip) sender: MemberIdentity,

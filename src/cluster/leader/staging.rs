@@ -1,20 +1,21 @@
-//! Aborts a staged snapshot restore whose client has stopped uploading parts.
+//! Aborts a snapshot restore whose client has stopped uploading the snapshot's chunks.
 
 use lictor_base::model::limits::STAGED_RESTORE_IDLE_MAX;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::AbortRestore;
 use lictor_state::catalog::{Command, View};
 
-/// Tracks the progress of a staged snapshot restore, in order to abort it if it stalls.
+/// Tracks the progress of a snapshot that is being uploaded in chunks for a restore, in order to
+/// abort the restore if the upload stalls.
 #[derive(Debug, Default)]
 pub struct StagedRestoreReaper {
-    /// The restore's ID, its part count, and when that count was first seen.
+    /// The restore's ID, the number of chunks uploaded so far, and when that number was first seen.
     last_progress: Option<(String, u32, Now)>,
 }
 
 impl StagedRestoreReaper {
-    /// Returns a command that aborts the staged restore if it has received no part for
-    /// [`STAGED_RESTORE_IDLE_MAX`].
+    /// Returns a command that aborts the pending snapshot restore if no chunk has been uploaded for
+    /// `STAGED_RESTORE_IDLE_MAX`.
     #[must_use = "nothing is deleted until the command is proposed"]
     pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.staged_restore() else {

@@ -12,8 +12,8 @@ pub(in crate::raft) struct RaftTiming(u32);
 impl RaftTiming {
     const MULTIPLIER_MAX: u32 = 10;
 
-    /// The multipliers that latency measurements can select. There are only a few, so that the
-    /// timing rarely changes.
+    /// The timing multipliers that `for_latency` chooses from. There are only a few, so that small
+    /// changes in latency rarely change the timing.
     const STEPS: [Self; 5] = [Self(1), Self(2), Self(4), Self(7), Self(Self::MULTIPLIER_MAX)];
 
     /// Creates a timing from `multiplier`, clamped to the valid range.
@@ -27,8 +27,9 @@ impl RaftTiming {
 
     /// Returns the fastest timing that keeps a leader stable at the given network and disk latency.
     ///
-    /// A heartbeat must be answered before the next one is due. A vote, which waits for the
-    /// preceding disk write and then its own, must be answered within the election timeout.
+    /// A heartbeat must be answered before the next one is due. A vote request must be answered
+    /// within the election timeout, and can take two disk writes: the one in progress, and the one
+    /// that stores the vote.
     pub(in crate::raft) fn for_latency(round_trip: Duration, write_latency: Duration) -> Self {
         let is_enough = |timing: &Self| {
             round_trip.mul_f64(1.1) + NETWORK_MARGIN <= timing.heartbeat_interval()
@@ -74,8 +75,8 @@ pub(in crate::raft) fn openraft_config(
         // A restarted leader could otherwise resume with older state than it served before the
         // restart.
         enable_leader_restore: Some(false),
-        // Building a snapshot syncs the on-disk catalog, and `MirrorWriter` decides when to do
-        // that.
+        // Building a snapshot syncs the on-disk catalog, so `MirrorWriter`, which writes that
+        // catalog, triggers snapshots itself.
         snapshot_policy: SnapshotPolicy::Never,
         // `node::retention` decides when to purge the log, because openraft counts entries rather
         // than bytes.

@@ -61,8 +61,8 @@ fn remove_dir_if_exists(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Creates the `found` directories and runs `recover`. `expected` lists each remaining
-    /// directory with its original name.
+    /// Creates the `found` directories and runs `recover_interrupted_swap`. `expected` lists each
+    /// remaining directory with its original name.
     #[track_caller]
     fn check_recovery(found: &[&str], expected: &[(&str, &str)]) {
         let dir = tempfile::tempdir().unwrap();

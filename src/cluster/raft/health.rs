@@ -166,8 +166,8 @@ impl DiskHealth {
         self.required_recovery() == Some(DiskRecovery::FreeSpace) || !self.has_free_space(0)
     }
 
-    /// Waits until a full disk has enough space to restart openraft. A follower needs less free
-    /// space than a leader requires to accept writes.
+    /// Waits until a full disk has enough space to restart openraft. A quarter of `free_bytes_min`
+    /// is enough, because the full minimum is only needed to accept new writes as the leader.
     pub(in crate::raft) async fn wait_for_space(&self) {
         loop {
             tokio::time::sleep(SPACE_POLL_INTERVAL).await;
@@ -310,8 +310,8 @@ const AFTER_RESTART: &str = "only after a restart";
 /// each write it to a journal and to a table.
 const WRITE_AMPLIFICATION: u64 = 4;
 
-/// The free space below which writes are rejected. It covers the maximum size of all commands in
-/// flight, which a measurement does not yet reflect.
+/// The free space below which writes are rejected. It is enough for all commands that can be in
+/// flight, since a free space measurement does not include them yet.
 pub(in crate::raft) const FREE_BYTES_MIN: u64 = WRITE_AMPLIFICATION * PROPOSED_BYTES_MAX as u64;
 
 /// The size of the test file that checks for usable disk space.

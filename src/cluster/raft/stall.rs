@@ -50,7 +50,11 @@ impl StallTracker {
         }
     }
 
-    async fn await_stalled_operation<T>(&self, operation: impl Future<Output = T>, started: Instant) -> T {
+    async fn await_stalled_operation<T>(
+        &self,
+        operation: impl Future<Output = T>,
+        started: Instant,
+    ) -> T {
         tracing::warn!(seconds = started.elapsed().as_secs(), "the disk is not responding");
         self.0.send_modify(|overdue| overdue.push(started));
         let _guard = StallGuard { stalls: self, started };

@@ -69,8 +69,8 @@ pub(in crate::raft) struct EncodedCommand {
     is_supported: bool,
 }
 
-/// A command tagged with the minimum level required to apply it. Without the tag, an older server
-/// would silently ignore unknown fields.
+/// A command tagged with the minimum version of the command set that a server needs to apply it.
+/// Without the tag, an older server would silently ignore unknown fields.
 #[derive(Serialize)]
 struct LeveledCommand<'a> {
     min_level: CommandLevel,

@@ -172,8 +172,8 @@ impl CatalogCache {
         self.shared.route.has_lost_all_servers()
     }
 
-    /// Sets which services are prefetched. Until the first call, the copy restored from the cache
-    /// file is left unchanged.
+    /// Sets which services are prefetched for use during an outage. Until the first call, the
+    /// prefetched services restored from the cache file are left unchanged.
     pub fn configure_prefetch(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);
         if let Some(change) = state.prefetcher.configure(scope) {
@@ -187,14 +187,15 @@ impl CatalogCache {
         lock(&self.shared.state).prefetcher.state
     }
 
-    /// Subscribes to `key` if it exists.
+    /// Subscribes to the service, node or token `key`, if it exists.
     ///
-    /// Returns immediately if the key is already cached. Otherwise waits for a server's response,
-    /// and falls back to the prefetched copy after [`PREFETCH_FALLBACK_AFTER`].
+    /// Returns immediately if the key is already cached. Otherwise waits for a server's response.
+    /// If none arrives within `PREFETCH_FALLBACK_AFTER`, uses the data that was prefetched for
+    /// outages.
     ///
     /// # Errors
-    /// Returns an error if there is no prefetched copy and no server responds within
-    /// [`FIRST_EXCERPT_TIMEOUT`], or if too many fetches are in flight.
+    /// Returns an error if `key` was not prefetched and no server responds within
+    /// `FIRST_EXCERPT_TIMEOUT`, or if too many fetches are in flight.
     pub async fn subscribe(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
         if self.is_cached(key) {
             return Ok(SubscribeOutcome::Cached);
@@ -214,8 +215,8 @@ impl CatalogCache {
 
     async fn fetch_initial(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
         {
-            // During a cluster switch, prefer the prefetched copy: the new cluster may not have the
-            // entry yet.
+            // While the agent switches to a new cluster, prefer the data prefetched from the old
+            // one: the new cluster may not have the entry yet.
             let mut state = lock(&self.shared.state);
             if state.is_switching
                 && let Some(copied) = state.load_prefetched(key, self.now(), &self.shared)
@@ -223,8 +224,8 @@ impl CatalogCache {
                 return Ok(copied);
             }
         }
-        // Require the prefetched copy's revision, because a lagging server might report the service
-        // as absent.
+        // If the service was prefetched, require the server to be at least at that revision,
+        // because a lagging server might report the service as absent.
         let at_least = match key {
             ExcerptKey::Service(name) => {
                 lock(&self.shared.state).prefetcher.store.service_revision(name)
@@ -278,8 +279,8 @@ impl CatalogCache {
                     // The blocking subscription call does not include this key yet, so restart it.
                     self.shared.resubscribe.notify_one();
                 }
-                // Retry if the excerpt did not fit into the response, or if a concurrent update
-                // invalidated it.
+                // Retry if the data for `key` did not fit into the response, or if a concurrent
+                // update invalidated it.
                 outcome
                     .filter(|_| is_included)
                     .ok_or_else(|| "the servers' responses cannot be used".to_owned())
@@ -358,7 +359,8 @@ impl CatalogCache {
         route.call(&**transport, server, method, body, timeout).await
     }
 
-    /// Applies the excerpts of a response in order, and returns the outcome for the last one.
+    /// Applies the changed services, nodes and tokens of a response in order, and returns the
+    /// outcome for the last one.
     ///
     /// Returns `None` if the request must be retried, for example because another response was
     /// applied in the meantime.
@@ -383,7 +385,8 @@ impl CatalogCache {
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
             // Reject data from a lagging server, which may still list instances that this agent
             // knows are gone.
-            if known == Revision(0) && state.excerpts.has_newer_node_data(&excerpt, answer.revision) {
+            if known == Revision(0) && state.excerpts.has_newer_node_data(&excerpt, answer.revision)
+            {
                 return None;
             }
             last = Some(state.apply_excerpt(&key, known, excerpt, now, &self.shared)?);
@@ -415,8 +418,9 @@ struct InFlightFetchGuard<'a> {
 impl Drop for InFlightFetchGuard<'_> {
     fn drop(&mut self) {
         let mut in_flight = lock(&self.cache.shared.in_flight);
-        // Drop this reference while the lock is held, so that the second of two cancelled callers
-        // sees that it is the last.
+        // Take this caller's `Arc` so that it is dropped while the lock is held. Otherwise two
+        // callers that are cancelled concurrently could each see the other's reference, and neither
+        // would remove the entry.
         let answer = std::mem::take(&mut self.answer);
         let is_current =
             in_flight.get(self.key).is_some_and(|current| Arc::ptr_eq(current, &answer));

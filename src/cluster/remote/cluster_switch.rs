@@ -21,7 +21,8 @@ impl CatalogCache {
         lock(&self.shared.state).cluster.clone()
     }
 
-    /// Stores the cluster that this agent is bound to, and starts the switch if its ID has changed.
+    /// Records the cluster that this agent belongs to. If the cluster ID has changed, marks all
+    /// cached data as outdated and suspends updates while the agents register with the new cluster.
     pub fn set_cluster(&self, cluster: &ClusterIdentity) {
         let mut state = lock(&self.shared.state);
         let before = state.cluster.replace(cluster.clone());
@@ -39,7 +40,8 @@ impl CatalogCache {
         state.is_switching = true;
         state.contact.record_disconnect();
         state.excerpts.mark_all_unconfirmed();
-        // The result can be ignored, because `needs_rewrite` is already set.
+        // The returned change only indicates whether the cache file must be rewritten, and
+        // `needs_rewrite` is already set.
         state.prefetcher.refetch_all_services();
         state.publisher.publish(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();

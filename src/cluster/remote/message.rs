@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 
-/// The body of an `RpcMethod::Subscribe` call. Requests the excerpts that differ from the agent's
-/// cached revisions.
+/// The body of an `RpcMethod::Subscribe` call. Requests the data of each subscribed service, node
+/// and token whose revision differs from the one that the agent has cached.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SubscribeRequest {
     /// The subscribed keys with their cached revisions. Zero means that the key is not cached.
@@ -26,15 +26,16 @@ pub(super) struct SubscribeRequest {
     #[serde(default)]
     #[serde(rename = "patience")]
     pub(super) wait: Duration,
-    /// Also requests the changes to all other services. Older servers ignore this field.
+    /// If set, also requests the changes to the services that are not subscribed, which the agent
+    /// stores for outages. Older servers ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SubscribeResponse {
-    /// The changed excerpts, already serialized so that their size is known. Changes that did not
-    /// fit are left for the next response.
+    /// The data of each changed service, node or token: an `Excerpt`, already serialized so that
+    /// its size is known. Changes that did not fit are left for the next response.
     #[serde(default)]
     pub(super) changed: Vec<(ExcerptKey, Bytes)>,
     /// Whether the server's catalog is older than the agent's cache. The response is empty in that
@@ -48,7 +49,8 @@ pub(super) struct SubscribeResponse {
     /// stale.
     #[serde(default)]
     pub(super) age: Option<Duration>,
-    /// Always present if the request had `prefetch` set, even if nothing changed.
+    /// The next page of changes to the services that the agent stores for outages. Present whenever
+    /// the request had `prefetch` set, even if nothing changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
 }

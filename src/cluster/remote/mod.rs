@@ -1,13 +1,14 @@
 //! Gives a client agent access to the servers' catalog.
 //!
 //! A client agent has no catalog of its own. It subscribes to the services and nodes that it is
-//! queried for, and keeps a copy of the other services for outages ([`prefetch`]).
+//! queried for. It also stores the other services in serialized form, to answer queries during an
+//! outage (see `prefetch`).
 //!
-//! - [`ServerRoute`] selects the server for RPC calls.
-//! - [`CatalogCache`] caches the queried services and nodes as
-//!   [excerpts](lictor_state::catalog::excerpt). Servers send updates from [`handle_subscription`].
-//! - A [`ResolveRequest`] forwards a DNS query that needs the full catalog to a server.
-//! - [`RemoteProposer`] sends writes to a server, which executes them in [`handle_client_request`].
+//! - `ServerRoute` selects the server for RPC calls.
+//! - `CatalogCache` caches the queried services and nodes. The data of one service or node is an
+//!   `Excerpt`. Servers send updates from `handle_subscription`.
+//! - A `ResolveRequest` forwards a DNS query that needs the full catalog to a server.
+//! - `RemoteProposer` sends writes to a server, which executes them in `handle_client_request`.
 
 mod route;
 

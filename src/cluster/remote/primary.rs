@@ -1,8 +1,8 @@
-//! Forwards agents' subscriptions to tokens from a secondary datacenter's server to the primary
-//! datacenter.
+//! Lets a server of a secondary datacenter forward its agents' ACL token subscriptions to the
+//! primary datacenter.
 //!
-//! An agent stores the responses in a separate [`CatalogCache`](crate::remote::CatalogCache), so
-//! that the revisions of the two datacenters are never compared.
+//! An agent stores the responses in a separate `CatalogCache`, so that the revisions of the two
+//! datacenters are never compared.
 
 use std::time::Duration;
 

@@ -29,7 +29,8 @@ pub struct RemoteProposer {
     peers: Box<dyn Fn() -> Vec<RaftPeer> + Send + Sync>,
     /// How long a write waits for an available server.
     hold_timeout: Duration,
-    /// Maps a local principal to the one that is sent to the server.
+    /// Replaces the agent's internal principals with ACL tokens before a request is sent to a
+    /// server.
     map_principal: Box<dyn Fn(&Principal) -> Principal + Send + Sync>,
 }
 
@@ -72,8 +73,8 @@ impl RemoteProposer {
         Self { cache, node, peers: Box::new(peers), hold_timeout, map_principal }
     }
 
-    /// Sets the function that replaces the agent's internal principals with tokens. Servers do not
-    /// accept such principals from another process.
+    /// Sets the function that replaces the agent's internal principals, such as `Principal::Agent`,
+    /// with ACL tokens. Servers do not accept internal principals over RPC.
     #[must_use]
     pub fn with_principal_mapper(
         self,

@@ -34,7 +34,7 @@ pub struct ReplicationClient {
 pub struct ReplicationRequest {
     /// The last version that the caller received in full.
     known: Option<AclVersion>,
-    /// The number of rows to skip.
+    /// The number of policies and roles to skip, because earlier pages contained them.
     offset: usize,
     /// How long the server waits for a version other than `known`.
     wait: Duration,
@@ -49,9 +49,9 @@ struct ReplicationEnvelope<T> {
 #[derive(Serialize, Deserialize)]
 struct ReplicationPage {
     version: AclVersion,
-    /// See [`PrimaryAcls::revision`].
+    /// The revision of the last ACL change in the primary datacenter.
     revision: Revision,
-    /// Empty if the caller already has this version.
+    /// The policies and roles of this page. Empty if the caller already has this version.
     rows: Vec<ReplicatedAcl>,
 }
 
@@ -157,8 +157,8 @@ impl ReplicationRequest {
     }
 }
 
-/// Soft size limit: a page ends with the row that reaches it. Every row fits into a command, so a
-/// page still fits into an RPC message.
+/// Soft size limit of a page: it ends with the policy or role that reaches the limit. Each of those
+/// fits into a Raft command, so the page still fits into an RPC message.
 const PAGE_BYTES: usize = 1024 * 1024;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -27,12 +27,12 @@ pub struct ResolveRequest {
     /// Set if the query comes from another datacenter.
     #[serde(default)]
     pub visit: Option<CrossDcQuery>,
-    /// The permissions of the forwarding agent, which has already checked its access lists. If
-    /// `None`, the server applies its own token and lists.
+    /// The DNS permissions of the forwarding agent, which has already checked the client against
+    /// its own access lists. If `None`, the server applies its own DNS token and access lists.
     #[serde(default)]
     pub rights: Option<DnsPermissions>,
-    /// Distinguishes a signed update from identical earlier ones. It stays the same when the agent
-    /// retries.
+    /// Distinguishes a signed DNS UPDATE message from identical earlier ones. It stays the same
+    /// when the agent retries the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
 }
@@ -42,8 +42,8 @@ pub struct ResolveRequest {
 pub struct CrossDcQuery {
     /// Whether to return WAN addresses.
     pub wants_wan: bool,
-    /// The prepared query that the name matched in the requesting datacenter, which has no
-    /// instances for it.
+    /// The prepared query to run here as a failover: the queried name matched it in the requesting
+    /// datacenter, but it found no instances there.
     #[serde(default)]
     pub query: Option<PreparedQuery>,
 }

@@ -51,8 +51,9 @@ pub(super) struct RestoredCache {
 }
 
 impl CatalogCacheState {
-    /// Caches an excerpt unless it is absent or too large, and publishes the changes. Returns
-    /// `None` if its base revision is outdated.
+    /// Caches a server's data for the service, node or token `key`, unless it does not exist or is
+    /// too large, and publishes the changes. Returns `None` if the data is a delta against a
+    /// revision that is no longer cached.
     pub(super) fn apply_excerpt(
         &mut self,
         key: &ExcerptKey,
@@ -80,8 +81,8 @@ impl CatalogCacheState {
         self.record_change(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_provisional && pinned.contains(key) {
-            // Trigger a resync: the agent compared its services with provisional node data that the
-            // servers may not have.
+            // Make anti-entropy run a full sync. It last compared the local services with cached
+            // node data that the servers had not confirmed and may not have.
             self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
         }
         let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
@@ -95,8 +96,8 @@ impl CatalogCacheState {
         Some(SubscribeOutcome::Cached)
     }
 
-    /// Caches a service or node from the prefetched copy, for use when no server responds. Returns
-    /// `None` if there is no usable copy.
+    /// Caches a service or node from the data that was prefetched for outages, for use when no
+    /// server responds. Returns `None` if there is no usable data for `key`.
     pub(super) fn load_prefetched(
         &mut self,
         key: &ExcerptKey,
@@ -114,8 +115,8 @@ impl CatalogCacheState {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
                 };
-                // The copy is useless: newer node data supersedes all its instances, and their new
-                // nodes are unknown.
+                // The prefetched service is unusable: newer cached data for each of its nodes shows
+                // that the instances are gone, and where they run now is unknown.
                 if view.service(name.folded()).is_none() && excerpt.nodes.iter().all(is_superseded)
                 {
                     return None;
@@ -123,7 +124,8 @@ impl CatalogCacheState {
                 excerpt
             }
             // Nodes are needed because DNS clients resolve SRV targets. Use the lowest revision, so
-            // that the node's empty service list overrides no other excerpt.
+            // that the node's empty service list does not override the instances of cached
+            // services.
             ExcerptKey::Node(name) => {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
                 let node = node.or_else(|| Some(store.decode_node(name)?.node))?;

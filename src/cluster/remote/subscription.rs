@@ -1,5 +1,5 @@
-//! Implements the server side of subscriptions: blocks until one of an agent's excerpts changes,
-//! and returns the changes.
+//! Implements the server side of subscriptions: blocks until a service, node or token that an agent
+//! has cached changes, and returns the changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,8 @@ pub async fn handle_subscription(
     age: impl Fn() -> Duration + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
-    // An agent can briefly exceed its limit during eviction, so twice as many keys are accepted.
+    // An agent can briefly cache more keys than its limit before it evicts some, so requests with
+    // up to twice the limit are accepted.
     let keys_max = match subscriber {
         SubscriberKind::LocalDc => EXCERPTS_MAX,
         SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
@@ -77,8 +78,9 @@ pub async fn handle_subscription(
         {
             return Ok(encode_message(&SubscribeResponse { age, ..response }));
         }
-        // Wake up periodically to check the age, because the agent takes silence to mean that its
-        // cache is current.
+        // Wake up periodically to check whether this server has lost contact with the leader. The
+        // agent must learn of that, because it treats a pending call as proof that its cache is
+        // current.
         let _ = timeout_at(deadline.min(now + AGE_CHECK_INTERVAL), waiter.changed()).await;
     }
 }
@@ -101,8 +103,9 @@ fn poll_changes(
     let excerpt_bytes: usize = response.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
     let page_bytes = response.prefetch.as_ref().map_or(0, PrefetchPage::size_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
-        // The excerpts and the prefetch page do not fit into one message. The agent requests the
-        // excerpts again immediately.
+        // The subscribed changes and the prefetch page do not fit into one message, so send only
+        // the page. The agent's next call, which follows immediately, fetches the subscribed
+        // changes.
         response.changed.clear();
     }
     Some(response)
@@ -120,7 +123,8 @@ async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
         if is_caught_up || deadline <= Instant::now() {
             return is_caught_up;
         }
-        // Poll, because a revision that changes none of the topics wakes no waiter.
+        // Poll, because change notifications are per topic, and the revision can advance without
+        // any of them firing.
         sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }
@@ -133,7 +137,8 @@ fn topic_for_key(key: &ExcerptKey) -> Topic {
     }
 }
 
-/// Collects the excerpts that differ from the agent's revisions, up to the response size limit.
+/// Collects the data of each subscribed service, node and token whose revision differs from the
+/// agent's, up to the response size limit.
 fn collect_changes(
     view: &View,
     subscriber: SubscriberKind,
@@ -173,7 +178,8 @@ fn entry_data_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Ex
     view.excerpt(key, known)
 }
 
-/// Returns the excerpt for another datacenter. It is empty unless `key` is a global token.
+/// Returns the data for `key` that another datacenter may see: the permissions of a global token,
+/// and nothing for any other key.
 fn entry_data_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
     let revision = view.excerpt_revision(key);
     let ExcerptKey::Token(secret) = key else {

@@ -85,7 +85,8 @@ impl CatalogCache {
         }
     }
 
-    /// Builds a subscription request for all cached and pinned keys.
+    /// Builds a subscription request for all cached keys, and for the `pinned` keys that are
+    /// subscribed to even if never queried.
     fn build_request(&self) -> SubscribeRequest {
         let state = lock(&self.shared.state);
         let cached = state
@@ -112,7 +113,8 @@ impl CatalogCache {
         state.record_prefetch_change(change, &self.shared);
     }
 
-    /// Periodically evicts excerpts that have not been read for `EXCERPT_IDLE_MAX`.
+    /// Periodically evicts cached services, nodes and tokens that have not been read for
+    /// `EXCERPT_IDLE_MAX`.
     async fn run_eviction(&self) {
         let mut ticker = interval(EVICTION_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -160,7 +162,8 @@ impl CatalogCache {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
         let needs_snapshot = lock(&file).needs_snapshot();
         let (now, servers) = (self.now(), self.shared.route.servers());
-        let unwritten = lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
+        let unwritten =
+            lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
         let written = tokio::task::spawn_blocking(move || lock(&file).write(&unwritten)).await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
@@ -172,8 +175,9 @@ const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
 /// Maximum backoff between failed subscription calls.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Number of consecutive `is_behind` responses after which the agent refetches everything. Each
-/// server first waits to catch up with the leader.
+/// Number of consecutive responses from servers whose catalog is older than the cache, after which
+/// the agent assumes that the cluster was recreated and refetches everything. A server gives that
+/// response only after waiting to catch up.
 const SERVERS_BEHIND_MAX: u32 = 8;
 
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);

@@ -24,8 +24,9 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     let mut dns = DnsSettings::default();
     let Some(configured) = root.get("dns_config") else { return dns };
     set_if_some(&mut dns.node_ttl, read_ttl(diagnostics, configured, "node_ttl"));
-    dns.service_ttl =
-        read_per_service_map(configured, "service_ttl", |map, name| read_ttl(diagnostics, map, name));
+    dns.service_ttl = read_per_service_map(configured, "service_ttl", |map, name| {
+        read_ttl(diagnostics, map, name)
+    });
     dns.answers = read_per_service_map(configured, "answers", |map, name| {
         u16::try_from(read::get_integer_in_range(
             diagnostics,
@@ -68,8 +69,8 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
             );
             report_at_key(diagnostics, configured, "udp_answer_limit", &text);
         }
-        // Consul never sends more than 8 records. It sends none for a limit of 0, which is useless,
-        // so treat 0 as 8.
+        // Clamp `udp_answer_limit` to 8 records, the most that Consul sends. Treat 0 as 8 too,
+        // because Consul would send no records, which is useless.
         dns.udp_answer_limit = match u8::try_from(limit.clamp(0, 8)) {
             Ok(0) | Err(_) => 8,
             Ok(limit) => limit,
@@ -89,7 +90,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
     }
     if let Some(soa) = configured.get("soa") {
         let mut timer = |key: &str, field: &mut u32| {
-            // RFC 2181 §8: the most significant bit must be zero.
+            // The SOA timers are limited to 2^31 - 1, like a TTL (RFC 2181 §8).
             let number = read::get_integer_in_range(diagnostics, soa, key, 0..=i64::from(i32::MAX));
             set_if_some(field, number.and_then(|number| u32::try_from(number).ok()));
         };

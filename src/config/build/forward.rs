@@ -51,7 +51,8 @@ pub(crate) fn read_forward_config(
 
 /// Rejects recursors that point at this agent's own DNS listener.
 ///
-/// The port may be ephemeral and addresses may change, so other loops are detected after binding.
+/// Only loops that are evident from the configuration are found here. Others, such as through an
+/// ephemeral port or a changed address, are detected after the listener is bound.
 pub(crate) fn reject_recursor_loops(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,

@@ -244,8 +244,8 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
     attach_checks_to_services(&mut config.services, &mut config.checks);
 }
 
-/// Records a script check that is defined while scripts are disabled. The file is still valid,
-/// since an agent flag may enable them.
+/// Adds an error to `diagnostics.disabled_checks` if the check runs a script while scripts are
+/// disabled. The configuration file is still valid, since an agent flag may enable scripts.
 fn report_if_script_disabled(
     diagnostics: &mut Diagnostics,
     config: &Config,

@@ -66,7 +66,8 @@ pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
     })
 }
 
-/// The number of steps charged for compiling a regular expression.
+/// The number of evaluation steps that compiling a regular expression deducts from the
+/// `TemplateBudget`.
 const REGEX_COST: usize = 10_000;
 
 pub(super) fn call_function(
@@ -83,7 +84,8 @@ pub(super) fn call_function(
     let all = if name.starts_with("Get") { interfaces.addresses.len() } else { 0 };
     budget.spend(1 + all + sizes.sum::<usize>())?;
     budget.spend(match (name, arguments) {
-        // Charge for compiling a regex, and for one pass over the list per `|`-separated value.
+        // Deduct extra evaluation steps for compiling a regex, and for one pass over the list per
+        // `|`-separated value.
         (
             "include" | "exclude",
             [_, TemplateValue::Text(value), TemplateValue::Addresses(list)],

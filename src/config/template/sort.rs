@@ -115,7 +115,8 @@ impl SortKey {
             }
             SortField::Name => left.name.cmp(&right.name),
             SortField::Private if is_same_type => is_private(right).cmp(&is_private(left)),
-            // Across address families, only the left address is examined.
+            // When an IPv4 and an IPv6 address are compared, a private left address sorts first,
+            // even if the right one is private too.
             SortField::Private if is_private(left) => Ordering::Less,
             SortField::Type => {
                 matches!(left.net, IpNet::V6(_)).cmp(&matches!(right.net, IpNet::V6(_)))

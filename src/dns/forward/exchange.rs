@@ -97,7 +97,8 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
     }
 }
 
-/// Counts a mismatched reply, and returns whether to wait for another reply.
+/// Returns whether to wait for another reply, which is the case after a mismatched reply until
+/// `MISMATCHED_REPLIES_MAX` is reached. Counts mismatched replies in `wrong_replies`.
 fn should_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
     let ReplyVerdict::Wrong(reason) = verdict else { return false };
     *wrong_replies += 1;

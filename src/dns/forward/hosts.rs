@@ -10,7 +10,8 @@ use lictor_base::model::forward_config::Recursor;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// The addresses of each host and port. A list is empty if the name has never resolved.
+/// Maps the host name and port of a recursor to its resolved addresses. A list is empty if the name
+/// has never resolved.
 pub(in crate::forward) type HostAddresses = BTreeMap<(String, u16), Vec<SocketAddr>>;
 
 /// Resolves all recursors that are configured by host name. If a lookup fails, the addresses in
@@ -47,5 +48,5 @@ async fn resolve_host((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr
     Ok(addresses)
 }
 
-/// How long a lookup may delay the agent's startup or a reload.
+/// Timeout for resolving a recursor's host name, which delays the agent's startup or a reload.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

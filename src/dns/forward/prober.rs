@@ -27,7 +27,7 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
         let is_any_unhealthy = shared.upstreams.load().is_any_unhealthy();
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
-        // Wait for a trigger or for the interval to elapse, whichever comes first.
+        // Wait until a failing or looping recursor triggers a probe, or until the interval elapses.
         let is_triggered = timeout(interval, shared.probe_trigger.notified()).await.is_ok();
         pause = next_probe_delay(pause, is_triggered);
         shared.refresh_hosts().await;
@@ -57,8 +57,13 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         .and_then(|query| wire::encode_query(&query, INITIAL_FORMAT, random_entropy()));
     let Ok(sent_query) = sent_query else { return };
     lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
-    let result =
-        exchange_with_recursor(recursor, &sent_query, INITIAL_FORMAT.transport, upstreams.config.timeout).await;
+    let result = exchange_with_recursor(
+        recursor,
+        &sent_query,
+        INITIAL_FORMAT.transport,
+        upstreams.config.timeout,
+    )
+    .await;
     let verdict = result.ok().filter(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)));
     let Some(verdict) = verdict else {
         lock(&upstreams.selector).record_missed_probe(recursor);
@@ -83,7 +88,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Upper bound for the backoff between triggered probes.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long to wait for a trigger before probing anyway, while a recursor is unhealthy.
+/// Interval between probes while a recursor is unhealthy, unless `probe_trigger` requests one
+/// earlier.
 const PAUSE_UNHEALTHY: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

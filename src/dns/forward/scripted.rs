@@ -29,8 +29,8 @@ pub(in crate::forward) enum ScriptedAction {
     /// Responds with this rcode and no OPT record.
     PlainCode(ResponseCode),
     Silence,
-    /// Delays the answer until a query arrives from another socket, then sends it to the original
-    /// one.
+    /// Withholds the answer until the next query arrives from a different socket, then sends the
+    /// answer to the socket of the first query.
     Late,
     /// Sends the answer from a different port.
     Elsewhere,

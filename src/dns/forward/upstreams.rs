@@ -161,7 +161,8 @@ async fn query_upstreams(
 ) -> Result<UpstreamAnswer, UpstreamError> {
     let deadline = Instant::now() + FORWARD_TIME_MAX;
     let now = || shared.clock.now();
-    let candidates = lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
+    let candidates =
+        lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
     let mut failure = UpstreamError::Unreachable;
     for candidate in candidates {
         if deadline <= Instant::now() {
@@ -177,15 +178,20 @@ async fn query_upstreams(
             Err(other) => failure = other,
         }
     }
-    if lock(&upstreams.selector).are_all_recursors_looping() { Err(UpstreamError::Loop) } else { Err(failure) }
+    if lock(&upstreams.selector).are_all_recursors_looping() {
+        Err(UpstreamError::Loop)
+    } else {
+        Err(failure)
+    }
 }
 
 fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
     answer.answers.is_empty()
 }
 
-/// Handles a negative answer from a fallback recursor. The preferred recursor may know the name and
-/// recover soon, so a stale cached answer wins. Otherwise the negative answer gets a short TTL.
+/// Handles a negative answer from a recursor other than the preferred one, which may know the name
+/// and recover soon. If an expired answer is cached, returns an error so that the expired answer is
+/// served. Otherwise returns the negative answer with a short TTL.
 fn handle_negative_from_fallback(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
@@ -200,8 +206,8 @@ fn handle_negative_from_fallback(
     }
 }
 
-/// Queries one recursor, retrying in other formats if needed, and records the outcome in the
-/// selector.
+/// Queries one recursor, retrying over TCP or without EDNS if needed, and updates the recursor's
+/// health and supported query format.
 async fn query_recursor(
     shared: &ForwarderInner,
     upstreams: &Upstreams,
@@ -261,7 +267,8 @@ async fn exchange_with_fallback(
             upstreams.config.timeout.min(deadline.saturating_duration_since(Instant::now()));
         telemetry::count_sent_query(format.transport);
         let verdict =
-            exchange_with_recursor(candidate.address, &sent_query, format.transport, time_limit).await?;
+            exchange_with_recursor(candidate.address, &sent_query, format.transport, time_limit)
+                .await?;
         if verdict == ReplyVerdict::OtherCase {
             telemetry::count_case_mismatch();
         }

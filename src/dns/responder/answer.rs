@@ -39,8 +39,8 @@ pub(super) struct Answer {
     pub(super) weights: Vec<u32>,
     /// Maximum number of answer records to send. Records beyond it are dropped without setting TC.
     pub(super) answers_max: usize,
-    /// Whether `answers` is a subset (random or nearest first) that fills the largest possible
-    /// message, so that more records may exist.
+    /// Whether `answers` may be only a subset of the matching records (chosen at random or nearest
+    /// first), because it already fills the largest possible DNS message.
     pub(super) is_sampled: bool,
     pub(super) authorities: Vec<AnswerRecord>,
     /// Additional records, which `Glue` and `additionals` refer to by index.
@@ -65,7 +65,8 @@ pub(super) enum AnswerOrder {
     /// Shuffled for each response, to spread the load of clients that use the first record (RFC
     /// 1794).
     Shuffled,
-    /// Sorted by preference. Unlike with `Fixed`, the records are independent of each other.
+    /// Sorted by preference. The records may be omitted individually, because unlike with `Fixed`
+    /// no compression pointer refers to them.
     Ranked,
     Fixed,
 }
@@ -192,7 +193,8 @@ pub(super) fn build_answer(
 }
 
 impl AnswerContext<'_> {
-    /// Returns the domain for generated names: the queried domain, or else the main domain.
+    /// Returns the domain under which names in the answer, such as SRV targets, are built: the
+    /// catalog domain of the query name, or else the configured `domain`.
     pub(super) fn domain(&self) -> &CatalogDomain {
         match self.target.zone {
             MatchedZone::Domain(domain) => domain,
@@ -238,8 +240,8 @@ impl AnswerContext<'_> {
 
     /// Returns the negative TTL for an A or AAAA query that finds no address of that family.
     ///
-    /// This is the TTL of the address records, or 0 if a currently excluded instance may have such
-    /// an address.
+    /// This is the TTL of the address records. It is 0 if an instance that is filtered out now, for
+    /// example by its health, may have an address of that family.
     fn missing_family_ttl(&self, outcome: &LookupOutcome<'_>) -> Ttl {
         let (service, settings) = match outcome {
             _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),

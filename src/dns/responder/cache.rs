@@ -36,16 +36,17 @@ pub(super) struct AnswerCache {
     /// The configuration, zones and ACL that the entries were built with; a change clears the
     /// cache. The zones are held weakly, so that an idle thread does not keep old ones alive.
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
-    /// NXDOMAIN answers, indexed by [`DenialKey::domain_at`] and then by
-    /// [`DenialKey::soa_owner_at`]. The rest of the answer is the same for all names in the domain,
-    /// so a random name needs no entry of its own.
+    /// Cached NXDOMAIN answers, indexed by `DenialKey::domain_at` and then by
+    /// `DenialKey::soa_owner_at`. Apart from these two compression offsets, the encoded answer is
+    /// the same for all names in the domain, so a random name needs no entry of its own.
     denials: Vec<SmallVec<[(usize, EncodedAnswer); 1]>>,
     /// The catalog revision for which the cached NXDOMAIN answers are valid, since their SOA
     /// contains the serial.
     denials_revision: Revision,
 }
 
-/// The byte offsets in the query name that the SOA record of an NXDOMAIN answer points to.
+/// The cache key of an NXDOMAIN answer: the byte offsets of the domain and of the SOA owner within
+/// the query name. The compression pointers in the SOA record depend on them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DenialKey {
     pub(super) domain_at: usize,
@@ -73,7 +74,8 @@ struct AnswerCacheEntry {
 }
 
 impl AnswerCacheEntry {
-    /// Returns whether the entry is a sample of a large service that is due to be resampled.
+    /// Returns whether the entry holds only a subset of a large service's instances and is old
+    /// enough that a new subset must be chosen.
     fn is_sample_expired(&self, now: Now) -> bool {
         self.encoded.is_sampled
             && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
@@ -179,8 +181,8 @@ impl CacheDependency {
     /// Returns the catalog data that an answer depends on, or `None` if the answer must not be
     /// cached.
     ///
-    /// An answer is not cached if clients can make up any number of such names, or if it has data
-    /// from outside the catalog.
+    /// An answer is not cached if it has data from outside the catalog, or if clients could fill
+    /// the cache with arbitrarily many names of its kind, such as `addr` names.
     pub(super) fn for_answer(
         outcome: &LookupOutcome<'_>,
         answer: &Answer,
@@ -225,7 +227,7 @@ impl CacheDependency {
         }
     }
 
-    /// Returns whether the data is unchanged in `view`.
+    /// Returns whether the catalog data that the cached answer depends on is unchanged in `view`.
     fn is_valid_in(&self, view: &View) -> bool {
         match self {
             // A client agent may have evicted the service while it still caches some of its
@@ -307,8 +309,8 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
     }
 }
 
-/// Limit on cached NXDOMAIN answers with the same [`DenialKey::domain_at`]. Each subzone name
-/// length in use needs one.
+/// Limit on cached NXDOMAIN answers with the same `DenialKey::domain_at`. They differ in the length
+/// of their SOA owner, such as `consul` or `service.consul`.
 const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 const INITIAL_ENTRIES: usize = 1_024;

@@ -30,7 +30,8 @@ pub(super) fn resolve_chain(
 ) -> (Answer, Option<CacheDependency>) {
     let section = &question.section;
     let target = target::classify_name(section, context);
-    let outcome = resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+    let outcome =
+        resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
     resolve_chain_from_outcome(
         &AnswerContext { question: section, target: &target, context },
         &outcome,
@@ -49,7 +50,8 @@ pub(super) fn resolve_chain_from_outcome(
     observer: &mut impl LookupObserver,
 ) -> (Answer, Option<CacheDependency>) {
     let (client, context) = (DnsClient::from_question(question), answer_context.context);
-    let (mut answer, mut dependency) = build_answer_for_name(answer_context, outcome, rng, observer);
+    let (mut answer, mut dependency) =
+        build_answer_for_name(answer_context, outcome, rng, observer);
     if answer.cname_target.is_some() {
         if should_hide_cname(answer_context, client) {
             return (answer_context.negative_answer(ResponseCode::NoError, Ttl(0)), None);
@@ -59,7 +61,8 @@ pub(super) fn resolve_chain_from_outcome(
     }
     for host in hosts_without_glue(&answer, &question.section) {
         dependency = None;
-        // Only the targets of SRV records are worth a query to a recursor.
+        // Query a recursor for the addresses of SRV targets only. The targets of other record types
+        // are resolved without recursors.
         let is_srv = question.section.qtype == RecordType::SRV;
         let client = DnsClient { recursion_desired: client.recursion_desired && is_srv, ..client };
         let lookups = resolve_host(&mut answer, &host, client, context, rng);
@@ -72,7 +75,8 @@ pub(super) fn resolve_chain_from_outcome(
     (answer, dependency)
 }
 
-/// Returns whether to answer NODATA instead of a CNAME.
+/// Returns whether to answer NODATA instead of a CNAME: for a non-recursive query for an RFC 2782
+/// name in the catalog.
 ///
 /// An iterative resolver (RD clear) that minimizes query names first asks for the A records of
 /// `_SERVICE._tcp` (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV
@@ -213,8 +217,8 @@ fn append_cname_target(
     answer.ede = next.ede.or(answer.ede);
 }
 
-/// Makes a question-relative owner absolute using `name`, so that the record can be used in the
-/// response to a different question.
+/// Replaces an owner that refers to the query name, or to a suffix of it, with the explicit name
+/// taken from `name`. The record can then be used in the response to a different question.
 fn make_owner_explicit(owner: &mut OwnerName, name: &WireName) {
     match owner {
         OwnerName::Question => *owner = OwnerName::Named(name.clone()),

@@ -68,8 +68,8 @@ impl ResponderConfig {
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
     }
 
-    /// Returns the longest apex in `dns_zones`, loaded or not, that is a suffix of `name` and has
-    /// at most `labels` labels.
+    /// Returns the longest apex among the configured dynamic zones (`dns_zones`) that is a suffix
+    /// of `name` and has at most `labels` labels. The zone's records need not be loaded.
     pub(super) fn find_dynamic_zone(&self, name: &QName<'_>, labels: usize) -> Option<&WireName> {
         if self.dynamic_zones.is_empty() {
             return None;
@@ -81,7 +81,8 @@ impl ResponderConfig {
     pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
         let mut domains = self.domains().filter_map(|domain| QName::parse(domain.apex.bytes()));
         domains.any(|domain| domain.ends_with(name.folded()))
-            || !self.dynamic_zones.is_empty() && self.dynamic_index.has_apex_at_or_below(&name.to_name())
+            || !self.dynamic_zones.is_empty()
+                && self.dynamic_index.has_apex_at_or_below(&name.to_name())
     }
 
     fn domains(&self) -> impl Iterator<Item = &CatalogDomain> {
@@ -103,7 +104,8 @@ impl Deref for ResponderConfig {
 
 impl CatalogDomain {
     fn new(text: &str, config: &DnsConfig) -> Self {
-        // The fallbacks are never used: configured domains are short and consist of valid labels.
+        // The `WireName::root` fallbacks are never used: configured domains are short and consist
+        // of valid labels.
         let apex = parse_host_name(&text.to_ascii_lowercase()).unwrap_or_else(WireName::root);
         let below = |label: &str, name| prepend_label(label, name).unwrap_or_else(WireName::root);
         let datacenter = below(config.datacenter.folded(), &apex);

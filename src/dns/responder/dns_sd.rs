@@ -88,7 +88,8 @@ fn instance_label(instance: &Instance) -> String {
 }
 
 impl AnswerContext<'_> {
-    /// Returns `false` only if the query name is the DNS-SD name of a different instance.
+    /// Returns whether the query name selects `instance`. A DNS-SD instance name selects only the
+    /// instance with that label; any other name selects every instance.
     pub(super) fn matches_instance_label(&self, instance: &Instance) -> bool {
         !matches!(&self.target.kind, NameKind::Instance { label, .. } if !has_instance_label(instance, label))
     }

@@ -43,7 +43,11 @@ impl<'a> EffectiveAddress<'a> {
             Some(address) => Self::new(address, own_ips),
             None => {
                 let node = Self::for_node(&instance.node, scope);
-                Self { ips: own_ips.fill_missing_from(node.ips), is_node_address: own_ips.is_empty(), ..node }
+                Self {
+                    ips: own_ips.fill_missing_from(node.ips),
+                    is_node_address: own_ips.is_empty(),
+                    ..node
+                }
             }
         }
     }
@@ -72,7 +76,8 @@ pub(super) enum NetworkScope {
 }
 
 impl NetworkScope {
-    /// Returns the port of the service's tagged address for this scope, if one is set.
+    /// Returns the port of the service's tagged address for this network (LAN or WAN), if one is
+    /// set.
     pub(super) fn tagged_port(self, tagged: &BTreeMap<String, TaggedAddress>) -> Option<u16> {
         let tags = match self {
             Self::Lan => return None,
@@ -82,8 +87,8 @@ impl NetworkScope {
         ports.into_iter().find(|port| *port != 0)
     }
 
-    /// Returns the tagged IPv4 and IPv6 addresses for this scope, ignoring values that are not of
-    /// the tag's family.
+    /// Returns the tagged IPv4 and IPv6 addresses for this network (LAN or WAN). A value of the
+    /// wrong family, such as an IPv6 address in `lan_ipv4`, is ignored.
     fn tagged_ips<'t>(self, tagged: impl Fn(&'static str) -> Option<&'t str>) -> DualStackAddress {
         let parse_tags = |v4, v6| DualStackAddress {
             v4: tagged(v4).and_then(|text| text.parse().ok()),
@@ -91,7 +96,9 @@ impl NetworkScope {
         };
         match self {
             Self::Lan => parse_tags("lan_ipv4", "lan_ipv6"),
-            Self::Wan => parse_tags("wan_ipv4", "wan_ipv6").fill_missing_from(parse_tags("wan", "wan")),
+            Self::Wan => {
+                parse_tags("wan_ipv4", "wan_ipv6").fill_missing_from(parse_tags("wan", "wan"))
+            }
         }
     }
 }

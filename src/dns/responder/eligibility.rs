@@ -1,4 +1,5 @@
-//! Decides whether an instance may appear in DNS answers. `explain` uses the same rules.
+//! Decides whether an instance may appear in DNS answers. `lictor dig -explain` uses the same
+//! rules.
 
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::health::HealthStatus;

@@ -25,8 +25,8 @@ pub(super) struct EncodedAnswer {
     pub(super) is_authoritative: bool,
     /// Whether the data comes from the catalog, and is therefore stale if the catalog is.
     pub(super) is_from_catalog: bool,
-    /// The number of answer records after which `udp_answer_limit` starts to count; `None` if it
-    /// does not apply.
+    /// The number of leading answer records (a CNAME chain) that do not count towards
+    /// `udp_answer_limit`; `None` if that limit does not apply.
     pub(super) udp_limit_exempt_count: Option<u8>,
     /// Whether name compression is enabled.
     pub(super) is_compressed: bool,
@@ -63,7 +63,8 @@ enum AnswerSection {
 struct ExtraSections {
     weights: Vec<u32>,
     authorities: Box<[EncodedRecord]>,
-    /// Indexes of the `sets` that are sent regardless of which answer records are sent.
+    /// Indexes of the additional record sets in `sets` that are sent regardless of which answer
+    /// records are sent.
     additionals: Vec<usize>,
     /// Whether omitting an authority record or one of `additionals` sets TC.
     requires_all_sections: bool,
@@ -134,8 +135,9 @@ pub(super) fn encode_answer(
                 Some(target) => target,
                 None => encode_span(&mut encoder, |encoder| encoder.write_owner(&set.owner))?,
             };
-            let body =
-                encode_span(&mut encoder, |encoder| encoder.write_record_after_owner(*ttl, data).map(drop))?;
+            let body = encode_span(&mut encoder, |encoder| {
+                encoder.write_record_after_owner(*ttl, data).map(drop)
+            })?;
             set_records.push(EncodedAdditional { owner, body });
         }
         sets.push((start, to_offset(set_records.len())?));
@@ -186,8 +188,8 @@ fn udp_limit_exempt_count(answer: &Answer, question: Option<&QuestionSection<'_>
     Some(last_cname.map_or(0, |at| u8::try_from(at + 1).unwrap_or(u8::MAX)))
 }
 
-/// Returns, for each additional set, the span of the uncompressed SRV target that can be reused as
-/// its owner name.
+/// Returns, for each set of additional records, the bytes of the SRV target that it belongs to, if
+/// any. SRV targets are uncompressed, so those bytes can be reused as the set's owner name.
 fn srv_target_spans(answer: &Answer, records: &[EncodedRecord]) -> Vec<Option<ByteSpan>> {
     let mut targets = vec![None; answer.additional_sets.len()];
     for (entry, record) in answer.answers.iter().zip(records) {
@@ -258,8 +260,8 @@ impl EncodedAnswer {
         }
     }
 
-    /// Returns the bytes of the answer record at index `number` and, unless the section is uniform,
-    /// its glue information.
+    /// Returns the bytes of the answer record at index `number`, and its links to additional
+    /// records. Records in an `AnswerSection::Uniform` have no such links.
     pub(super) fn answer_record(&self, number: usize) -> Option<(&[u8], Option<&EncodedRecord>)> {
         match &self.answers {
             AnswerSection::Uniform { length, .. } => {

@@ -18,7 +18,8 @@ pub(super) struct RecordEncoder<'a> {
     pub(super) bytes: Vec<u8>,
     /// The DNS class written to every record.
     class: u16,
-    /// The query name, or `None` if there is no question or compression is disabled.
+    /// The query name as a target for compression pointers; `None` if there is no question or
+    /// compression is disabled.
     compressible_qname: Option<&'a QName<'a>>,
     /// The query name, for writing uncompressed owner names.
     qname: Option<&'a QName<'a>>,
@@ -251,8 +252,9 @@ impl<'a> RecordEncoder<'a> {
         entry.map(|(_, at)| usize::from(*at))
     }
 
-    /// Records each suffix that starts in the first `written` bytes of the name as a compression
-    /// target.
+    /// Records the suffixes of a name as targets for later compression pointers. The name is at
+    /// buffer offset `at`, and only suffixes that start in its first `written` (uncompressed) bytes
+    /// are recorded.
     fn add_compression_targets(&mut self, folded: &[u8], written: usize, at: usize) {
         let mut skipped = 0;
         while self.should_remember_names

@@ -48,8 +48,9 @@ pub(super) fn add_target_addresses(
     }
 }
 
-/// Restores the glue links in an SRV answer from a server, so that it is truncated like an answer
-/// from the local catalog. Other answers are left unchanged.
+/// Links each SRV record in a server's response to its additional records, so that the answer is
+/// truncated like one built from the local catalog. Answers with other record types are left
+/// unchanged.
 pub(super) fn link_srv_additionals(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
@@ -90,8 +91,8 @@ pub(super) fn link_srv_additionals(answer: &mut Answer) {
     answer.order = AnswerOrder::Ranked;
 }
 
-/// Returns whether a node's metadata is added to SRV answers. Every entry must be short enough,
-/// because an RRset is sent completely or not at all (RFC 2181 §5).
+/// Returns whether a node's metadata is added to SRV answers as TXT records. No entry may exceed
+/// `TXT_BYTES_MAX`, because an RRset is sent completely or not at all (RFC 2181 §5).
 pub(super) fn should_add_meta_txt(meta: &Meta) -> bool {
     // Quoting at most doubles the length, so most entries can be accepted without formatting them.
     let is_short = |(key, value): (&String, &String)| {
@@ -116,5 +117,6 @@ fn is_address(data: &RecordData) -> bool {
     matches!(data, RecordData::Address(_))
 }
 
-/// The length byte of a longer TXT string would look like a compression pointer (RFC 1035 §4.1.4).
+/// Maximum length of a TXT string in an SRV answer. HAProxy parses TXT data as a name, and would
+/// take a larger length byte for a compression pointer (RFC 1035 §4.1.4).
 const TXT_BYTES_MAX: usize = 191;

@@ -26,7 +26,7 @@ pub(super) fn chaos_answer(question: &QuestionSection<'_>, config: &DnsConfig) -
         };
     };
     let is_wanted = matches!(question.qtype, RecordType::TXT | RecordType::ANY);
-    // A TXT string holds up to 255 bytes, which is also the limit for names.
+    // The version or node name always fits into one TXT string of up to 255 bytes.
     let data =
         TXT::try_new([text.as_bytes()].into_iter()).ok().filter(|_| is_wanted).map(RData::TXT);
     // RFC 4892 §3: the TTL is 0, because the next query may reach a different server.

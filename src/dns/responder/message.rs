@@ -41,7 +41,8 @@ impl ResponseEnvelope<'_> {
         rcode: ResponseCode,
     ) -> Option<ExtendedErrorKind> {
         let age = self.context.age;
-        (is_from_catalog && self.context.is_catalog_stale()).then(|| ExtendedErrorKind::stale(age, rcode))
+        (is_from_catalog && self.context.is_catalog_stale())
+            .then(|| ExtendedErrorKind::stale(age, rcode))
     }
 
     /// Returns the statistics for a response, with `is_cached` set to `false`.
@@ -63,7 +64,8 @@ pub(super) struct ScratchBuffers {
     order: Vec<u32>,
     /// The records written so far, with their message offsets.
     written: Vec<(EncodedRecord, usize)>,
-    /// Indexes of the additional sets that have already been handled.
+    /// Indexes of the additional record sets that were already written or skipped, so that none is
+    /// written twice.
     sets_seen: BitSet,
     opt: Vec<u8>,
 }
@@ -113,16 +115,16 @@ pub(super) fn write_message(
     let limit = wanted.min(budget.records);
     let mut answers = writer.write_answers(limit, scratch, rng);
     let mut is_truncated = answers < limit;
-    // Only UDP clients can retry for the full answer. On other transports, prefer more answer
-    // records to their glue.
+    // Only UDP clients can retry for the full answer. On other transports, use the space for more
+    // answer records instead of their additional records.
     let can_retry_over_tcp = envelope.incoming.transport == DnsTransport::Udp;
     if is_truncated && can_retry_over_tcp && encoded.order != AnswerOrder::Fixed {
         answers = writer.truncate_to_fit_glue(answers, scratch);
     }
     let mut authorities = 0;
     let mut additionals = 0;
-    // With a fixed order, the later sections may contain compression pointers into omitted answer
-    // records.
+    // If answer records with a fixed order were omitted, omit the authority and additional sections
+    // too: they may contain compression pointers into the omitted records.
     let may_follow = answers == wanted || encoded.order != AnswerOrder::Fixed;
     if may_follow {
         authorities = writer.write_authorities(scratch);
@@ -166,8 +168,8 @@ pub(super) struct MessageBudget {
 }
 
 impl MessageBudget {
-    /// Computes the limits for a query's transport. `limit_offset` is
-    /// [`EncodedAnswer::udp_limit_exempt_count`].
+    /// Computes the limits for a query's transport. `limit_offset` is the number of leading answer
+    /// records that are exempt from `udp_answer_limit`, or `None` if that limit does not apply.
     pub(super) fn new(envelope: &ResponseEnvelope<'_>, limit_offset: Option<u8>) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.context.config.settings;
@@ -272,8 +274,8 @@ impl MessageWriter<'_> {
         self.encoded.authorities().len()
     }
 
-    /// Writes each glue set of the written records that fits completely. Returns the number of
-    /// records written.
+    /// Writes the additional record sets that the records written so far link to, skipping any set
+    /// that does not fit completely. Returns the number of records written.
     fn write_glue(
         &mut self,
         scratch: &mut ScratchBuffers,

@@ -163,8 +163,8 @@ impl QueryContext<'_> {
 
     /// Returns whether answers from the catalog are marked as stale (RFC 8914 §4.4).
     fn is_catalog_stale(&self) -> bool {
-        // Only a client agent has an incomplete view, and its age is zero while it is connected to
-        // a server.
+        // A client agent (incomplete view) that has lost all servers is stale at once, without
+        // waiting for `STALE_AGE_MIN`. Its age is zero while it is connected to a server.
         STALE_AGE_MIN <= self.age
             || (!self.view.is_complete()
                 && !self.age.is_zero()
@@ -266,7 +266,8 @@ fn answer_without_catalog(
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Option<Answer> {
-    if !context.config.access.allows(incoming.source.ip()) && !context.upstream.is_client_already_checked()
+    if !context.config.access.allows(incoming.source.ip())
+        && !context.upstream.is_client_already_checked()
     {
         let ede = Some(ExtendedErrorKind::Prohibited);
         return Some(Answer { ede, ..Answer::empty(ResponseCode::Refused) });
@@ -292,7 +293,8 @@ fn respond_with_lookup(
         return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
     }
     let target = target::classify_name(section, context);
-    let outcome = resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+    let outcome =
+        resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
     let denial = nxdomain_cache_key(&target, &outcome, section, context);
     if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denial)
         && let Some(encoded) = cache.get_nxdomain(key, reason, context.view)
@@ -301,8 +303,13 @@ fn respond_with_lookup(
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
     let answer_context = AnswerContext { question: section, target: &target, context };
-    let (answer, dependency) =
-        chain::resolve_chain_from_outcome(&answer_context, &outcome, question, rng, &mut NoObserver);
+    let (answer, dependency) = chain::resolve_chain_from_outcome(
+        &answer_context,
+        &outcome,
+        question,
+        rng,
+        &mut NoObserver,
+    );
     if !answer.pending.is_empty() {
         return QueryDisposition::Fetch(answer.pending);
     }
@@ -333,8 +340,8 @@ fn nxdomain_cache_key(
             if std::ptr::eq(domain, context.config.main_domain())
                 && context.config.is_compression_enabled() =>
         {
-            // The names in the SOA's data would be compressed to pointers that are only valid for
-            // this query name.
+            // Exclude names at or below `ns.DOMAIN` and `hostmaster.DOMAIN`: the SOA's MNAME or
+            // RNAME would be compressed to a pointer that is only valid for this query name.
             let below_domain = section.name.label_count().checked_sub(domain.label_count + 1)?;
             if matches!(section.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
                 return None;

@@ -127,7 +127,8 @@ impl AnswerContext<'_> {
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
-        // A stale cached response already has an extended error with its own age.
+        // A response that is served stale already has an extended error with its own age. Clear
+        // `is_from_catalog` for it, so that the age of the local catalog is not reported as well.
         Answer { is_from_catalog: upstream.stale_for.is_none(), ..answer }
     }
 

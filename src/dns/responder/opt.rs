@@ -85,8 +85,8 @@ pub(super) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
 }
 
 /// Pads a message to a multiple of the block size (RFC 8467 §4.1). The message must end with an OPT
-/// record of `opt_bytes` bytes. The last block below the maximum message size is left free for a
-/// signature.
+/// record of `opt_bytes` bytes. Padding is skipped if it would leave less than one block below the
+/// 65,535-byte limit, since a TSIG record may need that space.
 pub(super) fn pad_message(message: &mut Vec<u8>, opt_bytes: usize) {
     let padded = (message.len() + OPTION_HEADER_BYTES).next_multiple_of(PADDING_BLOCK_BYTES);
     if usize::from(u16::MAX) < padded + PADDING_BLOCK_BYTES {

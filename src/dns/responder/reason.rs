@@ -1,4 +1,5 @@
-//! Defines the codes and texts of Extended DNS Errors (RFC 8914), which `explain` also shows.
+//! Defines the codes and texts of Extended DNS Errors (RFC 8914), which `lictor dig -explain` also
+//! shows.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,7 +18,7 @@ pub(super) enum ExtendedErrorKind {
     NotAuthoritative,
     /// The name is outside the served domains, and the query does not have the RD flag.
     RecursionNotDesired,
-    /// The access lists deny the client's address.
+    /// `allow_clients` or `deny_clients` blocks the client's address.
     Prohibited,
     /// No recursor returned a usable answer.
     UpstreamFailed(UpstreamError),

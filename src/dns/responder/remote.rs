@@ -58,8 +58,8 @@ pub(super) fn resolve_uncached<'k>(
     }
 }
 
-/// Returns the key of the catalog excerpt needed to answer for `target`, or `None` if the name is
-/// invalid.
+/// Returns the key of the service or node that a client agent must cache to answer for `target`, or
+/// `None` if the name is invalid.
 fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
     match &target.kind {
         NameKind::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
@@ -89,8 +89,8 @@ pub(super) fn resolve_reverse<'k>(
         return from_server;
     }
     match resolve::resolve_via_recursors(question, client, context) {
-        // No server answered, so the address may be in the catalog even though the recursor does
-        // not know it.
+        // No server gave a current answer, so ignore the recursor's negative answer: the address
+        // may be in the catalog.
         LookupOutcome::FromRecursor(UpstreamResult::Answered(answer))
             if is_failed && answer.answers.is_empty() =>
         {
@@ -138,8 +138,9 @@ fn is_datacenter_reachable(
     fallback: InvalidNameReason,
     context: &QueryContext<'_>,
 ) -> bool {
-    // A name such as `host.consul` usually comes from a resolver's search list and is rarely a
-    // datacenter. Do not make the resolver wait for it while no server is reachable.
+    // In a name such as `host.consul`, `host` could be a datacenter, but the name usually comes
+    // from a resolver's search list. While no server is reachable, do not make the resolver wait
+    // for a datacenter lookup.
     let is_cut_off = !context.view.is_complete() && STALE_AGE_MIN <= context.age;
     context.upstream.can_reach_datacenter(datacenter)
         && !(fallback == InvalidNameReason::Form && is_cut_off)

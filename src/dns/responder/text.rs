@@ -115,8 +115,11 @@ fn format_parsed(flags: u16, message: &Message, bytes: usize) -> String {
         (0x0010, "cd"),
     ];
     let set = named.iter().filter(|(bit, _)| flags & bit != 0).map(|(_, mnemonic)| *mnemonic);
-    let _ =
-        writeln!(text, ", flags {}, {bytes} bytes", none_if_empty(&set.collect::<Vec<_>>().join(" ")));
+    let _ = writeln!(
+        text,
+        ", flags {}, {bytes} bytes",
+        none_if_empty(&set.collect::<Vec<_>>().join(" "))
+    );
     if let Some(edns) = &message.edns {
         format_edns(&mut text, edns);
     }
@@ -150,8 +153,11 @@ fn format_edns(text: &mut String, edns: &Edns) {
         words.push(format!("{:#06x}", flags.z));
     }
     let (version, size) = (edns.version(), edns.max_payload());
-    let _ =
-        writeln!(text, "edns version {version}, udp {size}, flags {}", none_if_empty(&words.join(" ")));
+    let _ = writeln!(
+        text,
+        "edns version {version}, udp {size}, flags {}",
+        none_if_empty(&words.join(" "))
+    );
     for (code, option) in edns.options().as_ref() {
         let _ = match option {
             EdnsOption::Unknown(OPTION_EXTENDED_ERROR, data) => {

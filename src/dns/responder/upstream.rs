@@ -39,7 +39,7 @@ pub enum PendingLookup {
     Failover(Arc<PreparedQuery>, Vec<Datacenter>, UpstreamQuery),
 }
 
-/// A server in another datacenter that forwards a query on behalf of its client.
+/// Describes a query that a server in another datacenter forwarded on behalf of its DNS client.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteCaller {
     /// Whether the answer should use WAN addresses.
@@ -53,8 +53,8 @@ pub trait UpstreamSource {
     /// Returns the result of a recursor query if it is already available. Does not block.
     fn recursor_result(&self, query: &UpstreamQuery) -> Option<UpstreamResult>;
 
-    /// Returns why a [`PendingLookup::Excerpt`] did not add the excerpt to the view, or `None` if
-    /// the lookup has yet to be performed.
+    /// Returns why a client agent could not cache the service or node with this key, or `None` if
+    /// it has not tried to fetch it yet.
     fn cache_fetch_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
         None
     }
@@ -76,7 +76,7 @@ pub trait UpstreamSource {
         Vec::new()
     }
 
-    /// Returns the caller if the query was forwarded from another datacenter.
+    /// Returns the forwarding datacenter's parameters if the query came from another datacenter.
     fn remote_caller(&self) -> Option<&RemoteCaller> {
         None
     }
@@ -98,7 +98,8 @@ pub trait UpstreamSource {
 pub enum ExcerptMiss {
     /// A server reported that the service or node does not exist.
     NotFound,
-    /// The excerpt is too large to cache, so queries for it are forwarded to a server.
+    /// The data of the service or node is too large to cache, so queries for it are forwarded to a
+    /// server.
     TooLarge,
     /// No server answered.
     Failed,

@@ -79,7 +79,7 @@ pub struct AnomalyReport(BTreeMap<RecordAnomaly, AnomalySummary>);
 struct AnomalySummary {
     record_count: usize,
     zone_count: usize,
-    /// The first few affected records. Each message identifies one record.
+    /// One diagnostic for each of the first few affected records.
     examples: Vec<ConfigError>,
 }
 

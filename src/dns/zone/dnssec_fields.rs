@@ -10,7 +10,10 @@ use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, rare_fields, token};
 
 /// Parses a record type mnemonic and appends its 16-bit code.
-pub(super) fn encode_record_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_record_type(
+    token: ZoneToken<'_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let invalid = || {
         ZoneSyntaxError::new(
             token.offset,

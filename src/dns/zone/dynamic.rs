@@ -56,8 +56,8 @@ fn build_rrsets(records: &[ZoneRecord]) -> NodeRrsets {
 /// such record makes secondaries reject the whole zone.
 #[must_use]
 pub fn decode_rdata(type_code: u16, wire: &[u8]) -> Option<RData> {
-    let is_well_formed =
-        layout::find_by_type_code(type_code).is_none_or(|layout| wire::matches_layout(layout.fields, wire));
+    let is_well_formed = layout::find_by_type_code(type_code)
+        .is_none_or(|layout| wire::matches_layout(layout.fields, wire));
     field::rdata_from_wire(
         type_code,
         wire,

@@ -33,7 +33,10 @@ impl<'w, 't> TokenCursor<'w, 't> {
     }
 
     /// Returns the next token, or an error that names the missing field.
-    pub(super) fn next_required(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
+    pub(super) fn next_required(
+        &mut self,
+        field_name: &str,
+    ) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let end = self.end;
         self.next().ok_or_else(|| {
             ZoneSyntaxError::new(end, format!("expected {field_name}, found the end of the record"))
@@ -54,8 +57,10 @@ impl<'w, 't> TokenCursor<'w, 't> {
         match self.peek() {
             None => Ok(()),
             Some(token) => {
-                let text =
-                    format!("unexpected `{}` after the last field", token::abbreviate_token(token.raw));
+                let text = format!(
+                    "unexpected `{}` after the last field",
+                    token::abbreviate_token(token.raw)
+                );
                 let error = ZoneSyntaxError::new(token.offset, text);
                 Err(error.hint("a comment begins with `;`, and a string with spaces needs quotes"))
             }
@@ -177,7 +182,9 @@ fn encode_field(
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     match field {
-        RdataField::Name => wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?),
+        RdataField::Name => {
+            wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?)
+        }
         RdataField::Ipv4 => {
             let address: Ipv4Addr =
                 parse_token(tokens.next_required("an IPv4 address")?, "IPv4 address")?;
@@ -188,10 +195,15 @@ fn encode_field(
                 parse_token(tokens.next_required("an IPv6 address")?, "IPv6 address")?;
             wire.extend(address.octets());
         }
-        RdataField::U8(field_name) => encode_u8(tokens.next_required(field_name)?, field_name, wire)?,
+        RdataField::U8(field_name) => {
+            encode_u8(tokens.next_required(field_name)?, field_name, wire)?
+        }
         RdataField::U16(field_name) => {
-            let number =
-                token::parse_number(tokens.next_required(field_name)?, field_name, u32::from(u16::MAX))?;
+            let number = token::parse_number(
+                tokens.next_required(field_name)?,
+                field_name,
+                u32::from(u16::MAX),
+            )?;
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
         RdataField::U32(field_name) => {
@@ -207,7 +219,12 @@ fn encode_field(
             );
         }
         RdataField::Algorithm => {
-            encode_u8_or_mnemonic(tokens.next_required("an algorithm")?, "algorithm", ALGORITHMS, wire)?;
+            encode_u8_or_mnemonic(
+                tokens.next_required("an algorithm")?,
+                "algorithm",
+                ALGORITHMS,
+                wire,
+            )?;
         }
         RdataField::CertType => {
             let token = tokens.next_required("a certificate type")?;
@@ -227,7 +244,10 @@ fn encode_field(
         }
         RdataField::CaaTag => encode_caa_tag(tokens.next_required("a tag")?, wire)?,
         RdataField::Text => {
-            wire.extend(token::parse_string(tokens.next_required("a string")?, usize::from(u16::MAX))?);
+            wire.extend(token::parse_string(
+                tokens.next_required("a string")?,
+                usize::from(u16::MAX),
+            )?);
         }
         RdataField::Hex => {
             tokens
@@ -242,11 +262,17 @@ fn encode_field(
         RdataField::SvcParams => svc_params::encode_svc_params(tokens, wire)?,
         RdataField::AplPrefixes => rare_fields::encode_apl_prefixes(tokens, wire)?,
         RdataField::IpsecGateway => rare_fields::encode_ipsec_gateway(tokens, origin, wire)?,
-        RdataField::Locator => rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?,
-        RdataField::Nsap => rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?,
+        RdataField::Locator => {
+            rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?
+        }
+        RdataField::Nsap => {
+            rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?
+        }
         RdataField::WksServices => rare_fields::encode_wks_services(tokens, wire)?,
         RdataField::NxtBitmap => rare_fields::encode_nxt_bitmap(tokens, wire)?,
-        RdataField::Type => dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?,
+        RdataField::Type => {
+            dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?
+        }
         RdataField::Timestamp => {
             dnssec_fields::encode_timestamp(tokens.next_required("a timestamp")?, wire)?;
         }
@@ -294,7 +320,10 @@ fn encode_u8_or_mnemonic(
 }
 
 /// Appends a length-prefixed character string.
-pub(super) fn encode_character_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_character_string(
+    token: ZoneToken<'_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let bytes = token::parse_string(token, usize::from(u8::MAX))?;
     wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     wire.extend(bytes);
@@ -320,12 +349,16 @@ fn encode_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSy
     if is_tag {
         return encode_character_string(token, wire);
     }
-    let text = format!("tag `{}` must consist of letters and digits", token::abbreviate_token(token.raw));
+    let text =
+        format!("tag `{}` must consist of letters and digits", token::abbreviate_token(token.raw));
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
 /// Decodes the remaining tokens as hexadecimal. A byte may be split across two tokens.
-fn encode_hex_field(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_hex_field(
+    tokens: &mut TokenCursor<'_, '_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let offset = tokens.offset();
     let mut high: Option<u8> = None;
     while let Some(token) = tokens.next() {
@@ -374,7 +407,11 @@ fn lowercase_first_letter(text: &str) -> String {
     chars.next().into_iter().flat_map(char::to_lowercase).chain(chars).collect()
 }
 
-fn encode_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+fn encode_eui(
+    token: ZoneToken<'_>,
+    bytes: usize,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let pairs: Vec<Option<u8>> = token
         .raw
         .split('-')

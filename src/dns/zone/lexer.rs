@@ -37,7 +37,7 @@ impl ZoneSyntaxError {
 pub(super) struct ZoneEntry<'t> {
     /// Whether the line begins with whitespace, which means that the previous owner name applies.
     pub(super) is_indented: bool,
-    /// Never empty.
+    /// The tokens of the entry. There is always at least one.
     pub(super) tokens: Vec<ZoneToken<'t>>,
     /// Byte offset of the end of the last token.
     pub(super) end: u32,

@@ -89,7 +89,8 @@ fn parse_angle(
             return Ok(if is_positive { ANGLE_ZERO + total } else { ANGLE_ZERO - total });
         }
         let invalid = || {
-            let text = format!("`{}` is not valid in a {field_name}", token::abbreviate_token(token.raw));
+            let text =
+                format!("`{}` is not valid in a {field_name}", token::abbreviate_token(token.raw));
             let hint =
                 format!("write degrees, minutes, seconds, then `{positive}` or `{negative}`");
             ZoneSyntaxError::new(token.offset, text).hint(hint)

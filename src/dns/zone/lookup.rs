@@ -26,7 +26,7 @@ pub struct StaticZone {
     apex_labels: usize,
     /// The zone's records, rooted at the apex.
     pub(super) tree: NameTree<NodeRrsets>,
-    /// `None` if the zone is unsigned.
+    /// The zone's NSEC or NSEC3 records; `None` if the zone is unsigned.
     nsec_chain: Option<NsecChain>,
     pub(super) soa: Rrset,
     /// The TTL for caching negative answers.
@@ -43,7 +43,8 @@ pub struct ZoneAnswer<'z> {
     /// target. It is also the owner of records synthesized from a wildcard (RFC 4592 §3.3.1).
     pub name: Name,
     pub outcome: ZoneOutcome<'z>,
-    /// Empty until the caller sets it from [`StaticZone::dnssec_proof`].
+    /// The DNSSEC records that authenticate the answer. Empty until the caller sets it from
+    /// `StaticZone::dnssec_proof`.
     pub proof: DnssecProof<'z>,
 }
 
@@ -244,7 +245,7 @@ impl StaticZone {
         &self.tree
     }
 
-    /// Returns `None` if the zone is unsigned.
+    /// Returns the zone's NSEC or NSEC3 records, or `None` if the zone is unsigned.
     pub(super) fn nsec_chain(&self) -> Option<&NsecChain> {
         self.nsec_chain.as_ref()
     }

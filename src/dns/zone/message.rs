@@ -9,7 +9,7 @@ use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
 use crate::zone::{decompress_rdata, field};
 
-/// Returns `None` if the message is malformed or has trailing bytes.
+/// Decodes a DNS message. Returns `None` if it is malformed or has trailing bytes.
 #[must_use]
 pub fn decode_message(bytes: &[u8]) -> Option<Message> {
     let mut decoder = BinDecoder::new(bytes);
@@ -53,8 +53,8 @@ fn decode_record(message: &[u8], decoder: &mut BinDecoder<'_>) -> Option<Record>
         decoder.read_slice(start).ok()?;
         return Record::read(&mut decoder).ok();
     }
-    // Pass malformed data through unchanged. `rdata_from_wire` still rejects it for the types that
-    // answers are built from.
+    // If the names cannot be decompressed, keep the raw bytes. `rdata_from_wire` still rejects
+    // malformed data for the common types, such as A, CNAME and SRV.
     let wire = decompress_rdata(type_code, message, range).unwrap_or_else(|| raw.to_vec());
     let data = field::rdata_from_wire(type_code, &wire, u16::try_from(wire.len()).ok()?)?;
     let mut record = Record::from_rdata(owner, ttl, data);

@@ -68,8 +68,8 @@ impl NsecChain {
         self.nsec3.is_some()
     }
 
-    /// Returns the link that matches `name` or else the preceding link, which covers it. The flag
-    /// is `true` for an exact match.
+    /// Returns the NSEC or NSEC3 record that matches `name`, or else the preceding one, which
+    /// covers `name`. The flag is `true` for an exact match.
     pub(super) fn find_covering(&self, name: &Name) -> Option<(&NsecLink, bool)> {
         let hashed = match &self.nsec3 {
             Some(nsec3) => Some(nsec3.hashed_owner(name, &self.links.first()?.owner.base_name())?),

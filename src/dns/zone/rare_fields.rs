@@ -19,7 +19,8 @@ pub(super) fn encode_apl_prefixes(
 ) -> Result<(), ZoneSyntaxError> {
     while let Some(token) = tokens.next() {
         wire.extend(encode_apl_prefix(token.raw).ok_or_else(|| {
-            let text = format!("`{}` is not a valid address prefix", token::abbreviate_token(token.raw));
+            let text =
+                format!("`{}` is not a valid address prefix", token::abbreviate_token(token.raw));
             ZoneSyntaxError::new(token.offset, text)
                 .hint("write `1:192.0.2.0/24` or `2:2001:db8::/32`")
         })?);
@@ -79,13 +80,18 @@ pub(super) fn encode_ipsec_gateway(
 ) -> Result<(), ZoneSyntaxError> {
     let gateway_type = tokens.next_required("a gateway type")?;
     let number = token::parse_number(gateway_type, "gateway type", 3)?;
-    let algorithm =
-        token::parse_number(tokens.next_required("an algorithm")?, "algorithm", u32::from(u8::MAX))?;
+    let algorithm = token::parse_number(
+        tokens.next_required("an algorithm")?,
+        "algorithm",
+        u32::from(u8::MAX),
+    )?;
     wire.extend([number, algorithm].map(|number| u8::try_from(number).unwrap_or(u8::MAX)));
     let gateway = tokens.next_required("a gateway")?;
     let invalid = || {
-        let text =
-            format!("`{}` is not a valid gateway of type {number}", token::abbreviate_token(gateway.raw));
+        let text = format!(
+            "`{}` is not a valid gateway of type {number}",
+            token::abbreviate_token(gateway.raw)
+        );
         let hint = "type 0 is `.`, 1 an IPv4 address, 2 an IPv6 address, 3 a name";
         ZoneSyntaxError::new(gateway.offset, text).hint(hint)
     };
@@ -97,10 +103,14 @@ pub(super) fn encode_ipsec_gateway(
         _ => wire.extend(token::encode_name(gateway, origin)?),
     }
     // RFC 4025 §2.4: algorithm 0 means that no key is present.
-    if algorithm == 0 && tokens.peek().is_none() { Ok(()) } else { encode_base64_field(tokens, wire) }
+    if algorithm == 0 && tokens.peek().is_none() {
+        Ok(())
+    } else {
+        encode_base64_field(tokens, wire)
+    }
 }
 
-/// Formats the fields encoded by [`encode_ipsec_gateway`].
+/// Formats the gateway type, algorithm, gateway and key of an IPSECKEY record.
 pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
     let ([gateway_type, algorithm], rest) = wire.split_first_chunk::<2>()?;
     let (gateway, key) = match gateway_type {
@@ -124,7 +134,10 @@ pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses and appends a 64-bit value written as four colon-separated hexadecimal groups (RFC 6742 §2.1.2).
-pub(super) fn encode_locator(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_locator(
+    token: ZoneToken<'_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
     let group = |text: &str| {
         let is_group = (1..=4).contains(&text.len()) && !text.starts_with('+');
         u16::from_str_radix(text, 16).ok().filter(|_| is_group)
@@ -170,8 +183,12 @@ pub(super) fn encode_wks_services(
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
     wire.push(
-        u8::try_from(parse_number_or_mnemonic(tokens.next_required("a protocol")?, PROTOCOLS, 255)?)
-            .unwrap_or(0),
+        u8::try_from(parse_number_or_mnemonic(
+            tokens.next_required("a protocol")?,
+            PROTOCOLS,
+            255,
+        )?)
+        .unwrap_or(0),
     );
     let mut ports = BTreeSet::new();
     while let Some(token) = tokens.next() {
@@ -247,7 +264,8 @@ fn parse_number_or_mnemonic(
 
 const PROTOCOLS: &[(&str, u16)] = &[("tcp", 6), ("udp", 17)];
 
-/// Service names from the era of WKS records, which RFC 1123 §2.2 deprecated.
+/// The service names and ports that a WKS record may use. The list is historical, since RFC 1123 §2.2
+/// deprecated WKS.
 const SERVICES: &[(&str, u16)] = &[
     ("ftp-data", 20),
     ("ftp", 21),

@@ -67,6 +67,7 @@ fn fields_through_last_name(type_code: u16) -> &'static [RdataField] {
     last.and_then(|last| fields.get(..=last)).unwrap_or_default()
 }
 
-/// Obsolete types without a mnemonic in [`layout`], whose name may be compressed (RFC 1035 §3.3.4, §3.3.5).
+/// MD and MF are obsolete types that the `layout` table omits. Their RDATA is one name, which may
+/// be compressed (RFC 1035 §3.3.4, §3.3.5).
 const MD: u16 = 3;
 const MF: u16 = 4;

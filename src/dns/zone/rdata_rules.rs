@@ -71,8 +71,8 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
     }
 }
 
-/// Locates the embedded names of a type that has no fixed layout in the type table. Returns a start
-/// offset and a run of fields from there that includes all the names.
+/// Locates the names in the RDATA of a type whose layout varies or is not in the `layout` table.
+/// Returns a byte offset and the consecutive fields from that offset, which include all the names.
 pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
     match (type_code, wire) {
         (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),

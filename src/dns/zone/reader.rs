@@ -104,8 +104,10 @@ impl<'f> ZoneReader<'f> {
                 let token = tokens.next_required("a directive")?;
                 match directive.to_ascii_uppercase().as_str() {
                     "ORIGIN" => {
-                        let origin =
-                            token::parse_name(tokens.next_required("a name")?, context.origin.as_ref())?;
+                        let origin = token::parse_name(
+                            tokens.next_required("a name")?,
+                            context.origin.as_ref(),
+                        )?;
                         context.origin = Some(origin);
                         tokens.expect_end()
                     }
@@ -114,9 +116,12 @@ impl<'f> ZoneReader<'f> {
                         tokens.expect_end()
                     }
                     "INCLUDE" => self.read_include(context, token, tokens),
-                    "GENERATE" => generate::expand_generate_directive(self, context, token.offset, tokens),
+                    "GENERATE" => {
+                        generate::expand_generate_directive(self, context, token.offset, tokens)
+                    }
                     _ => {
-                        let text = format!("unknown directive `{}`", token::abbreviate_token(token.raw));
+                        let text =
+                            format!("unknown directive `{}`", token::abbreviate_token(token.raw));
                         let hint = "use $ORIGIN, $TTL, $INCLUDE or $GENERATE; write `\\$` for a name \
                              that begins with `$`";
                         Err(ZoneSyntaxError::new(token.offset, text).hint(hint))
@@ -173,7 +178,8 @@ impl<'f> ZoneReader<'f> {
         let mut tokens = TokenCursor::new(entry);
         let offset = directive_offset.unwrap_or(tokens.offset());
         if !entry.is_indented {
-            let owner = token::parse_name(tokens.next_required("an owner")?, context.origin.as_ref());
+            let owner =
+                token::parse_name(tokens.next_required("an owner")?, context.origin.as_ref());
             context.owner = owner
                 .as_ref()
                 .map_or(PreviousOwner::Invalid, |owner| PreviousOwner::Valid(owner.clone()));
@@ -281,5 +287,5 @@ fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntax
     Err(ZoneSyntaxError::new(token.offset, text))
 }
 
-/// RFC 2181 §8: a larger TTL is treated as 0.
+/// The largest valid TTL. A larger one is treated as 0 (RFC 2181 §8).
 const TTL_MAX: Ttl = Ttl(0x7FFF_FFFF);

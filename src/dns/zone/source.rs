@@ -50,7 +50,8 @@ pub(super) struct SourceMark {
 pub(super) struct Diagnostic {
     pub(super) mark: SourceMark,
     pub(super) message: String,
-    /// A second position, whose location is appended to the message.
+    /// The position of a related record, such as an earlier one that conflicts. Its location is
+    /// appended to the message.
     pub(super) related: Option<SourceMark>,
     pub(super) hint: Option<String>,
 }
@@ -60,7 +61,7 @@ impl Diagnostic {
         Self { mark, message: text.into(), related: None, hint: None }
     }
 
-    /// Attaches a second position, whose location is appended to the message.
+    /// Attaches the position of a related record, whose location is appended to the message.
     pub(super) fn related(self, related: SourceMark) -> Self {
         Self { related: Some(related), ..self }
     }
@@ -108,7 +109,7 @@ struct SourceText {
 /// The source files of one zone.
 #[derive(Default)]
 pub(super) struct SourceMap {
-    /// In the order the files were opened.
+    /// The decoded files, in the order in which they were opened.
     sources: Vec<SourceText>,
     bytes: usize,
 }
@@ -186,7 +187,8 @@ impl SourceMap {
             marks.insert(diagnostic.mark);
             marks.extend(diagnostic.related);
         }
-        let locations: BTreeMap<SourceMark, SourceLocation> = self.compute_locations(&marks).collect();
+        let locations: BTreeMap<SourceMark, SourceLocation> =
+            self.compute_locations(&marks).collect();
         let errors = diagnostics.entries.iter().filter_map(|diagnostic| {
             let mut text = diagnostic.message.clone();
             if let Some(related) = diagnostic.related.and_then(|related| locations.get(&related)) {
@@ -201,7 +203,8 @@ impl SourceMap {
         errors.collect()
     }
 
-    /// Computes the line and column of each mark in one pass, relying on the marks being sorted.
+    /// Computes the line and column of each source position in one pass, relying on the positions
+    /// being sorted.
     fn compute_locations(
         &self,
         marks: &BTreeSet<SourceMark>,

@@ -32,7 +32,8 @@ pub(super) fn encode_name(
     }
     if !is_absolute {
         let origin = origin.ok_or_else(|| {
-            let text = format!("`{}` is relative, and there is no origin", abbreviate_token(token.raw));
+            let text =
+                format!("`{}` is relative, and there is no origin", abbreviate_token(token.raw));
             let hint = "end it with a dot, or write `$ORIGIN` before it";
             ZoneSyntaxError::new(token.offset, text).hint(hint)
         })?;
@@ -134,7 +135,8 @@ pub(super) fn parse_number(
     let is_digits = !token.raw.is_empty() && token.raw.bytes().all(|byte| byte.is_ascii_digit());
     let number = token.raw.parse::<u32>().ok().filter(|number| is_digits && *number <= max);
     number.ok_or_else(|| {
-        let text = format!("{what} `{}` is not a number from 0 to {max}", abbreviate_token(token.raw));
+        let text =
+            format!("{what} `{}` is not a number from 0 to {max}", abbreviate_token(token.raw));
         ZoneSyntaxError::new(token.offset, text)
     })
 }
@@ -147,8 +149,10 @@ pub(super) fn parse_seconds(
     max: u32,
 ) -> Result<u32, ZoneSyntaxError> {
     let invalid = || {
-        let text =
-            format!("{what} `{}` is not a duration from 0 to {max} seconds", abbreviate_token(token.raw));
+        let text = format!(
+            "{what} `{}` is not a duration from 0 to {max} seconds",
+            abbreviate_token(token.raw)
+        );
         ZoneSyntaxError::new(token.offset, text).hint("write seconds, or `1w2d3h4m5s`")
     };
     let mut total = 0_u32;

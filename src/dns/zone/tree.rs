@@ -110,7 +110,7 @@ impl FoldedLabel {
 /// Maximum label length (RFC 1035 §2.3.4).
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Counts hash probes, so that tests can measure the cost of a lookup.
+/// Counts hash map lookups, so that tests can measure the cost of a name lookup.
 #[cfg(test)]
 pub(crate) mod probes {
     use std::cell::Cell;
@@ -123,7 +123,7 @@ pub(crate) mod probes {
         PROBES.set(PROBES.get() + 1);
     }
 
-    /// Returns this thread's probe count and resets it.
+    /// Returns this thread's count of hash map lookups and resets it.
     pub(crate) fn take() -> usize {
         PROBES.replace(0)
     }

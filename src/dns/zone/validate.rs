@@ -122,7 +122,7 @@ fn collect_name_servers(
     }
 }
 
-/// The kind of ancestor record, if any, that hides a name.
+/// The kind of record at an ancestor, if any, that occludes a name: a delegation or a DNAME.
 #[derive(Clone, Copy)]
 enum Occlusion {
     None,
@@ -173,8 +173,9 @@ fn validate_subtree(
         }
     }
     let sets = &node.value;
-    let mark_of =
-        |type_code| sets.iter().find(|set| set.type_code == type_code).map(DraftRrset::source_position);
+    let mark_of = |type_code| {
+        sets.iter().find(|set| set.type_code == type_code).map(DraftRrset::source_position)
+    };
     for set in sets {
         if let Some((message, related, hint)) =
             find_conflict(set.type_code, path, occlusion, mark_of(CNAME))

@@ -15,14 +15,14 @@ use crate::zone::tree::{NameTree, labels_from_root};
 #[derive(Clone, Debug, Default)]
 pub struct ZoneSet {
     index: Arc<ApexIndex>,
-    /// In insertion order.
+    /// The zones, in insertion order.
     zones: Vector<Arc<StaticZone>>,
 }
 
 /// Maps zone apexes to positions in a list that the caller owns.
 #[derive(Clone, Debug, Default)]
 pub struct ApexIndex {
-    /// Contains only the apexes and their ancestors.
+    /// The list position of each apex. Ancestors of an apex are nodes with the value `None`.
     tree: NameTree<Option<usize>>,
     count: usize,
 }
@@ -45,9 +45,8 @@ impl ZoneSet {
         }
     }
 
-    /// Returns the zone whose apex is the longest suffix of `name`. The caller should compare
-    /// [`StaticZone::apex`] with other possible owners of the name, such as the service discovery
-    /// domain.
+    /// Returns the zone whose apex is the longest suffix of `name`. A catalog domain such as
+    /// `consul` may be a longer match; the caller has to check that.
     #[must_use]
     pub fn find(&self, name: &Name) -> Option<&StaticZone> {
         self.find_within_labels(name, name.iter().len())
@@ -78,7 +77,8 @@ impl ZoneSet {
 }
 
 impl ApexIndex {
-    /// Assigns the next position to an apex. Returns `false` if it has one already.
+    /// Adds an apex and assigns it the next list position. Returns `false` if the apex is already
+    /// indexed.
     pub fn push(&mut self, apex: &Name) -> bool {
         let position = &mut self.tree.get_or_insert(labels_from_root(apex)).value;
         let is_new = position.is_none();

@@ -1,5 +1,5 @@
-//! Runs ACL replication on the leader of a secondary datacenter. Nothing changes while the primary
-//! is unreachable.
+//! Runs ACL replication on the leader of a secondary datacenter. The replicated policies and roles
+//! stay unchanged while the primary datacenter is unreachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +55,8 @@ impl AclReplicator {
                     if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
                         tracing::info!("ACL replication from the primary datacenter has resumed");
                     }
-                    // After a change, run again without waiting: it may have freed a name that
-                    // another replicated policy or role needs.
+                    // After a change, poll again without blocking: the change may have freed a name
+                    // that another replicated policy or role needs.
                     wait = if has_changed { Duration::ZERO } else { POLL_WAIT };
                     sleep(BATCH_DELAY).await;
                 }
@@ -86,7 +86,10 @@ impl AclReplicator {
         let planned = self.reader.load_full();
         let mut commands =
             primary.map(|it| leader::replicate_acls(&planned, it)).unwrap_or_default();
-        commands.extend(leader::delete_or_localize_global_tokens(&planned, self.initial_management.as_ref()));
+        commands.extend(leader::delete_or_localize_global_tokens(
+            &planned,
+            self.initial_management.as_ref(),
+        ));
         let has_changed = !commands.is_empty();
         for command in commands {
             if !self.proposer.cluster_status().is_leader
@@ -115,8 +118,8 @@ impl AclReplicator {
     }
 }
 
-/// Returns whether a command computed from `planned` would undo a later snapshot restore or token
-/// update.
+/// Returns whether `command`, which was computed from the older view `planned`, would undo a
+/// snapshot restore or token update that has happened since.
 fn is_command_outdated(command: &Command, planned: &View, current: &View) -> bool {
     let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
     planned.tables().restored != current.tables().restored
@@ -132,6 +135,6 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Failures are expected during elections and until the WAN pool is joined, so the first ones are
-/// not logged.
+/// Number of consecutive replication failures after which a warning is logged. A few are expected
+/// during elections and until the WAN pool is joined.
 const FAILURES_BEFORE_WARNING: u32 = 20;

@@ -1,9 +1,10 @@
-//! Bootstraps a cluster from empty servers unless an earlier cluster may return, and advertises
-//! this server's cluster ID.
+//! Bootstraps a new cluster from servers without Raft data, and advertises this server's cluster ID
+//! in its gossip tags.
 //!
-//! [`lictor_cluster::leader::MissingCluster`] decides whether to wait for an earlier cluster. The
-//! wait ends after `bootstrap_wait`, or with `lictor operator start-over`. Both mark the failed
-//! servers as left, which releases their client agents.
+//! Bootstrapping is delayed if there are signs of an earlier cluster whose servers may come back
+//! with their data (see `lictor_cluster::leader::MissingCluster`). The wait ends after
+//! `bootstrap_wait`, or with `lictor operator start-over`. Both mark the failed servers as left, so
+//! that their client agents can switch to the new cluster.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +13,9 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_cluster::leader::{BootstrapReadiness, ClusterTag, MissingCluster, check_bootstrap_readiness};
+use lictor_cluster::leader::{
+    BootstrapReadiness, ClusterTag, MissingCluster, check_bootstrap_readiness,
+};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::RaftPeer;
@@ -38,9 +41,11 @@ pub(crate) struct BootstrapCoordinator {
 
 #[derive(Default)]
 struct BootstrapState {
-    /// The reason why this server is waiting for an earlier cluster, and the start of the wait.
+    /// The reason why this server is waiting for the servers of an earlier cluster to come back,
+    /// and the start of the wait.
     waiting: Option<(String, Instant)>,
-    /// Whether this empty server asks the others to bootstrap despite an earlier cluster.
+    /// Whether this server, which has no Raft data, asks the other servers to bootstrap a new
+    /// cluster without waiting for an earlier one.
     is_starting_over: bool,
 }
 
@@ -57,8 +62,8 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// Returns a message for the operator if this server has stopped applying the log or is waiting
-    /// for an earlier cluster.
+    /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
+    /// for the servers of an earlier cluster to come back.
     pub(in crate::server) fn operator_warning(&self) -> Option<String> {
         self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait())
     }
@@ -77,7 +82,8 @@ impl BootstrapCoordinator {
         ))
     }
 
-    /// Abandons the earlier cluster that this server is waiting for.
+    /// Stops waiting for the servers of an earlier cluster and marks them as left, which gives up
+    /// that cluster's data.
     ///
     /// # Errors
     /// Returns a message for the operator if this server is not waiting.
@@ -95,12 +101,14 @@ impl BootstrapCoordinator {
     }
 
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(async { tokio::join!(self.advertise_tags(), self.run_bootstrap_loop()) })
-            .await;
+        stop.run_until_cancelled(async {
+            tokio::join!(self.advertise_tags(), self.run_bootstrap_loop())
+        })
+        .await;
     }
 
-    /// Updates this server's gossip tags until it belongs to a cluster, after which they never
-    /// change.
+    /// Keeps this server's `cluster` and `start_over` gossip tags up to date. Returns once the
+    /// server has a cluster ID, after which neither tag changes.
     async fn advertise_tags(&self) {
         loop {
             let cluster_id = self.raft.cluster_id();
@@ -141,8 +149,8 @@ impl BootstrapCoordinator {
         }
     }
 
-    /// Records the reason for waiting, and returns the time waited so far. A `reason` of `None`
-    /// ends the wait.
+    /// Records why this server is waiting for an earlier cluster, and returns the time waited so
+    /// far. A `reason` of `None` ends the wait.
     fn record_wait(&self, reason: Option<String>) -> Option<Duration> {
         let mut state = lock(&self.state);
         let before = state.waiting.take();
@@ -157,8 +165,8 @@ impl BootstrapCoordinator {
         Some(since.elapsed())
     }
 
-    /// Bootstraps once all expected servers are present. Returns the reason if an earlier cluster
-    /// prevents that.
+    /// Bootstraps a cluster once all expected servers are present. If this server must wait for the
+    /// servers of an earlier cluster instead, returns the reason.
     async fn try_bootstrap(&self, logged: &mut Option<BootstrapReadiness>) -> Option<String> {
         let expect = self.expect;
         if expect == 0 {
@@ -213,8 +221,8 @@ impl BootstrapCoordinator {
         if let Some(missing) = MissingCluster::find(None, &members) {
             return Some(describe_missing_cluster(&missing));
         }
-        // No running agent knows an earlier cluster, but unreachable `retry_join` seeds may still
-        // indicate one.
+        // No running agent belongs to an earlier cluster, but unreachable `retry_join` addresses
+        // may still be the servers of one.
         let initial_servers =
             members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
         let unreachable = self.pool.find_replaced_seeds(&self.seeds, initial_servers).await;
@@ -235,8 +243,8 @@ fn describe_missing_cluster(missing: &MissingCluster) -> String {
     }
 }
 
-/// Gossip tag of an empty server that has abandoned the earlier cluster. It is removed once the
-/// server belongs to a new one.
+/// Gossip tag with which a server without Raft data asks the others to bootstrap without waiting
+/// for an earlier cluster. It is removed once the server has a cluster ID.
 const START_OVER_TAG: &str = "start_over";
 
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(100);

@@ -18,7 +18,8 @@ pub(super) type DisconnectReceiver = Mutex<mpsc::Receiver<SocketAddr>>;
 /// Returns a disconnect callback for the RPC layer, and the receiver for its events.
 pub(super) fn disconnect_channel() -> (DisconnectCallback, DisconnectReceiver) {
     let (sender, receiver) = mpsc::channel(QUEUED_DISCONNECTS_MAX);
-    // Drop the event if the queue is full. The same agents are about to be probed anyway.
+    // Drop the event if the queue is full. That only skips the immediate probe; gossip still
+    // detects a failed agent.
     let on_disconnect = move |address| {
         let _ = sender.try_send(address);
     };

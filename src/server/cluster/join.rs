@@ -164,7 +164,8 @@ fn backoff_delays(retry_interval: Duration) -> impl Iterator<Item = Duration> {
     std::iter::successors(Some(RETRY_DELAY_MIN.min(retry_interval)), next)
 }
 
-/// Joins this datacenter's servers to the WAN pool as soon as one of them is a member.
+/// Joins the other servers of this datacenter, as found in the LAN pool, to the WAN pool until
+/// `stop` is cancelled.
 pub(super) async fn join_local_servers_to_wan(
     mut lan: PoolHandle,
     wan: PoolHandle,

@@ -100,8 +100,8 @@ impl RpcEndpoint {
         tls: AgentTls,
     ) -> Self {
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
-        // Peers identify this agent by this address when a connection breaks. A client agent uses
-        // its gossip port.
+        // When a connection breaks, the peer uses this address to identify this agent. A client
+        // agent has no RPC port and uses its gossip port.
         let advertised_addr = port.or(pool_port).map(|port| SocketAddr::new(address, port));
         let options =
             RpcClientOptions { local_addr: advertised_addr, on_disconnect: on_disconnect.clone() };
@@ -161,7 +161,8 @@ pub(in crate::server) struct ClusterService {
     stop_gossip: CancellationToken,
 }
 
-/// The role-specific state that binds this agent to one cluster. Clones share the same state.
+/// The state that tracks which cluster this agent belongs to, on a server or on a client agent.
+/// Clones share the same state.
 #[derive(Clone)]
 pub(crate) enum ClusterRole {
     Server(Arc<BootstrapCoordinator>),
@@ -169,8 +170,8 @@ pub(crate) enum ClusterRole {
 }
 
 impl ClusterRole {
-    /// Returns a message for the operator while this agent waits for an earlier cluster that may
-    /// return.
+    /// Returns a message for the operator while this agent waits for the servers of an earlier
+    /// cluster to come back, or if Raft has a storage error.
     pub(crate) fn operator_warning(&self) -> Option<String> {
         match self {
             Self::Server(bootstrap) => bootstrap.operator_warning(),
@@ -178,7 +179,8 @@ impl ClusterRole {
         }
     }
 
-    /// See [`BootstrapCoordinator::abandon_earlier_cluster`].
+    /// Stops waiting for the servers of an earlier cluster, which gives up that cluster's data.
+    /// Fails on a client agent.
     pub(crate) async fn abandon_earlier_cluster(&self) -> Result<(), String> {
         match self {
             Self::Server(bootstrap) => bootstrap.abandon_earlier_cluster().await,
@@ -203,8 +205,12 @@ impl ClusterService {
         let backend = &catalog.backend;
         let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
-        let mut member =
-            settings::build_lan_member(config, identity, &sockets, backend.raft().map(RaftNode::id));
+        let mut member = settings::build_lan_member(
+            config,
+            identity,
+            &sockets,
+            backend.raft().map(RaftNode::id),
+        );
         let server = settings::build_wan_member(config, identity, &sockets, &member);
         let tag = backend.cluster_tag().value().filter(|_| sockets.lan.is_some());
         Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
@@ -216,7 +222,9 @@ impl ClusterService {
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup().await.map_err(ServerError::Join)?;
-        spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| joiner.clone().run(stop));
+        spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| {
+            joiner.clone().run(stop)
+        });
         let role = spawn_role_tasks(context, &lan_pool, &stop, &mut tasks);
         spawn_acl_replication(config, catalog, &stop, &mut tasks);
         if let Some(error) = &sockets.wan_error {
@@ -305,7 +313,9 @@ fn spawn_role_tasks(
     };
     let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
-    spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| Arc::clone(&bootstrap).run(stop));
+    spawn_with_restart_on_panic("bootstrap", stop, tasks, move |stop| {
+        Arc::clone(&bootstrap).run(stop)
+    });
     let servers = Arc::new(AutopilotRunner::new(config, identity, lan_pool, raft, &catalog.reader));
     spawn_with_restart_on_panic("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
     let (raft, pool_handle) = (raft.clone(), lan_pool.clone());
@@ -327,7 +337,9 @@ fn spawn_acl_replication(
         spawn_with_restart_on_panic("tokens of the primary datacenter", stop, tasks, run);
     }
     if let Some(replicator) = AclReplicator::new(config, catalog) {
-        spawn_with_restart_on_panic("ACL replication", stop, tasks, move |stop| replicator.clone().run(stop));
+        spawn_with_restart_on_panic("ACL replication", stop, tasks, move |stop| {
+            replicator.clone().run(stop)
+        });
     }
 }
 
@@ -341,7 +353,9 @@ fn spawn_wan_tasks(
     tasks: &mut JoinSet<()>,
 ) {
     let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
-    spawn_with_restart_on_panic("joining datacenters", stop, tasks, move |stop| joiner.clone().run(stop));
+    spawn_with_restart_on_panic("joining datacenters", stop, tasks, move |stop| {
+        joiner.clone().run(stop)
+    });
     let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
     spawn_with_restart_on_panic("servers of this datacenter", stop, tasks, move |stop| {
         join::join_local_servers_to_wan(agents.clone(), pool_handle.clone(), stop)

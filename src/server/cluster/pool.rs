@@ -188,8 +188,8 @@ impl PoolHandle {
         known.extend(joined.into_iter().flatten());
     }
 
-    /// Returns the unreachable seeds if they may have been replaced, that is, if one of `servers`
-    /// is not a seed. Otherwise returns an empty list.
+    /// Returns the unreachable seeds, which may be earlier servers that `servers` have replaced.
+    /// Returns an empty list if all of `servers` are seeds themselves.
     pub(super) async fn find_replaced_seeds(
         &self,
         seeds: &[SeedAddress],

@@ -22,7 +22,8 @@ use crate::server::dns::responder::DnsResponder;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
-    /// True while this server refuses client agents' calls, so that they use another server.
+    /// True while this server's disk is stalled or has failed. It then refuses client agents'
+    /// calls, so that they use another server.
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
     datacenters: Option<DatacenterRouter>,
@@ -153,8 +154,8 @@ impl RpcHandler for ServerRpcHandler {
     }
 }
 
-/// Returns the error for calls while this server sheds its clients. Client agents of every version
-/// retry a refused call on their next server.
+/// Returns the error that refuses a call while this server's disk is stalled or has failed. Client
+/// agents of every version retry a refused call on their next server.
 fn disk_unavailable_error() -> RpcError {
     RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
 }

@@ -16,7 +16,7 @@ use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentHistory {
-    /// `None` on a client agent.
+    /// The history of catalog changes. `None` on a client agent.
     catalog: Option<HistoryLog>,
     members: HistoryLog,
 }
@@ -74,8 +74,8 @@ impl ClusterDiagnostics {
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 
-    /// Merges the servers' histories with this agent's history and its `checks`. Also returns the
-    /// servers that failed to respond.
+    /// Merges the servers' change histories with this agent's own, including `checks`, the history
+    /// of its local health checks. Also returns the servers that failed to respond.
     pub(in crate::server) async fn collect_cluster_history(
         &self,
         local_node: &NodeName,

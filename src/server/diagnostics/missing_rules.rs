@@ -1,4 +1,5 @@
-//! Logs and counts the ACL rules that tokens lack, and aggregates them for the datacenter.
+//! Logs and counts the ACL rules that tokens would need under the default policy `deny`, and
+//! aggregates them for the datacenter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,8 +47,8 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn record_reported_rules(&self, rules: Vec<MissingRule>) {
-        // Drop `acl` rules: no default policy grants ACL management, so an agent must not be able
-        // to suggest it to an operator.
+        // Drop reported rules for the `acl` resource. No default policy grants ACL management, so
+        // an agent must not be able to suggest that an operator grant it.
         for missed in rules
             .into_iter()
             .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
@@ -56,8 +57,8 @@ impl ClusterDiagnostics {
         }
     }
 
-    /// Returns this server's missing rules for a client of another agent, if `principal` may read
-    /// ACLs.
+    /// Returns the missing ACL rules known to this server, for an API request that another agent
+    /// received. `principal` needs ACL read access.
     pub(super) async fn serve_missing_rules(
         &self,
         tokens: &dyn TokenResolver,

@@ -45,8 +45,8 @@ pub(in crate::server) struct ClusterDiagnostics {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DiagnosticsRequest {
-    /// Requests the change history. Like the catalog, it is open to every agent, and the calling
-    /// agent checks its client's token.
+    /// Requests the change history. Any agent may read it, like the catalog; the calling agent
+    /// checks the token of its API client.
     History,
     /// Requests the missing ACL rules. The principal needs ACL read access.
     MissingRules(Principal),
@@ -117,7 +117,8 @@ impl ClusterDiagnostics {
     }
 }
 
-/// Short, because operators often request diagnostics while a server is down.
+/// Timeout for connecting to a server. It is short, because operators often request diagnostics
+/// while a server is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

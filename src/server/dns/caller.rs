@@ -1,5 +1,5 @@
-//! Identifies the client that a query is answered for, which may be this agent's or that of an
-//! agent that forwarded the query.
+//! Identifies the DNS client of a query, whether it queried this agent directly or another agent
+//! forwarded its query.
 
 use std::net::IpAddr;
 
@@ -22,8 +22,8 @@ pub(in crate::server) struct DnsCaller {
 }
 
 impl DnsCaller {
-    /// Creates a caller for a client of this agent or, if `permissions` is set, of a client agent
-    /// in this datacenter.
+    /// Describes a DNS client in this datacenter. `permissions` is set if a client agent forwarded
+    /// the query, and holds that agent's DNS permissions.
     pub(super) fn new(
         client: IpAddr,
         wants_wan: bool,
@@ -54,7 +54,8 @@ impl DnsCaller {
         self.delegated.as_ref().map(|(_, acl)| acl)
     }
 
-    /// Returns whether another agent has already checked the client against its access lists.
+    /// Returns whether the query was forwarded by another agent, which has already checked the
+    /// client against its own access lists.
     pub(super) fn is_admitted_by_other_agent(&self) -> bool {
         self.remote.is_some() || self.delegated.is_some()
     }

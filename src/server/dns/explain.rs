@@ -58,7 +58,7 @@ pub(in crate::server::dns) fn log_empty_answer_reason(
 ) {
     let mut rng = fastrand::Rng::with_seed(0);
     let explain = || responder::explain::explain(context, incoming, &mut rng, context.acl);
-    // As when answering, a panic must not kill the thread.
+    // Catch panics as the normal query path does, so that one query cannot kill the thread.
     let Ok(Some(explanation)) = catch_panic(explain) else { return };
     let QuestionReport { name, kind: qtype, transport, client, .. } = &explanation.question;
     let outcome = explanation.names.last().map(|name| name.outcome.as_str());

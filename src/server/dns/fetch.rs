@@ -44,7 +44,7 @@ pub(in crate::server) struct PendingQuery {
 /// Performs the upstream lookups of pending queries and produces their answers.
 pub(in crate::server) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
-    /// Set on client agents only.
+    /// Fetches data and answers from the servers. Set on client agents only.
     servers: Option<ServerResolver>,
     /// Routes queries to other datacenters. Set on servers only.
     datacenters: Option<DatacenterRouter>,
@@ -65,7 +65,7 @@ pub(in crate::server) struct FetchResults {
 
 enum FetchOutcome {
     FromRecursor(UpstreamQuery, UpstreamResult),
-    /// The excerpt is now in the cached view.
+    /// The requested catalog data, such as one service or node, is now in the client agent's cache.
     Cached,
     Missing(ExcerptKey, ExcerptMiss),
     FromServer(UpstreamQuery, UpstreamResult),
@@ -117,8 +117,9 @@ impl UpstreamFetcher {
         // is too large to cache needs one extra round.
         for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
             let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
-            let fetches =
-                lookups.into_iter().map(|lookup| self.perform_lookup(responder, lookup, caller, may_fetch));
+            let fetches = lookups
+                .into_iter()
+                .map(|lookup| self.perform_lookup(responder, lookup, caller, may_fetch));
             results.extend(join_all(fetches).await);
             let upstream = self.upstream_source(&results, Some(caller));
             let (bytes, transport) = (&*pending.bytes, pending.transport);
@@ -142,7 +143,8 @@ impl UpstreamFetcher {
         let mut results = FetchResults::default();
         let Some(servers) = &self.servers else { return results };
         responder.token.ensure_resolved().await;
-        // Refresh the cached excerpts first, because they may lag behind a very recent change.
+        // First refresh the cached services and nodes that the query needs, because they may lag
+        // behind a very recent change.
         join_all(
             self.required_cache_keys(responder, incoming)
                 .iter()
@@ -153,7 +155,13 @@ impl UpstreamFetcher {
             let QueryDisposition::Fetch(mut lookups) = ({
                 let upstream = self.upstream_source(&results, None);
                 let (snapshot, mut worker) = (responder.snapshot(), responder.new_worker());
-                responder.respond_with_upstream(&snapshot, &upstream, incoming, &mut worker, &mut Vec::new())
+                responder.respond_with_upstream(
+                    &snapshot,
+                    &upstream,
+                    incoming,
+                    &mut worker,
+                    &mut Vec::new(),
+                )
             }) else {
                 break;
             };
@@ -161,14 +169,16 @@ impl UpstreamFetcher {
             if lookups.is_empty() {
                 break;
             }
-            let fetches =
-                lookups.into_iter().map(|lookup| self.perform_lookup(responder, lookup, caller, true));
+            let fetches = lookups
+                .into_iter()
+                .map(|lookup| self.perform_lookup(responder, lookup, caller, true));
             results.extend(join_all(fetches).await);
         }
         results
     }
 
-    /// Returns the catalog excerpts that a query needs, whether or not they are cached.
+    /// Returns the keys of the catalog data, such as services and nodes, that a query needs,
+    /// whether or not it is cached.
     fn required_cache_keys(
         &self,
         responder: &DnsResponder,
@@ -192,7 +202,8 @@ impl UpstreamFetcher {
         needs.collect()
     }
 
-    /// Wraps `results` as an `UpstreamSource` for `caller`. `None` means a client of this agent.
+    /// Wraps `results` as an `UpstreamSource`. A `caller` of `None` means a client that queried
+    /// this agent directly.
     pub(in crate::server) fn upstream_source<'a>(
         &'a self,
         results: &'a FetchResults,
@@ -248,7 +259,8 @@ impl UpstreamFetcher {
                 Some(reason) => FetchOutcome::Missing(key, reason),
             },
             (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
-            // A client agent sends all of these to a server, which can route to other datacenters.
+            // A client agent sends these three kinds of lookup to a local server, which can route
+            // them to other datacenters.
             (
                 PendingLookup::Server(upstream_query)
                 | PendingLookup::Datacenter(_, upstream_query)
@@ -323,7 +335,7 @@ pub(in crate::server) struct FetchedUpstream<'a> {
     /// Provides the forwarder's cache and the routes to servers and datacenters.
     fetcher: &'a UpstreamFetcher,
     results: &'a FetchResults,
-    /// `None` for a client of this agent.
+    /// The origin of the query. `None` for a client that queried this agent directly.
     caller: Option<&'a DnsCaller>,
 }
 
@@ -334,8 +346,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
         {
             return Some(result.clone());
         }
-        // Receiving our own loop probe proves a forwarding loop. Forwarding it again would keep it
-        // circulating.
+        // The query that this agent sent to detect forwarding loops has come back, which proves a
+        // loop. Forwarding it again would keep it circulating.
         let forwarder = &self.fetcher.forwarder;
         if forwarder.intercept_loop_probe(&upstream_query.name) {
             return Some(UpstreamResult::Failed(UpstreamError::Loop));
@@ -353,8 +365,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
     }
 
     fn can_reach_datacenter(&self, folded_datacenter: &str) -> bool {
-        // Never forward a query that came from another datacenter: two datacenters could each
-        // consider the name to be the other's and loop.
+        // Never forward a query that came from another datacenter, or two datacenters could send it
+        // back and forth forever.
         self.remote_caller().is_none()
             && match &self.fetcher.datacenters {
                 Some(context) => context.is_remote_datacenter(folded_datacenter),

@@ -9,8 +9,8 @@ use lictor_base::model::dns_config::DnsConfig;
 pub(super) struct NotifySchedule {
     /// The secondaries to notify, keyed by zone.
     targets: BTreeMap<String, Vec<NotifyTarget>>,
-    /// The catalog's domains. Their serial changes without a notification, so every round checks
-    /// them.
+    /// The domains served from the catalog, such as `consul`. No event signals a change of their
+    /// serial, so it is checked whenever due NOTIFY messages are computed.
     domains: Vec<String>,
     /// Zones that have changed, or whose serial a secondary has not confirmed yet.
     pub(super) pending: BTreeSet<String>,
@@ -74,7 +74,12 @@ impl NotifySchedule {
         due
     }
 
-    pub(super) fn record_confirmed_serial(&mut self, zone: String, secondary: SocketAddr, serial: u32) {
+    pub(super) fn record_confirmed_serial(
+        &mut self,
+        zone: String,
+        secondary: SocketAddr,
+        serial: u32,
+    ) {
         self.confirmed.insert((zone, secondary), serial);
     }
 }

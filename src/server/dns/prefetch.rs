@@ -1,5 +1,5 @@
-//! Updates the scope of a client agent's prefetching when its DNS token, its settings or the size
-//! of the gossip pool change.
+//! Determines which services a client agent caches before they are queried. The selection is
+//! updated when its DNS token, its settings or the size of the gossip pool change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +20,21 @@ impl DnsResponder {
         self.fetcher.servers().map(|servers| servers.cache.prefetch_state())
     }
 
-    /// Keeps the prefetch scope up to date until `stop` is cancelled. Returns immediately on a
-    /// server.
+    /// Keeps the selection of services to prefetch up to date until `stop` is cancelled. Returns
+    /// immediately on a server.
     pub(in crate::server) async fn run_prefetch(
         self: Arc<Self>,
         members: PoolHandle,
         stop: CancellationToken,
     ) {
         let Some(servers) = self.fetcher.servers() else { return };
-        stop.run_until_cancelled(self.keep_prefetch_selection_updated(&servers.cache, &members)).await;
+        stop.run_until_cancelled(self.keep_prefetch_selection_updated(&servers.cache, &members))
+            .await;
     }
 
     async fn keep_prefetch_selection_updated(&self, cache: &CatalogCache, members: &PoolHandle) {
-        // Watch this agent's own node, because it arrives with the first response from a server.
+        // Also wake when this agent's own node changes: it is cached with the first response from a
+        // server, which shows that one is reachable.
         let local_node = Topic::Node(self.config.load().node.clone());
         let mut changed = self.reader.register_waiter(vec![Topic::Acl, local_node]);
         loop {
@@ -72,7 +74,8 @@ async fn resolve_dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer
     tokens.authorizer(&Principal::Dns)
 }
 
-/// Reloads and token replacements send no notification, so they are detected by polling.
+/// Interval for checking the DNS token and settings, because reloads and token replacements send no
+/// notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Poll interval for a token that does not exist. It is longer because every check is an RPC to a

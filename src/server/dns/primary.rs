@@ -29,18 +29,19 @@ use crate::server::dns::responder::{DnsResponder, write_servfail};
 use crate::server::dns::transfer_limiter::{TransferLimiter, TransferPermit};
 
 pub(super) struct PrimaryState {
-    /// `None` on a client agent.
+    /// Commits dynamic updates through Raft. `None` on a client agent.
     pub(super) proposer: Option<Arc<dyn Proposer>>,
     /// Wakes the NOTIFY task, which sleeps while no secondaries are configured.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
     transfers: TransferLimiter,
-    /// The current second, and the number of updates per key during that second.
+    /// The current second, and the number of dynamic updates per TSIG key during that second.
     rates: Mutex<(u64, HashMap<String, u32>)>,
     /// Rate-limits warnings, because any client can trigger a refusal.
     logged: Mutex<RepeatSuppressor<(IpAddr, String)>>,
-    /// The next nonce; see [`primary::needs_nonce`]. Starts at a random value, so that nonces
-    /// differ between agents and across restarts.
+    /// The next nonce, which distinguishes separate DoH or DoQ updates that have the same TSIG
+    /// signature. Starts at a random value, so that nonces differ between agents and across
+    /// restarts.
     next_nonce: AtomicU64,
 }
 
@@ -131,13 +132,13 @@ impl PrimaryState {
         let try_propose =
             || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
         let reply = match try_propose().await {
-            // The leader was lost, so retry. If it did commit the update, the new leader has its
-            // receipt and does not apply it twice.
+            // The leader was lost, so retry. If the update was committed, the catalog has recorded
+            // its signature and does not apply it twice.
             Err(ProposeError::Unknown) => try_propose().await,
             reply => reply,
         };
         let rejection = |error: ProposeError| {
-            // A retry cannot help, so the client must not see a temporary error.
+            // Retrying an oversized update cannot help, so reply with REFUSED instead of SERVFAIL.
             let is_final = matches!(error, ProposeError::TooLarge { .. });
             let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
             PrimaryError::new(rcode, error.to_string())
@@ -150,19 +151,21 @@ impl PrimaryState {
 }
 
 impl DnsResponder {
-    /// Starts answering a message that the responder classified as
-    /// [`QueryDisposition::ForPrimary`](lictor_dns::responder::QueryDisposition::ForPrimary).
-    /// Returns `None` if too many are in progress.
+    /// Starts answering a TSIG-signed query, a dynamic update or a zone transfer request. Returns
+    /// `None` if too many are in progress.
     pub(in crate::server) fn start_primary_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
         let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.start_primary_request_with_nonce(incoming, primary::needs_nonce(incoming).then(next_nonce))
+        self.start_primary_request_with_nonce(
+            incoming,
+            primary::needs_nonce(incoming).then(next_nonce),
+        )
     }
 
     /// Like `start_primary_request`, but with the nonce chosen by the agent that first received the
-    /// message.
+    /// message. The nonce distinguishes separate updates that have the same TSIG signature.
     pub(super) fn start_primary_request_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
@@ -195,8 +198,10 @@ impl DnsResponder {
                 None => DnsReplies::servfail(incoming.bytes),
             });
         }
-        let (mut builder, task) =
-            primary::authorize_request(&self.query_context(&self.snapshot(), &NoUpstream), &incoming)?;
+        let (mut builder, task) = primary::authorize_request(
+            &self.query_context(&self.snapshot(), &NoUpstream),
+            &incoming,
+        )?;
         let result = match task {
             Ok(PrimaryTask::Query(query)) => {
                 let answer = self
@@ -216,8 +221,10 @@ impl DnsResponder {
                 )),
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
-                // A receipt without a nonce is from a plaintext message, which may have been
-                // captured and replayed. Apply the nonce only if there is no such receipt.
+                // The catalog detects duplicate updates by their TSIG MAC. If it has recorded the
+                // unmodified MAC, this message replays one that was sent in plaintext. Otherwise
+                // mix in the nonce, so that separate encrypted updates with the same MAC are each
+                // applied.
                 if self.reader.load().previous_update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
@@ -258,8 +265,8 @@ impl DnsResponder {
         update: &ZoneUpdate,
         client: IpAddr,
     ) -> Result<ResponseCode, PrimaryError> {
-        // Check the receipt first, so that an attacker who replays a captured message cannot
-        // exhaust the key's rate limit.
+        // Check first whether this update was already processed, so that an attacker who replays a
+        // captured message cannot exhaust the TSIG key's rate limit.
         let recorded = self.reader.load().previous_update_outcome(update.receipt);
         let outcome = match recorded {
             Some(outcome) => outcome,

@@ -50,14 +50,15 @@ impl DnsResponder {
         let Some(proposer) = &self.primary.proposer else { return };
         let (mut schedule, mut settings) = (NotifySchedule::default(), None);
         let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
-        // Start with a full rebuild, because the task may be restarting after a panic.
+        // Treat all zones as changed at first, because the task may be restarting after a panic.
         lock(&self.zones.changes).is_rebuilt = true;
         let work = async {
             loop {
                 while self.config.load().primary.is_empty() {
                     self.primary.reconfigured.notified().await;
                 }
-                // Only a rebuild visits all zones; other rounds visit the changed ones.
+                // Visit all zones only if the configuration or the set of zones may have changed.
+                // Otherwise visit only the updated zones.
                 let changes = std::mem::take(&mut *lock(&self.zones.changes));
                 if changes.is_rebuilt {
                     schedule.configure(&self.config.load());
@@ -88,8 +89,8 @@ impl DnsResponder {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Returns two digests of the settings that affect the catalog's domain: one for a restricted
-    /// DNS token, and one for a token that allows everything.
+    /// Returns two hashes of the settings that affect the records served from the catalog: one for
+    /// a restricted DNS token, and one for a token that allows everything.
     fn settings_digests(&self) -> [u64; 2] {
         let config = self.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
@@ -116,8 +117,8 @@ impl DnsResponder {
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
             Some((old, permissions)) => *old == digest && permissions.is_same_instance(&acl),
-            // Permissions come from files and tokens and have no digest, so assume that they
-            // changed unless they allow everything.
+            // First check since this task started. The catalog does not store the previous DNS
+            // permissions, so assume that they changed unless they allow everything.
             None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
         };
         let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });

@@ -40,7 +40,7 @@ impl DnsToken {
         }
     }
 
-    /// Has a server resolve the token, unless it is already cached.
+    /// Asks a server to resolve the DNS token, unless the token is already cached.
     pub(in crate::server) async fn ensure_resolved(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
             // Ignore the result: if the token cannot be resolved, `current_authorizer` denies

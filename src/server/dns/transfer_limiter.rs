@@ -26,8 +26,8 @@ impl TransferLimiter {
         Self { total: Arc::new(Semaphore::new(TRANSFERS_MAX)), by_client: Mutex::default() }
     }
 
-    /// Waits for a permit. Gives up after the write timeout, which is as long as a stalled reader
-    /// can hold one.
+    /// Waits for a permit to transfer a zone to `client`. Gives up after the TCP write timeout,
+    /// which is the longest that a stalled secondary can hold a permit.
     pub(super) async fn acquire(&self, client: IpAddr) -> Option<TransferPermit> {
         let both = async {
             let per_client = self.client_semaphore(client).acquire_owned().await.ok()?;

@@ -1,4 +1,4 @@
-//! Seeds dynamic zones from their zone files.
+//! Imports the initial records of dynamic zones from their zone files.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use crate::server::clock;
 use crate::server::dns::responder::DnsResponder;
 
 impl DnsResponder {
-    /// Returns whether a dynamic zone has a seed file and was emptied by a snapshot restore.
+    /// Returns whether a dynamic zone was emptied by a snapshot restore and has a zone file to
+    /// import its records from.
     pub(super) fn needs_reimport(&self, zone: &str) -> bool {
         self.zones.seed_files.load().contains_key(zone)
             && self.reader.load().dynamic_zone(zone).is_some_and(|stored| stored.is_reset)
@@ -46,8 +47,9 @@ impl DnsResponder {
         }
     }
 
-    /// Imports a dynamic zone's file, if there is one and the zone is missing or was reset. Returns
-    /// whether this call imported it.
+    /// Imports a dynamic zone's file, if there is one and the zone is not in the catalog or was
+    /// emptied by a snapshot restore. Returns whether this call imported it.
+    ///
     /// # Errors
     /// Returns REFUSED if the file cannot be imported, and SERVFAIL if the command was not
     /// committed.

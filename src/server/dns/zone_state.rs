@@ -20,7 +20,8 @@ pub(super) struct ZoneState {
     served: Mutex<ServedZones>,
     /// The zone files whose zones are also listed in `dns_zones`, keyed by lowercase apex.
     pub(super) seed_files: ArcSwap<BTreeMap<String, Arc<StaticZone>>>,
-    /// Has its own lock, because `served` stays locked while a large zone is built.
+    /// The changes that the NOTIFY task has yet to process. They have their own lock, because
+    /// `served` stays locked while a large zone is built.
     pub(super) changes: Mutex<ZoneChanges>,
 }
 
@@ -63,8 +64,8 @@ impl DnsResponder {
         }
     }
 
-    /// Runs `publish_zones` on a blocking thread, because a snapshot restore changes all names at
-    /// once.
+    /// Runs `publish_zones` on a blocking thread, because it can be slow: after a snapshot restore,
+    /// every name in the dynamic zones has changed.
     pub(super) async fn refresh_zones(self: &Arc<Self>) {
         if !self.config.load().primary.zones.is_empty() {
             let responder = Arc::clone(self);

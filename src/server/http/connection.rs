@@ -68,7 +68,8 @@ pub(super) async fn serve_connection(
     };
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
-    // No handler is left to hide the end of the stream from.
+    // The handler has been dropped, so stop hiding the client's EOF. The lingering close below
+    // waits for it.
     phase.set_must_complete(false);
     lingering_close(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
     if let Err(error) = result {

@@ -114,8 +114,8 @@ trait IncomingConnection: Sized + Send + 'static {
     /// Sets socket options and performs the TLS handshake, if there is one.
     fn handshake(self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// Performs the handshake for an admitted connection. Returns `None` if the connection was not
-    /// for the API and has already been served to completion.
+    /// Performs the handshake for an admitted connection. Returns `None` if it was a
+    /// DNS-over-HTTP/2 connection, which this call has then served until it closed.
     fn handshake_for_api(self) -> impl Future<Output = io::Result<Option<Self::Stream>>> + Send {
         async { self.handshake().await.map(Some) }
     }

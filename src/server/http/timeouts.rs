@@ -21,7 +21,8 @@ use crate::server::http::request_line::RequestLineEncoder;
 /// starts and finishes.
 #[derive(Default)]
 pub(super) struct RequestPhase {
-    /// The number of finished requests times `PHASE_COUNT`, plus the phase of the current request.
+    /// The number of finished requests times `PHASE_COUNT`, plus the phase of the current request:
+    /// `IDLE`, `READING_HEAD` or `SERVING`.
     step: AtomicU64,
     /// Whether a write is blocked until the client reads.
     is_stalled: AtomicBool,
@@ -102,10 +103,10 @@ impl RequestPhase {
         self.is_eof() && (self.is_idle() || self.may_block.load(Ordering::Relaxed))
     }
 
-    /// Handles an EOF and returns whether to hide it from hyper, which would abort the request in
-    /// progress.
+    /// Handles an EOF from the client, and returns whether to hide it from hyper, which would abort
+    /// the request in progress.
     ///
-    /// If no request is in progress, the EOF is not hidden, because hyper would then never see it.
+    /// The EOF is hidden only while a request that must complete is in progress.
     fn try_defer_eof(&self) -> bool {
         let is_serving = self.step.load(Ordering::Relaxed) % PHASE_COUNT == SERVING;
         let is_deferred =
@@ -240,8 +241,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                     let overflow = self.line_encoder.encode(buffer, before);
                     self.prepend_unread_bytes(overflow);
                 } else if self.phase.try_defer_eof() {
-                    // No waker is needed: the response in progress wakes the task, and `drive` then
-                    // checks whether the connection is finished.
+                    // No waker is needed: the response in progress wakes the task, and
+                    // `drive_connection` then checks whether the connection is finished.
                     return Poll::Pending;
                 }
                 Poll::Ready(result)

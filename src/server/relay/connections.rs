@@ -113,7 +113,8 @@ async fn connect<D: Dialer>(
         // Assume the server's stream limit, because its SETTINGS frame arrives only after the first
         // requests.
         .initial_max_send_streams(streams_max)
-        // Many clients may disconnect while the server is responding to them.
+        // Allow every stream to be reset at once, because many clients may disconnect while the
+        // server is responding to them.
         .max_concurrent_reset_streams(streams_max)
         .max_local_error_reset_streams(None)
         .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)

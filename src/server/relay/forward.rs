@@ -72,7 +72,8 @@ impl<D: Dialer> ServerRelayInner<D> {
         let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
         let mut request = Request::from_parts(head.clone(), body);
         let mut retries = 0;
-        let mut deadline = Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
+        let mut deadline =
+            Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
         loop {
             let permit = self.acquire_permit(deadline).await?;
             let server = permit.server();
@@ -148,7 +149,8 @@ const READ_METHODS: [Method; 2] = [Method::GET, Method::HEAD];
 /// crash all of them.
 const READ_RETRIES_MAX: u32 = 2;
 
-/// Lower bound for the hold timeout, which must be long enough to open a connection.
+/// Lower bound for how long a request waits for an available server. It must be long enough to open
+/// a connection.
 const HOLD_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Delay before trying the next server after a failed connection attempt.

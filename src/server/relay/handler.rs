@@ -32,7 +32,8 @@ use crate::server::relay::shared_stream::SharedStream;
 #[derive(Default)]
 pub(in crate::server) struct RelayHandler {
     open: OnceLock<RelayedApi>,
-    /// True while this server refuses forwarded requests, so that agents use another server.
+    /// True while this server's disk is stalled or has failed. It then refuses forwarded requests,
+    /// so that agents use another server.
     shedding: OnceLock<watch::Receiver<bool>>,
 }
 
@@ -74,7 +75,8 @@ impl RelayHandler {
         std::future::pending::<()>().await;
     }
 
-    /// Waits until this server is still shedding [`SHED_GRACE`] after it started to.
+    /// Waits until this server starts refusing forwarded requests and still refuses them
+    /// `SHED_GRACE` later.
     async fn wait_for_prolonged_refusal(&self) {
         loop {
             self.wait_until_refusing_requests().await;
@@ -88,7 +90,8 @@ impl RelayHandler {
 
 impl HttpConnectionHandler for RelayHandler {
     fn is_accepting(&self) -> bool {
-        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_refusing_requests()
+        self.open.get().is_some_and(|open| !open.stop.is_cancelled())
+            && !self.is_refusing_requests()
     }
 
     fn serve<'a>(
@@ -102,8 +105,9 @@ impl HttpConnectionHandler for RelayHandler {
                 tokio::select! {
                     biased;
                     () = serve(open, stream, peer, stop, self.wait_until_refusing_requests()) => {}
-                    // Drop the connection, because its blocking queries would miss changes. The
-                    // agent retries them on another server.
+                    // This server's disk is still stalled or failed. Drop the connection, because
+                    // its blocking queries would miss changes. The agent retries them on another
+                    // server.
                     () = self.wait_for_prolonged_refusal() => {}
                 }
             }
@@ -127,10 +131,11 @@ async fn serve(
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_INTERVAL)
-        // Allow twice the agent's limit, because it considers a request finished slightly before
-        // this server does.
+        // Allow twice the agent's limit of concurrent requests, because the agent considers a
+        // request finished slightly before this server does.
         .max_concurrent_streams(2 * RELAYED_REQUESTS_MAX)
-        // All clients of an agent may disconnect at the same time.
+        // Allow every stream to be reset at once, because all clients of an agent may disconnect at
+        // the same time.
         .max_pending_accept_reset_streams(usize::try_from(2 * RELAYED_REQUESTS_MAX).ok())
         .max_header_list_size(head_bytes_max)
         // The forwarding agent adds the `Date` header.
@@ -177,8 +182,8 @@ fn dispatch_request(
     api.respond(request.map(Body::new), caller)
 }
 
-/// How long in-flight requests may run once the server starts shedding its client agents. It
-/// exceeds the default wait of a write.
+/// How long in-flight requests may run once this server starts refusing forwarded requests because
+/// of its disk. It exceeds the time that a write waits by default.
 const SHED_GRACE: Duration = Duration::from_secs(8);
 
 /// How long to wait for the agent to close the connection after the final frames, even during

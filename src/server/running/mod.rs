@@ -32,7 +32,7 @@ use crate::server::watches::WatchSet;
 /// The state of a started agent: all components that must be reloaded or shut down.
 pub(in crate::server) struct RunningAgent {
     pub(in crate::server) sources: ConfigSources,
-    /// Outline of the configuration files, limited to the parts that are in effect.
+    /// A summary, without secrets, of the parts of the configuration files that are in effect.
     pub(in crate::server) outline: ConfigOutline,
     pub(in crate::server) config: Config,
     /// The current configuration as JSON, shared with the API.
@@ -146,7 +146,7 @@ impl RunningAgent {
                     self.shutdown_gracefully(false, None).await;
                     return ExitCode::FAILURE;
                 }
-                // The HTTP client may have disconnected.
+                // Ignore a failed send: the HTTP client may have disconnected.
                 MainLoopEvent::Outline(source, reply) => {
                     drop(reply.send(self.outline(source).await));
                 }
@@ -216,7 +216,7 @@ impl RunningAgent {
             tracing::warn!(error = %error, "failed to record in the catalog that this agent is leaving");
         }
         self.cluster.step_down(is_leave).await;
-        // The HTTP client may have disconnected.
+        // Ignore a failed send: the HTTP client may have disconnected.
         let _ = left.map(|left| left.send(()));
         self.shutdown.http.cancel();
         while self.tasks.join_next().await.is_some() {}

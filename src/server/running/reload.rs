@@ -1,4 +1,5 @@
-//! Reloads the configuration of a running agent, or outlines it without applying it.
+//! Reloads the configuration of a running agent, or summarizes the configuration without applying
+//! it.
 
 use std::sync::Arc;
 
@@ -56,8 +57,8 @@ impl RunningAgent {
         Ok(())
     }
 
-    /// Builds an outline of the configuration without applying it. Runs on a blocking thread,
-    /// because large zones take seconds.
+    /// Summarizes the running configuration or the files on disk, without secrets and without
+    /// applying anything. Runs on a blocking thread, because large zones take seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());

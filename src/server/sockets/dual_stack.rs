@@ -11,11 +11,13 @@ use nix::errno::Errno;
 
 use crate::server::ServerError;
 
-/// Binds the addresses of each listener, and collects warnings about implied addresses that fail.
+/// Binds the addresses of each listener. For a wildcard address it can also bind the wildcard of
+/// the other address family, and collects a warning if that fails.
 pub(in crate::server) struct DualStackBinder {
     /// The `dual_stack` setting.
     is_dual_stack: bool,
-    /// Logged later, because logging starts after the sockets are bound.
+    /// Warnings about additional wildcard addresses that could not be bound. They are logged later,
+    /// because logging starts after the sockets are bound.
     pub(super) warnings: Vec<String>,
 }
 
@@ -27,11 +29,16 @@ impl DualStackBinder {
         Self { is_dual_stack, warnings: Vec::new() }
     }
 
-    /// Returns the wildcard address that `ip` implies in the other address family.
+    /// Returns the wildcard address of the other address family to bind as well, if `ip` is a
+    /// wildcard and `dual_stack` is enabled.
     ///
-    /// Nothing is implied for a listener configured with addresses of both families, because an
-    /// extra wildcard would conflict with them.
-    pub(super) fn other_family_wildcard(&self, ip: IpAddr, configured: &[IpAddr]) -> Option<IpAddr> {
+    /// Returns `None` for a listener configured with addresses of both families, because an extra
+    /// wildcard would conflict with them.
+    pub(super) fn other_family_wildcard(
+        &self,
+        ip: IpAddr,
+        configured: &[IpAddr],
+    ) -> Option<IpAddr> {
         let is_one_family = configured.iter().all(|other| other.is_ipv4() == ip.is_ipv4());
         (self.is_dual_stack && ip.is_unspecified() && is_one_family).then_some(match ip {
             IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED.into(),

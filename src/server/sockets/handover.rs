@@ -73,8 +73,8 @@ impl SocketHandover {
         let udp = sockets.udp.iter().flat_map(|group| &group.sockets);
         let all = udp.clone().map(AsFd::as_fd).chain(sockets.tcp.iter().map(AsFd::as_fd));
         let copies: Vec<_> = all.map(|it| it.try_clone_to_owned().ok()).collect::<Option<_>>()?;
-        // Stop the threads with a read timeout. `shutdown` would wake them immediately, but also
-        // disable the sockets for the next process.
+        // Set a read timeout, so that the UDP threads wake up and can stop. `shutdown` would wake
+        // them immediately, but also disable the sockets for the next process.
         let can_stop = || {
             udp.into_iter().all(|socket| socket.set_read_timeout(Some(STOP_POLL_INTERVAL)).is_ok())
         };

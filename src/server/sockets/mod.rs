@@ -36,7 +36,8 @@ pub(in crate::server) struct ServerSockets {
     /// Set if the cluster ports could not be bound, which leaves this agent unreachable for other
     /// agents.
     pub(in crate::server) cluster_bind_error: Option<ServerError>,
-    /// Warnings about implied wildcard addresses that could not be bound.
+    /// Warnings about wildcard addresses that `dual_stack` added for the other address family and
+    /// that could not be bound.
     pub(in crate::server) warnings: Vec<String>,
 }
 

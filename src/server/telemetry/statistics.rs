@@ -1,5 +1,5 @@
 //! Collects the `AgentStats` of `/v1/agent/self`: Consul's sections and keys, plus lictor's own
-//! `catalog` and `notices`.
+//! sections `catalog` and `notices` (warnings for the operator).
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ impl StatsCollector<'_> {
     /// each message.
     fn notices_section(&self) -> StatsSection {
         let blocked_udp = |pool: &PoolHandle| pool.blocked_udp().map(|blocked| blocked.to_string());
-        let prefetch = self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
+        let prefetch =
+            self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
         let notices = [
             ("cluster", self.handle.role.operator_warning()),
             ("prefetch", prefetch),

@@ -131,7 +131,9 @@ impl StatsdSink {
 /// Synthesizes timer values with the sample's count, sum, minimum and maximum, since individual
 /// values are not stored.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
-fn synthesize_timer_values(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
+fn synthesize_timer_values(
+    MetricSample { count, sum, min, max, .. }: &MetricSample,
+) -> Vec<String> {
     let mut values = vec![format!("{min}|ms")];
     values.extend((1 < *count).then(|| format!("{max}|ms")));
     let others = count.saturating_sub(2) as f64;
@@ -152,7 +154,7 @@ fn pack_datagrams(lines: &[String]) -> Vec<String> {
     datagrams
 }
 
-/// Small enough to fit into one Ethernet frame.
+/// Maximum size of a statsd datagram, small enough to fit into one Ethernet frame.
 const DATAGRAM_BYTES_MAX: usize = 1_400;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -64,7 +64,7 @@ pub(super) fn save_token(
     durable::write_atomically(path, &serde_json::to_vec(&persisted)?)
 }
 
-/// A missing or unreadable file counts as empty.
+/// Reads the token file. A missing or unreadable file counts as empty.
 fn read_token_file(path: &Path) -> PersistedTokens {
     fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {

@@ -48,8 +48,8 @@ impl TokenResolver for SecondaryTokenResolver {
             hash.is_some_and(|hash| !self.primary.reader.load().covers_token(hash))
         };
         match result {
-            // The token may still exist in the primary datacenter, and clients treat
-            // `ACL not found` as final.
+            // Report a denial, not an unknown token: the token may still exist in the primary
+            // datacenter, and clients treat `ACL not found` as final.
             Err(TokenError::Unknown) if is_unresolved() => Err(TokenError::Denied),
             result => result,
         }

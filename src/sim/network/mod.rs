@@ -31,7 +31,8 @@ pub(crate) struct SimNetwork {
 
 struct SharedNetwork {
     state: Mutex<NetworkState>,
-    /// Wakes the delivery task when a new packet is due before all others.
+    /// Wakes the delivery task when a newly sent packet arrives earlier than all packets already in
+    /// flight.
     reschedule: Notify,
 }
 

@@ -127,7 +127,8 @@ impl NetworkState {
             let timeout =
                 ends[end].retransmit_timeout.map_or(RETRANSMIT_TIMEOUT, |timeout| timeout * 2);
             ends[end].retransmit_timeout = Some(timeout);
-            // Postpone all queued segments, so that deliveries already scheduled find nothing due.
+            // Postpone all queued segments until the retransmission, so that their previously
+            // scheduled delivery events do nothing.
             for (at, _) in &mut ends[end].in_flight {
                 *at = (*at).max(now + timeout);
             }

@@ -68,7 +68,8 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
     servers.stop().await;
 }
 
-/// A retry could apply the write twice, because the next leader may already have it.
+/// A write that is truncated from the old leader's log must not be retried: the next leader may
+/// already have it, so it could be applied twice.
 #[tokio::test(start_paused = true)]
 async fn truncated_write_is_not_retried() {
     let servers = SimServers::start_cluster(3).await;
@@ -345,7 +346,7 @@ async fn overlapping_bootstraps_form_one_cluster() {
     let error = second.unwrap_err().to_string();
     assert!(error.starts_with("cannot bootstrap a cluster: "), "{error}");
     servers.wait_for_leader().await;
-    // Bootstrapping still fails once a cluster exists, so the servers join that cluster instead.
+    // Server 2 cannot bootstrap a second cluster, because server 3 now belongs to the first.
     let error = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
     assert_eq!(error, "cannot bootstrap a cluster: n3 already belongs to a cluster");
     for number in [2, 4] {
@@ -355,8 +356,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
     servers.stop().await;
 }
 
-/// openraft#2080: heartbeats from the old leader must not stop the one server that receives them
-/// from voting.
+/// If the old leader can reach only one follower, its heartbeats must not stop that follower from
+/// voting for a new leader (openraft#2080).
 #[tokio::test(start_paused = true)]
 async fn leader_that_reaches_only_one_server_is_replaced() {
     let servers = SimServers::start_cluster(5).await;

@@ -75,7 +75,7 @@ fn has_cluster(servers: &SimServers) -> bool {
     servers.running_numbers().into_iter().any(|number| servers.node(number).cluster_id().is_some())
 }
 
-/// Waits until the client agent is bound to the cluster of the running servers.
+/// Waits until the client agent has recorded the cluster ID of the running servers as its own.
 async fn await_binding(servers: &SimServers, agents: &SimAgents) {
     let id = servers.node(servers.wait_for_leader().await).cluster_id();
     let is_bound = || agents.agent(1)?.cache.cluster().filter(|it| Some(it.id) == id);
@@ -114,7 +114,9 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
     assert_web_resolves_for(&agents, Duration::from_secs(30)).await;
     assert!(!has_cluster(&servers));
     let server = servers.server(6).unwrap();
-    assert!(server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it"));
+    assert!(
+        server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it")
+    );
     assert_eq!(server.call(server.agent.role().abandon_earlier_cluster()).await, Some(Ok(())));
     await_binding(&servers, &agents).await;
 }
@@ -122,7 +124,7 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
 #[tokio::test(start_paused = true)]
 async fn empty_servers_bootstrap_after_the_documented_wait() {
     let (servers, agents) = start_cluster().await;
-    // The long variant waits for the default of 15 minutes.
+    // The long variant of this test uses the default `bootstrap_wait` of 15 minutes.
     servers.set_bootstrap_wait(scaled(Some(Duration::from_secs(30)), None));
     start_replacement_servers(&servers, &agents).await;
     sleep(Duration::from_secs(scaled(25, 14 * 60))).await;

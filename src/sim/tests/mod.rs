@@ -246,7 +246,8 @@ fn oracle_detects_lost_and_invisible_writes() {
     check(&[write(1, OperationResult::NotApplied, healthy)], 1, &["a write was lost"]);
     let hidden = InstanceWrite { is_visible: false, ..write(1, acknowledged, healthy) };
     check(std::slice::from_ref(&hidden), 1, &["an agent does not see its own write"]);
-    // An invisible write is allowed if the agent first waited for its timeout.
+    // An acknowledged write need not be visible on the agent if the agent waited
+    // `FIRST_EXCERPT_TIMEOUT` before acknowledging it.
     check(&[InstanceWrite { ended: timestamp(4), ..hidden }], 1, &[]);
 }
 

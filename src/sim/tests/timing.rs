@@ -51,7 +51,7 @@ async fn rising_latency_causes_at_most_one_election() {
     assert_steady_writes(&servers).await;
     // Once the latency is low again, a failed leader must be replaced as quickly as before.
     servers.net.set_delay_max(Duration::ZERO);
-    // The servers switch to a faster timing after `SPEED_UP_DELAY`, which is 30 s.
+    // The servers shorten their Raft timeouts again after `SPEED_UP_DELAY`, which is 30 s.
     tokio::time::sleep(Duration::from_secs(scaled(45, 90))).await;
     let leader = servers.wait_for_leader().await;
     let killed = Instant::now();
@@ -80,8 +80,8 @@ async fn slow_disks_cause_no_election() {
     servers.stop().await;
 }
 
-/// openraft favours the highest ID, so a server that campaigned earlier would lose the election to
-/// that one.
+/// openraft favours the candidate with the highest ID, so a server with a lower ID that campaigned
+/// first would lose the election.
 #[tokio::test(start_paused = true)]
 async fn server_with_the_highest_id_campaigns_first() {
     let servers = SimServers::start_cluster(3).await;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// An external identity provider.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthMethod {
-    /// Unique, ignoring case.
+    /// The auth method's name. It must be unique among auth methods, ignoring case.
     pub name: String,
     /// Either `jwt` or `kubernetes`. Cannot be changed after creation.
     pub kind: String,
@@ -21,7 +21,8 @@ pub struct AuthMethod {
     /// Lifetime of issued tokens in milliseconds; 0 means that they never expire.
     #[serde(default)]
     pub token_life: u64,
-    /// The token locality: `local`, `global`, or empty if unset.
+    /// Whether issued tokens are valid in this datacenter only (`local`) or in all (`global`).
+    /// Empty if unset.
     #[serde(default)]
     pub locality: String,
     /// The provider's configuration, as the JSON that the client sent.

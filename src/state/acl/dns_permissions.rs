@@ -45,10 +45,12 @@ impl DnsPermissions {
         }
     }
 
-    /// Returns the authorizer for a query from an agent in another datacenter.
+    /// Returns the authorizer for a DNS query that an agent in another datacenter forwarded to this
+    /// server.
     ///
-    /// If the agent's token is valid in this datacenter, it decides. Otherwise both the agent's
-    /// rules and this server's DNS token must allow a name.
+    /// If the agent's DNS token is valid in this datacenter, that token's permissions apply.
+    /// Otherwise a name is readable only if both the rules sent by the agent and this server's DNS
+    /// token allow it.
     pub async fn cross_dc_authorizer(&self, tokens: &dyn TokenResolver) -> Authorizer {
         if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
             let principal = Principal::Token(secret.clone());
@@ -99,8 +101,8 @@ impl CatalogRules {
     /// Returns rules that allow reading a name only if both `self` and `other` do.
     fn intersect(&self, other: &Self) -> Self {
         let sets = [self.rule_set(), other.rule_set()];
-        // Keep the subjects of both sets, so that a name's most specific rule in either set is also
-        // its most specific rule in the result.
+        // Emit one rule for each name and prefix in either set, so that the result distinguishes
+        // all the names that either set does.
         let rules = self.rules.iter().chain(&other.rules).map(|rule| {
             let is_allowed = sets.iter().all(|set| is_readable(set, &rule.subject));
             let access = if is_allowed { AccessLevel::Read } else { AccessLevel::Deny };

@@ -61,7 +61,8 @@ impl TokenGrants {
     /// Builds the authorizer for these grants.
     #[must_use]
     pub fn authorizer(&self, settings: &RuleSettings) -> Authorizer {
-        // With any other policy attached, evaluate the rules, since that policy may deny something.
+        // Skip rule evaluation only if management access is the token's sole grant, since any
+        // additional policy may contain a deny rule.
         let is_unrestricted = match self.policies.as_slice() {
             [] => self.is_management,
             [policy] => policy.is_global_management() && self.rules.is_empty(),

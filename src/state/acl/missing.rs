@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{AccessLevel, AclRule, NamedResource, RuleSubject};
 
-/// A record of up to [`MISSING_RULES_MAX`] missing rules. Clones share the same record.
+/// A log of the rules that tokens would need under a default policy of `deny`. It has at most
+/// `MISSING_RULES_MAX` entries, and clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct MissingRules(Arc<Mutex<MissingRuleCounts>>);
 
@@ -30,8 +31,8 @@ pub struct MissingRule {
 }
 
 impl MissingRules {
-    /// Records a missing rule. For a repeated subject, keeps the higher access level and adds the
-    /// counts.
+    /// Records a missing rule. If the token already has an entry for the same resource, keeps the
+    /// higher access level and adds the counts.
     pub fn add(&self, MissingRule { accessor, rule, count }: MissingRule) {
         let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
         let token_rules = by_token.get(&accessor);

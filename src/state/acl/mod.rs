@@ -87,8 +87,8 @@ impl Authorizer {
         Self(AuthorizerKind::Rules(Arc::new(rules)))
     }
 
-    /// Compares two authorizers by identity, not by their rules. If they are the same, results
-    /// cached for one are valid for the other.
+    /// Returns whether both authorizers are clones of the same one, without comparing their rules.
+    /// If so, results cached for one are valid for the other.
     #[must_use]
     pub fn is_same_instance(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -273,14 +273,15 @@ impl Authorizer {
         self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
     }
 
-    /// Checks access to a named resource, without recording a missing rule.
+    /// Checks access to a named resource. Unlike the `can_…` methods, this never adds to the
+    /// `log_missing_rules` log.
     #[must_use]
     pub fn allows(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
         self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), required)
     }
 
-    /// Checks access to a cluster-wide resource such as `operator` or `keyring`, without recording
-    /// a missing rule.
+    /// Checks access to a cluster-wide resource such as `operator` or `keyring`. Unlike the `can_…`
+    /// methods, this never adds to the `log_missing_rules` log.
     #[must_use]
     pub fn allows_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
         self.would_allow(&RuleSubject::ClusterWide(kind), required)

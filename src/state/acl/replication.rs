@@ -1,7 +1,9 @@
-//! Distinguishes a secondary datacenter's replicated policies and roles from its local ones.
+//! Distinguishes the policies and roles that a secondary datacenter replicated from the primary
+//! from those created locally.
 //!
-//! A replica has a marker at the end of its description, which the API hides. Unlike a new field, a
-//! description survives servers of every version and snapshots unchanged.
+//! The description of a replicated policy or role ends in `[replicated from the primary datacenter
+//! at index N]`, which the API hides. A suffix is used instead of a new field because snapshots and
+//! servers of every version preserve descriptions.
 
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use crate::acl::stored::{AclPolicy, AclRole};
 pub struct PrimaryAcls {
     /// Revision of the primary's last change to any token, policy or role.
     pub revision: Revision,
-    /// Policies come before the roles that refer to them.
+    /// The policies, followed by the roles, which may refer to them.
     pub rows: Vec<ReplicatedAcl>,
 }
 
@@ -27,19 +29,22 @@ pub enum ReplicatedAcl {
     Role(Arc<AclRole>),
 }
 
-/// Returns the marked description for a replica whose original was last modified at `revision`.
+/// Appends the suffix that identifies a policy or role as replicated from the primary datacenter,
+/// where it was last modified at `revision`.
 #[must_use]
 pub fn add_replication_suffix(description: &str, revision: Revision) -> String {
     format!("{}{MARKER}{}]", public_description(description), revision.0)
 }
 
-/// Extracts the primary's revision from a description, or returns `None` if it is not a replica's.
+/// Parses the primary datacenter's revision from the description of a replicated policy or role.
+/// Returns `None` for one that was created locally.
 #[must_use]
 pub fn replicated_revision(description: &str) -> Option<Revision> {
     split_replication_suffix(description).map(|(_, revision)| revision)
 }
 
-/// Returns the description without the replication marker.
+/// Returns the description without its `[replicated from the primary datacenter …]` suffix, if it
+/// has one.
 #[must_use]
 pub fn public_description(description: &str) -> &str {
     split_replication_suffix(description).map_or(description, |(public, _)| public)

@@ -177,7 +177,8 @@ pub struct RuleSet {
     acl: Option<AccessLevel>,
     keyring: Option<AccessLevel>,
     operator: Option<AccessLevel>,
-    /// The log for accesses that the default policy allows, and the token's accessor ID.
+    /// If set, accesses that only the default policy allows are recorded in this log under this
+    /// token accessor ID.
     missing_rules: Option<(MissingRules, UuidText)>,
 }
 
@@ -250,8 +251,8 @@ impl RuleSet {
         self
     }
 
-    /// Records each access that only a default policy of `allow` permits as a missing rule of this
-    /// token.
+    /// Makes the rule set record in `missing`, under the token ID `accessor`, each access that
+    /// matches no rule and is allowed by the default policy.
     #[must_use]
     pub fn with_missing_rule_log(self, missing: &MissingRules, accessor: UuidText) -> Self {
         Self { missing_rules: Some((missing.clone(), accessor)), ..self }
@@ -285,7 +286,11 @@ impl RuleSet {
             Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()))
         });
         rules.access_levels_under(prefix).all(|access| required <= access)
-            && self.allows_by_rule_or_default(rules.longest_prefix_access(prefix), required, subject)
+            && self.allows_by_rule_or_default(
+                rules.longest_prefix_access(prefix),
+                required,
+                subject,
+            )
     }
 
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`.
@@ -294,11 +299,13 @@ impl RuleSet {
         kind: ClusterResource,
         required: AccessLevel,
     ) -> bool {
-        self.allows_by_rule_or_default(self.cluster_rule(kind), required, || Some(RuleSubject::ClusterWide(kind)))
+        self.allows_by_rule_or_default(self.cluster_rule(kind), required, || {
+            Some(RuleSubject::ClusterWide(kind))
+        })
     }
 
-    /// Checks access without recording a missing rule, for clients that only query their
-    /// permissions.
+    /// Checks access without adding to the `log_missing_rules` log, for clients that only query
+    /// their permissions.
     pub(in crate::acl) fn would_allow(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
         let rule = match subject {
             RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {

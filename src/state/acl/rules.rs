@@ -35,8 +35,9 @@ impl ResourceRules {
             if name.starts_with(prefix) {
                 return Some(*access);
             }
-            // Continue with the common prefix. Any longer matching rule would have sorted after
-            // this one and been found first.
+            // This rule does not match, so search again with the prefix that it shares with `name`.
+            // A matching rule longer than that would sort after this rule and would have been found
+            // first.
             let shared = prefix.iter().zip(rest).take_while(|(one, other)| one == other).count();
             rest = rest.get(..shared)?;
         }

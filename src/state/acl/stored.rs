@@ -63,7 +63,7 @@ pub struct LegacyRules {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclPolicy {
     pub id: UuidText,
-    /// Unique, ignoring case.
+    /// The policy's name. It must be unique among policies, ignoring case.
     pub name: String,
     #[serde(default)]
     pub description: String,
@@ -85,7 +85,7 @@ pub struct AclPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRole {
     pub id: UuidText,
-    /// Unique, ignoring case.
+    /// The role's name. It must be unique among roles, ignoring case.
     pub name: String,
     #[serde(default)]
     pub description: String,
@@ -167,7 +167,10 @@ impl AclToken {
         static ANONYMOUS: LazyLock<Arc<AclToken>> = LazyLock::new(|| {
             Arc::new(AclToken {
                 description: "Anonymous Token".to_owned(),
-                ..AclToken::new(parse_builtin_id(ANONYMOUS_ACCESSOR), TokenSecret::new(ANONYMOUS_SECRET))
+                ..AclToken::new(
+                    parse_builtin_id(ANONYMOUS_ACCESSOR),
+                    TokenSecret::new(ANONYMOUS_SECRET),
+                )
             })
         });
         Arc::clone(&ANONYMOUS)
@@ -242,7 +245,8 @@ impl AclPolicy {
         self.id.as_str() == GLOBAL_MANAGEMENT_ID
     }
 
-    /// Returns whether the policy was generated from an identity rather than stored.
+    /// Returns whether the policy was generated from a service identity, node identity or policy
+    /// template, rather than stored in the catalog.
     #[must_use]
     pub fn is_synthetic(&self) -> bool {
         self.id.as_str() == SYNTHETIC_POLICY_ID

@@ -1,5 +1,5 @@
-//! Implements Consul's policy templates, which generate the rules for a common role, usually from a
-//! name.
+//! Implements Consul's templated policies, which generate the ACL rules for a common use case,
+//! usually from a service or node name.
 
 use crate::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 

@@ -312,5 +312,7 @@ fn is_same_compares_identity() {
     let other = Authorizer::from_rules(parse_rule_set("key a read"));
     let all = Authorizer::allow_all();
     assert!(one.is_same_instance(&one.clone()) && all.is_same_instance(&Authorizer::allow_all()));
-    assert!(!one.is_same_instance(&other) && !one.is_same_instance(&all) && !all.is_same_instance(&one));
+    assert!(
+        !one.is_same_instance(&other) && !one.is_same_instance(&all) && !all.is_same_instance(&one)
+    );
 }

@@ -37,8 +37,8 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
-    /// Returns a future that waits for token changes that the catalog does not signal, or `None` if
-    /// it signals all of them.
+    /// Returns a future that completes when tokens cached from the primary datacenter change, which
+    /// the local catalog does not signal. Returns `None` if the resolver has no such cache.
     fn watch_remote_tokens(&self) -> Option<RemoteTokenChangeFuture> {
         None
     }
@@ -60,8 +60,8 @@ pub trait TokenResolver: Send + Sync + 'static {
         Err("the tokens of this agent cannot be changed".to_owned())
     }
 
-    /// Returns the revision of the bootstrap token that the local operator has declared lost, which
-    /// permits bootstrapping ACLs again.
+    /// Returns the index that an operator wrote to the `acl-bootstrap-reset` file, if any. ACLs can
+    /// be bootstrapped again if it equals the revision of the previous bootstrap.
     fn bootstrap_reset_revision(&self) -> Option<Revision> {
         None
     }
@@ -79,7 +79,8 @@ pub enum AgentTokenKind {
     /// Consul's token for replicating tokens between datacenters, which lictor does not do.
     Replication,
     Dns,
-    /// Used for services in configuration files that have no token.
+    /// Used to register the services in configuration files whose definitions have no token of
+    /// their own.
     FileServices,
 }
 

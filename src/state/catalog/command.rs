@@ -180,25 +180,25 @@ pub struct ReapTombstones {
     pub revision: Revision,
 }
 
-/// One part of a backup that is being restored.
+/// One chunk of a backup that is being restored.
 ///
-/// A backup is too large for one command, so its parts are staged in the catalog until
-/// [`CommitRestore`]. Readers do not see staged data. A server that replays the log or receives the
-/// state mid-restore gets the same parts.
+/// A backup is too large for one command, so the catalog buffers its chunks, invisibly to readers,
+/// until `CommitRestore`. The chunks are replicated state, so a server that replays the log or
+/// installs a snapshot mid-restore has them too.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageRestorePart {
     /// The restore's ID, chosen at random by the proposer.
     pub restore: String,
-    /// Zero-based sequence number. Part 0 discards any previously staged parts.
+    /// Zero-based sequence number of the chunk. Chunk 0 discards the chunks of any earlier restore.
     pub number: u32,
     pub bytes: Bytes,
 }
 
-/// Completes a restore whose parts have all been staged.
+/// Completes a restore after all chunks of its backup have been uploaded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitRestore {
     pub restore: String,
-    /// The expected number of staged parts.
+    /// The number of backup chunks that must have been uploaded.
     pub parts: u32,
     /// How long restored nodes are kept while waiting for their agents to join. `None` selects the
     /// default.

@@ -1,7 +1,7 @@
-//! Keeps the node, service and check maps consistent while [`apply`](crate::catalog::apply::apply)
-//! modifies them.
+//! Keeps the node, service and check maps consistent while `apply` modifies them.
 //!
-//! A `revision` of 0 leaves the entries' revisions unchanged, which is used when loading rows.
+//! Passing a `revision` of 0 to these methods leaves the revisions of existing entries unchanged,
+//! as needed when the catalog is loaded from stored rows.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -116,7 +116,9 @@ impl Catalog {
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
         {
-            self.edit_check_list(&before, revision, |checks| remove_check_by_id(checks, &before.id));
+            self.edit_check_list(&before, revision, |checks| {
+                remove_check_by_id(checks, &before.id)
+            });
         }
         self.edit_check_list(check, revision, |checks| upsert_check(checks, check));
     }
@@ -153,7 +155,9 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         change(Arc::make_mut(&mut entry.node_checks));
         let checks = Arc::clone(&entry.node_checks);
-        self.edit_node_instances(node, revision, |instance| instance.node_checks = Arc::clone(&checks));
+        self.edit_node_instances(node, revision, |instance| {
+            instance.node_checks = Arc::clone(&checks)
+        });
     }
 
     /// Applies `change` to every instance on a node.

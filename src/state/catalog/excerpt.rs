@@ -14,8 +14,8 @@ use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
-/// Identifies an excerpt. It is exchanged between versions: variants may be added, and older
-/// servers reject them.
+/// Identifies a service, node or token that a client agent caches. It is sent between agents of
+/// different versions: variants may be added, and older servers reject them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExcerptKey {
@@ -31,23 +31,25 @@ pub enum ExcerptKey {
 /// The part of the catalog that describes one service, node or token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
-    /// The revision at which the excerpt's contents last changed.
+    /// The revision at which the service, node or token last changed.
     pub revision: Revision,
-    /// The excerpt's nodes, ordered by name. Empty if the service or node does not exist.
+    /// The requested node, or the nodes with instances of the requested service, ordered by name.
+    /// Empty if the service or node does not exist.
     #[serde(default)]
     pub nodes: Vec<NodeExcerpt>,
     /// Nodes omitted from `nodes` because they have not changed since the agent's cached revision.
     #[serde(default)]
     pub unchanged: Vec<NodeName>,
-    /// For a token excerpt, the token's grants. `None` if no token has the secret.
+    /// If a token was requested, its grants. `None` if no token has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<TokenGrants>>,
-    /// Whether the excerpt is too large for a subscription. If so, its nodes are omitted.
+    /// Whether the service or node has too much data for a client agent to subscribe to it. If so,
+    /// `nodes` is omitted.
     #[serde(default)]
     pub is_too_large: bool,
 }
 
-/// A node with the services and checks that belong to an excerpt.
+/// A node with those of its services and checks that a client agent subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeExcerpt {
     pub node: Arc<Node>,
@@ -59,9 +61,9 @@ pub struct NodeExcerpt {
 }
 
 impl Catalog {
-    /// Returns the revision at which an excerpt last changed.
+    /// Returns the revision at which the service, node or token identified by `key` last changed.
     ///
-    /// The result is at least 1, because 0 means that the agent has no cached copy. No command has
+    /// The result is at least 1, because 0 means that the agent has nothing cached. No command has
     /// revision 1, since the log begins with the cluster membership.
     #[must_use]
     pub fn excerpt_revision(&self, key: &ExcerptKey) -> Revision {
@@ -73,13 +75,13 @@ impl Catalog {
         revision.max(Revision(1))
     }
 
-    /// Builds an excerpt for an agent that has cached it at `cached_revision`, which is 0 if it has
-    /// no copy.
+    /// Collects the data of one service, node or token for a client agent's cache.
+    /// `cached_revision` is the revision that the agent already has, or 0 for none.
     #[must_use]
     pub fn excerpt(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
         let revision = self.excerpt_revision(key);
-        // Send everything after a restore, which can bring back older data, or if a rebuilt cluster
-        // has restarted its revisions.
+        // Send the full data instead of a delta if the agent's revision predates a restore, which
+        // can bring back older data, or is ahead of this catalog's, as after a cluster rebuild.
         let is_comparable =
             self.tables().restored <= cached_revision && cached_revision <= revision;
         let cached_revision = if is_comparable { cached_revision } else { Revision(0) };

@@ -26,14 +26,16 @@ impl CommandLevel {
 }
 
 impl Command {
-    /// Returns the lowest level at which a server applies this command correctly.
+    /// Returns the lowest command set version that a server must support to apply this command
+    /// correctly.
     #[must_use]
     pub fn level(&self) -> CommandLevel {
         match self {
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
             }
-            // A snapshot may contain dynamic zones.
+            // The restore commands need this level too, because the restored snapshot may contain
+            // dynamic zones.
             Self::ZoneUpdate(_)
             | Self::DnsSettingsChanged(_)
             | Self::StagePart(_)

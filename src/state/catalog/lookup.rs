@@ -74,8 +74,9 @@ impl Catalog {
 
     /// Returns the blocking-query index for a service.
     ///
-    /// Until some service has been deleted, an unknown service gets the index of the whole catalog.
-    /// Consul does the same, and clients may reuse an index from another query.
+    /// If the service is unknown and no service has ever been deleted, returns the revision of the
+    /// last change to any node, service or check. Consul does the same, and clients may reuse an
+    /// index from another query.
     #[must_use]
     pub fn service_index(&self, folded_name: &str) -> Revision {
         let tables = &self.tables;

@@ -71,14 +71,15 @@ pub enum TxnOperation {
     Register {
         subject: TxnSubject,
         registration: Box<Registration>,
-        /// Check-and-set: the subject's required revision. 0 means that the subject must not exist.
+        /// Check-and-set: the revision that the node, service or check must have. 0 means that it
+        /// must not exist.
         #[serde(default)]
         cas: Option<Revision>,
     },
     /// Deletes a node, a service or a check.
     Deregister {
         subject: TxnSubject,
-        /// Check-and-set: the subject's required revision.
+        /// Check-and-set: the revision that the node, service or check must have.
         #[serde(default)]
         cas: Option<Revision>,
     },
@@ -175,8 +176,8 @@ impl TxnOutcome {
         }
     }
 
-    /// Estimates the outcome's size in a response. Nodes, services and checks use a generous
-    /// constant, since only keys are returned by the thousand.
+    /// Estimates this result's size in a response. Nodes, services and checks count as a generous
+    /// constant, since only key/value pairs can be returned in large numbers.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         match self {
@@ -205,13 +206,13 @@ pub enum TxnConflict {
     KeyMissing(KvKey),
     /// A key that must be absent exists.
     KeyExists(KvKey),
-    /// The key of an index check does not exist.
+    /// The key of a `check-index` operation does not exist.
     IndexMissing(KvKey),
-    /// An index check found a different revision.
+    /// A `check-index` operation found a different revision.
     IndexDiffers { key: KvKey, found: Revision, wanted: Revision },
-    /// The key of a session check does not exist.
+    /// The key of a `check-session` operation does not exist.
     HolderMissing(KvKey),
-    /// A session check found a different lock holder.
+    /// A `check-session` operation found a different lock holder.
     HolderDiffers { key: KvKey, found: Option<SessionId>, wanted: Option<SessionId> },
     /// A check-and-set on a key found a different revision.
     KeySetStale(KvKey),

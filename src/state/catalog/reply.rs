@@ -1,5 +1,5 @@
-//! Defines the results of applying a command: a `Reply` for the caller, and `Changes` for watchers
-//! and the on-disk mirror.
+//! Defines the results of applying a command: a `Reply` for the caller, and `Changes` for blocking
+//! queries and the on-disk copy of the catalog.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -93,10 +93,10 @@ pub enum Rejection {
     SessionCheckCritical(CheckId),
     /// A lock or prepared query refers to an unknown session.
     SessionUnknown(SessionId),
-    /// Staged parts of the restore are missing, because it was aborted or another restore has
-    /// started.
+    /// Uploaded chunks of the backup are missing, because the restore was aborted or another
+    /// restore has started.
     RestoreLost,
-    /// The staged parts do not decode to a valid catalog.
+    /// The uploaded chunks of the backup do not decode to a valid catalog.
     RestoreDamaged(String),
     /// No prepared query has this ID.
     PreparedQueryUnknown(PreparedQueryId),
@@ -229,7 +229,8 @@ pub enum Topic {
 /// The effects of applying a command.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// Rows that the on-disk mirror must rewrite, or delete if they no longer exist.
+    /// Rows to rewrite in the on-disk copy of the catalog, or to delete from it if they no longer
+    /// exist.
     pub rows: BTreeSet<RowKey>,
     /// Prefixes of deleted key trees. The individual keys are not in `rows`, since there may be a
     /// million of them.

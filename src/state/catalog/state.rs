@@ -68,7 +68,8 @@ pub struct Catalog {
     pub(in crate::catalog) prepared_templates: OrdMap<String, PreparedQueryId>,
     /// Index of prepared queries by the session that they are bound to.
     pub(in crate::catalog) prepared_sessions: OrdSet<(SessionId, PreparedQueryId)>,
-    /// Case-folded prepared query names that contain dots, with their labels reversed.
+    /// The case-folded prepared query names that contain dots, with their labels reversed, so that
+    /// a range scan finds the subdomains of a DNS name.
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
     pub(in crate::catalog) acl: AclTables,
     /// Zones that accept dynamic updates, by apex.
@@ -118,8 +119,8 @@ pub struct TableRevisions {
     /// The time at which the last restore was proposed.
     #[serde(default)]
     pub restored_at: Now,
-    /// How long after `restored_at` restored nodes are kept while waiting for their agents. `None`
-    /// selects the default.
+    /// How long after `restored_at` a restored node stays in the catalog if its agent has not
+    /// joined. `None` selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_grace: Option<Duration>,
     /// The SOA serial of the service discovery domain.
@@ -134,7 +135,7 @@ pub struct TableRevisions {
 #[derive(Clone, Debug)]
 pub struct StagedRestore {
     pub id: String,
-    /// The parts, numbered consecutively from 0. Never empty.
+    /// The chunks of the backup, numbered consecutively from 0. Never empty.
     pub parts: OrdMap<u32, Bytes>,
     /// The incremental decoder, or the error that stopped it. Parts are decoded on arrival, because
     /// decoding a million rows in the final command would block all other writes.

@@ -32,7 +32,7 @@ enum ViewCoverage {
 }
 
 /// The services, nodes and tokens that a client agent subscribes to, each with a flag that records
-/// accesses.
+/// whether it was read recently.
 #[derive(Clone, Debug, Default)]
 pub struct ExcerptSet {
     services: OrdMap<ServiceName, AccessFlag>,
@@ -40,7 +40,8 @@ pub struct ExcerptSet {
     tokens: OrdMap<SecretHash, AccessFlag>,
 }
 
-/// A flag that is set whenever an excerpt is accessed through any view. Clones share the same flag.
+/// A flag that is set whenever a cached service, node or token is read through any view. Clones
+/// share the same flag.
 #[derive(Clone, Debug, Default)]
 pub struct AccessFlag(Arc<AtomicBool>);
 
@@ -57,7 +58,8 @@ impl View {
         Self::default()
     }
 
-    /// Creates a partial view that covers only `excerpts`.
+    /// Creates a client agent's partial view, which covers only the cached services, nodes and
+    /// tokens in `excerpts`.
     #[must_use]
     pub fn from_excerpts(catalog: Catalog, excerpts: ExcerptSet) -> Self {
         Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
@@ -97,7 +99,10 @@ impl View {
         self.covers_and_records_access(|excerpts| excerpts.tokens.get(&secret))
     }
 
-    fn covers_and_records_access<'a>(&'a self, find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>) -> bool {
+    fn covers_and_records_access<'a>(
+        &'a self,
+        find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>,
+    ) -> bool {
         match &self.coverage {
             ViewCoverage::Unready => false,
             ViewCoverage::Complete => true,
@@ -150,7 +155,7 @@ impl AccessFlag {
         }
     }
 
-    /// Returns whether the excerpt was accessed since the last [`AccessFlag::take`].
+    /// Returns whether the cached service, node or token was read since the last `take`.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)

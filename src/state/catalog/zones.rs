@@ -17,8 +17,8 @@ pub struct DynamicZone {
     /// Total RDATA size of all records.
     pub(in crate::catalog) rdata_bytes: usize,
     /// Whether the zone was emptied by restoring a snapshot that lacked it, and has not been
-    /// updated since. If so, its zone file may seed it again. Older servers lack this flag, so the
-    /// outcome of a command must not depend on it.
+    /// updated since. If so, it may be initialized from its zone file again. Older servers lack
+    /// this flag, so the outcome of a command must not depend on it.
     pub is_reset: bool,
 }
 

@@ -21,8 +21,8 @@ pub struct ClusterHealth {
 impl ClusterStatus {
     /// Computes the health of all servers, as seen from the node `local`.
     ///
-    /// A server is healthy if it is working, alive in gossip, in contact with the leader within the
-    /// configured threshold, and not too far behind the local log.
+    /// A server is healthy if its disk and Raft node work, it is alive in gossip, and both its last
+    /// contact with the leader and its lag behind the local log are within the autopilot limits.
     #[must_use]
     pub fn health(
         &self,
@@ -30,7 +30,8 @@ impl ClusterStatus {
         members: &[Member],
         settings: &AutopilotConfig,
     ) -> ClusterHealth {
-        // On a slow network, the heartbeat interval can exceed the configured threshold.
+        // Allow at least two heartbeat intervals, since on a slow network one interval can exceed
+        // `last_contact_threshold`.
         let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat_interval);
         let is_alive = |node: &NodeName| {
             let member = members.iter().find(|member| member.name == *node);

@@ -12,11 +12,11 @@ use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 /// The pending result of a write or read barrier.
 pub type ProposeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send + 'a>>;
 
-/// The interface through which the rest of the program uses the servers. All writes use it.
+/// Submits writes and read barriers to the servers. All writes use this trait.
 ///
-/// Each write names its [`Principal`], so that a server that receives it over the network can
-/// authorize it. The local Raft node does not authorize it again, because its callers have already
-/// done so with the same tokens.
+/// Each write names its `Principal`, so that a server that receives the write over the network can
+/// authorize it. The local Raft node skips that check, because its callers have already authorized
+/// the write against the same tokens.
 pub trait Proposer: Send + Sync + 'static {
     /// Replicates and applies a command. On success, the write is durable and visible in the local
     /// view.
@@ -50,8 +50,8 @@ pub trait Proposer: Send + Sync + 'static {
     /// so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
 
-    /// Returns whether the local view still belongs to a cluster that has been replaced, and so
-    /// lacks the current registrations.
+    /// Returns whether this client agent is switching to a new cluster and its view still contains
+    /// the old cluster's data, which lacks the current registrations.
     fn is_view_obsolete(&self) -> bool {
         false
     }

@@ -8,8 +8,8 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::session::SessionId;
 use tokio::sync::Notify;
 
-/// The renewed sessions that the timers have not processed yet. Clones share the same set. Callers
-/// add only existing sessions, which bounds its size.
+/// The renewed sessions whose TTL timers the leader has not restarted yet. Clones share the same
+/// set. Callers add only existing sessions, which bounds its size.
 #[derive(Clone, Debug, Default)]
 pub struct SessionRenewals {
     shared: Arc<SessionRenewalsInner>,

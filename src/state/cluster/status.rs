@@ -59,8 +59,8 @@ pub struct PeerReport {
     /// Time since `is_sound` last changed.
     #[serde(default)]
     pub unchanged_for: Duration,
-    /// Factor by which this server needs heartbeat and election timing slowed, relative to a fast
-    /// network; 0 if not reported.
+    /// The multiplier for heartbeat and election timeouts that this server's network latency
+    /// requires, relative to a fast network; 0 if not reported.
     #[serde(default)]
     pub pace: u32,
     /// Whether the server rejects writes because its disk is full.
@@ -75,7 +75,7 @@ pub struct PeerReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdentity {
     pub id: u64,
-    /// The Raft ID of each server that is running or may return.
+    /// The Raft ID of each server that is running or may rejoin the cluster.
     pub servers: BTreeMap<NodeName, u64>,
 }
 
@@ -109,8 +109,8 @@ pub struct ClusterStatus {
     pub heartbeat_interval: Duration,
     /// Whether the local server rejects writes because its disk is full.
     pub is_disk_full: bool,
-    /// Reports received from the other servers in the last few seconds. Servers that did not
-    /// respond are absent.
+    /// The status that each other server reported about itself in the last few seconds. Servers
+    /// that did not respond are absent.
     pub reports: Vec<PeerReport>,
 }
 
@@ -126,7 +126,7 @@ pub struct LeaderContact {
 }
 
 impl ClusterStatus {
-    /// Builds the report for the local server, whose Raft ID is `id`.
+    /// Builds the status report that the local server sends to other servers. `id` is its Raft ID.
     #[must_use]
     pub fn local_report(&self, id: u64) -> PeerReport {
         PeerReport {

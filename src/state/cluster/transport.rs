@@ -73,17 +73,20 @@ pub enum RpcMethod {
     ChangePeers = 10,
     /// Requests the log index that the catalog must reach before a consistent read.
     Barrier = 11,
-    /// Requests the progress of a server's log.
+    /// Requests a server's health and the position of its Raft log.
     Progress = 12,
-    /// A client agent's request for the leader, which any server accepts.
+    /// A client agent's request that the leader must handle. It may be sent to any server.
     ClientRequest = 13,
-    /// A client agent's request that waits until part of the catalog differs from its cached copy.
+    /// A client agent's long poll, which returns when a service, node or token that it caches has
+    /// changed.
     Subscribe = 14,
     /// A client agent's request to answer a DNS query.
     Resolve = 15,
-    /// Like [`RpcMethod::Subscribe`], but for tokens of the primary datacenter.
+    /// A client agent's long poll for changes to tokens of the primary datacenter. A local server
+    /// forwards it there.
     SubscribePrimary = 16,
-    /// A request from another datacenter that waits until a token differs from its cached copy.
+    /// Another datacenter's long poll for changes to the tokens that it caches, or to the ACL
+    /// policies and roles that it replicates.
     SubscribeCrossDc = 17,
     /// Requests diagnostic data that is kept outside the catalog. Any agent may send it.
     Diagnostics = 18,
@@ -160,7 +163,7 @@ impl RpcMethod {
         )
     }
 
-    /// Returns the lane that carries this method.
+    /// Returns this method's RPC traffic class, which selects the connection that carries it.
     #[must_use]
     pub fn lane(self) -> RpcLane {
         match self {

@@ -52,7 +52,11 @@ impl ViewPublisher {
             ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
         }
         self.shared.history.extend(changes.history.iter().cloned());
-        if changes.is_full_reset { self.publish_and_wake_all(view) } else { self.publish(view, &changes.topics) }
+        if changes.is_full_reset {
+            self.publish_and_wake_all(view)
+        } else {
+            self.publish(view, &changes.topics)
+        }
     }
 
     /// Publishes an entirely new view, as after a restore, and wakes all waiters.
@@ -94,8 +98,8 @@ impl ViewReader {
         std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 
-    /// Returns the recent changes to nodes, services and checks. Populated only if the full catalog
-    /// is published here.
+    /// Returns the recent changes to nodes, services and checks. The history is empty on an agent
+    /// that caches only part of the catalog.
     #[must_use]
     pub fn history(&self) -> &ChangeHistory {
         &self.shared.history

@@ -108,7 +108,8 @@ fn zones() -> Arc<ZoneSet> {
         ALIASES,
     ];
     let origin = lictor_dns::zone::parse_zone_name("example.test");
-    let read = |text: &str| parse_zone_file("zone", text.as_bytes(), origin.as_ref(), &mut NoIncludes);
+    let read =
+        |text: &str| parse_zone_file("zone", text.as_bytes(), origin.as_ref(), &mut NoIncludes);
     Arc::new(ZoneSet::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
 }
 

@@ -58,8 +58,9 @@ fn wait_for_check(agent: &TestAgent, service: &str, status: &str) -> String {
 /// Sends an A query and returns a one-line summary: rcode, addresses and extended DNS error.
 fn dig(agent: &TestAgent, name: &str) -> String {
     let question = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
-    let formatted =
-        text::normalize_for_comparison(&text::format_message(&query_udp(agent.dns, &question).unwrap()));
+    let formatted = text::normalize_for_comparison(&text::format_message(
+        &query_udp(agent.dns, &question).unwrap(),
+    ));
     let mut summary = String::new();
     for line in formatted.lines() {
         let words: Vec<&str> = line.split(' ').collect();

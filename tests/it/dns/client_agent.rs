@@ -28,9 +28,9 @@ struct FakeClientAgent<'s> {
 
 /// Answers `incoming` as a client agent of `server` would.
 ///
-/// Returns the response, normalized by [`text::normalize_for_comparison`], and whether any lookup was forwarded to
-/// the server. Recursor results come from `server.upstream`; `fetch` is called to make one
-/// available there.
+/// Returns the response, normalized by [`text::normalize_for_comparison`], and whether any lookup
+/// was forwarded to the server. Recursor results come from `server.upstream`; `fetch` is called to
+/// make one available there.
 pub(super) fn query_client_agent(
     server: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
@@ -58,7 +58,10 @@ pub(super) fn query_client_agent(
             QueryDisposition::Ignore => return ("ignored\n".to_owned(), false),
             QueryDisposition::Reply(_) => {
                 let is_from_server = !agent.borrow().server_results.is_empty();
-                return (text::normalize_for_comparison(&text::format_message(&bytes)), is_from_server);
+                return (
+                    text::normalize_for_comparison(&text::format_message(&bytes)),
+                    is_from_server,
+                );
             }
             QueryDisposition::Fetch(lookups) => lookups,
         };

@@ -28,7 +28,8 @@ use lictor_dns::responder::{
     ResponderConfig, respond, text,
 };
 use lictor_dns::zone::{
-    NoIncludes, StaticZone, ZoneParseError, ZoneSet, parse_zone_file, parse_zone_name, type_mnemonic,
+    NoIncludes, StaticZone, ZoneParseError, ZoneSet, parse_zone_file, parse_zone_name,
+    type_mnemonic,
 };
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;

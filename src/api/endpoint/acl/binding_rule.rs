@@ -143,7 +143,7 @@ async fn store_binding_rule(
 pub(super) struct Bindings {
     pub(super) services: Vec<ServiceIdentity>,
     pub(super) nodes: Vec<NodeIdentity>,
-    /// Role names. The roles may not exist.
+    /// The role names that the binding rules produced. A role with such a name need not exist.
     pub(super) roles: Vec<String>,
 }
 
@@ -163,7 +163,8 @@ pub(super) fn apply_binding_rules<'a>(
             continue;
         }
         let name = BindNameTemplate::parse(&rule.name);
-        // The auth method's configuration may have changed since the rule was created.
+        // The bind name may use a variable that has since been removed from the auth method's claim
+        // mappings. Such a name is treated as invalid.
         let unknown = |name: &BindNameTemplate| {
             name.variables().any(|variable| !verifier.has_field(variable))
         };

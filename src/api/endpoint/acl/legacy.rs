@@ -146,7 +146,10 @@ fn find_token_by_secret(api: &Api, call: &ApiCall) -> Result<Option<Arc<AclToken
 }
 
 async fn primary_datacenter_owns_token(api: &Api, secret: &str) -> bool {
-    primary::primary_owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
+    primary::primary_owns_token(api, |view| {
+        view.acl_token_by_secret(SecretHash::from_secret(secret))
+    })
+    .await
 }
 
 /// Creates or updates a legacy token. `body` is the raw form of `input`, in case the request must

@@ -1,5 +1,5 @@
-//! Handles `/v1/acl/missing`, which lists the rules that tokens need before the default policy can
-//! be set to `deny`.
+//! Handles `/v1/acl/missing`, which lists the ACL rules that tokens must be granted so that their
+//! requests still succeed once the default policy is `deny`.
 //!
 //! Consul has no such endpoint.
 

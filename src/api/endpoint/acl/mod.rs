@@ -153,8 +153,8 @@ struct ReplicationStatusJson {
     last_error: &'static str,
 }
 
-/// Reports that replication is disabled: global tokens are looked up in the primary datacenter, and
-/// no replication token is used.
+/// Always reports ACL replication as disabled, because a secondary datacenter looks up global
+/// tokens in the primary instead of replicating them, and needs no replication token.
 async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let never = "0001-01-01T00:00:00Z";

@@ -1,4 +1,5 @@
-//! In a secondary datacenter, decides which ACL requests belong to the primary, and forwards them.
+//! In a secondary datacenter, decides which ACL requests the primary datacenter must handle, and
+//! forwards them there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,18 +29,25 @@ pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
     api.options.primary_datacenter.is_some()
 }
 
-/// Returns whether the primary datacenter owns the token that `find` looks up. That is the case if
-/// this is a secondary datacenter that has at most a restored copy of it.
-pub(super) async fn primary_owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<AclToken>>) -> bool {
+/// Returns whether requests for the token that `find` looks up must be handled by the primary
+/// datacenter. True if this is a secondary datacenter and the token is either not stored here or is
+/// a global token restored from a snapshot.
+pub(super) async fn primary_owns_token(
+    api: &Api,
+    find: impl Fn(&View) -> Option<Arc<AclToken>>,
+) -> bool {
     is_missing_in_secondary_datacenter(api, |view| {
         find(view).is_some_and(|token| !view.is_restored_global_token(&token))
     })
     .await
 }
 
-/// Returns whether this is a secondary datacenter in which `is_stored` is false even after catching
-/// up with the leader.
-pub(super) async fn is_missing_in_secondary_datacenter(api: &Api, is_stored: impl Fn(&View) -> bool) -> bool {
+/// Returns whether this is a secondary datacenter that does not store an object, even after
+/// catching up with its Raft leader. `is_stored` looks for the object in a view.
+pub(super) async fn is_missing_in_secondary_datacenter(
+    api: &Api,
+    is_stored: impl Fn(&View) -> bool,
+) -> bool {
     if !is_secondary_datacenter(api) || is_stored(&api.services.reader.load()) {
         return false;
     }
@@ -48,8 +56,9 @@ pub(super) async fn is_missing_in_secondary_datacenter(api: &Api, is_stored: imp
     !is_stored(&api.services.reader.load())
 }
 
-/// Forwards a token deletion to the primary datacenter. A restored local copy is deleted first, so
-/// that local revocation works during an outage.
+/// Forwards a token deletion to the primary datacenter. `copy` is the same token as restored here
+/// from a snapshot, if any. It is deleted first, so that the token is revoked here even if the
+/// primary is unreachable.
 pub(super) async fn forward_token_delete(
     api: &Api,
     call: &ApiCall,
@@ -108,8 +117,8 @@ impl ReplicatedAclKind {
             && description.is_none_or(|it| replicated_revision(&it).is_some())
     }
 
-    /// Forwards a write to the primary datacenter, then waits for replication so that the client
-    /// can read and link the object locally.
+    /// Forwards the creation or update of a policy or role to the primary datacenter, then waits
+    /// for replication so that the client can read it and attach it to tokens here.
     pub(super) async fn forward_write_to_primary(
         self,
         api: &Api,
@@ -128,8 +137,8 @@ impl ReplicatedAclKind {
         Ok(Response::from_parts(head, body.into()))
     }
 
-    /// Forwards a deletion to the primary datacenter, then waits until the local replica is
-    /// deleted.
+    /// Forwards the deletion of a policy or role to the primary datacenter, then waits until this
+    /// datacenter's replica of it is deleted too.
     pub(super) async fn forward_delete_to_primary(
         self,
         api: &Api,
@@ -142,8 +151,8 @@ impl ReplicatedAclKind {
         }
         let is_gone = |view: &View| self.stored_description(view, &id).is_none();
         await_replication(api, is_gone).await;
-        // Replication does not delete replicas if the primary has lost its data, so delete this one
-        // directly.
+        // If the replica still exists, delete it directly. Replication deletes nothing when the
+        // primary datacenter has lost its data.
         if !is_gone(&api.services.reader.load()) {
             let command = match self {
                 Self::Policy => Command::AclPolicyDelete(AclDelete { id }),

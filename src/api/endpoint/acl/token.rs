@@ -69,7 +69,8 @@ pub(super) async fn bootstrap_acl(
 pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (view, index) = read_acl_view(&api, &call).await?;
     let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
-    let (policy, role) = (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
+    let (policy, role) =
+        (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
     let service = call.params.non_empty_value("servicename");
     let has_service =
         |token: &AclToken, service| token.identities.services.iter().any(|i| i.service == service);
@@ -142,7 +143,8 @@ pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Resul
     require_acl_read(api, call)?;
     call.check_datacenter(&api.options)?;
     let accessor = parse_acl_id("token", &call.required_path_suffix(MISSING_ID)?)?;
-    Ok(primary::is_missing_in_secondary_datacenter(api, |view| view.acl_token(&accessor).is_some()).await)
+    Ok(primary::is_missing_in_secondary_datacenter(api, |view| view.acl_token(&accessor).is_some())
+        .await)
 }
 
 /// Reveals token secrets only to callers with `acl:write`.
@@ -361,7 +363,8 @@ async fn store_token(
     stored_token_response(api, call, &accessor, SecretVisibility::Visible)
 }
 
-/// Rejects identities that list datacenters, because a local token is only valid in one datacenter.
+/// Rejects service identities and templated policies that list datacenters. Used for local tokens,
+/// which are valid in only one datacenter.
 fn reject_datacenter_lists(identities: &AclIdentities) -> Result<(), ApiError> {
     let services = identities.services.iter();
     let services = services.map(|item| ("Service identity", &item.service, &item.datacenters));
@@ -386,8 +389,8 @@ pub(super) fn stored_token_response(
     json(call.pretty, &TokenJson::new(&view, &token, visibility))
 }
 
-/// Error for bootstrapping a secondary datacenter, where the first caller would get a token that
-/// the operator does not know about.
+/// The error for `/v1/acl/bootstrap` in a secondary datacenter. If that were allowed, the first
+/// caller would get a management token without the operator's knowledge.
 const BOOTSTRAP_IN_PRIMARY: &str = "Permission denied: create the first token in the primary datacenter, whose tokens are valid here";
 
 const MISSING_ID: &str = "Bad request: Missing token ID";

@@ -90,7 +90,8 @@ pub(crate) async fn update_ttl_check(
     let id = call.path_suffix()?;
     let body = read_json(body).await?;
     let value = parse_json(&body)?;
-    let root = JsonObject::from_value(&value, "checkUpdate")?.reject_unknown_fields(&["Status", "Output"])?;
+    let root = JsonObject::from_value(&value, "checkUpdate")?
+        .reject_unknown_fields(&["Status", "Output"])?;
     let status_name = root.get_str("Status")?;
     let invalid = || ApiError::Invalid(format!("Invalid check status: '{status_name}'"));
     let status = HealthStatus::parse(status_name).ok_or_else(invalid)?;

@@ -22,7 +22,8 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
     let ((history, unreachable), now) = (backend.collect_history().await, backend.now());
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
-        // `serfHealth` entries are omitted because they duplicate the member's own status changes.
+        // Omit changes of the `serfHealth` check, because the history already has the same events
+        // as gossip member status changes.
         now.since(entry.time) <= period
             && entry.id != SERF_HEALTH
             && call.can_see_node(&entry.node)

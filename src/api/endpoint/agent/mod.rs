@@ -139,11 +139,11 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty_ok_response())
 }
 
-/// Returns an outline of the running configuration, or with `?next` of the configuration files as
-/// they are now.
+/// Returns a summary of the running configuration, without secrets. With `?next`, summarizes the
+/// configuration that a reload would read from disk.
 ///
-/// This is not a parameter of `reload`, because an older agent would ignore the parameter and
-/// reload.
+/// This preview is not a parameter of `/v1/agent/reload`, because an older agent would ignore the
+/// parameter and actually reload.
 async fn get_config_outline(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
@@ -198,7 +198,8 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     Ok(empty_ok_response())
 }
 
-/// Abandons the previous cluster. Requires only `agent:write`, because without a cluster only the
+/// Makes a new server stop waiting for the servers of an earlier cluster to return, so that a new
+/// cluster can be bootstrapped. Requires only `agent:write`, because without a cluster only the
 /// agent recovery token can be resolved.
 async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl

@@ -64,18 +64,19 @@ pub(crate) async fn set_autopilot_config(
 
 fn parse_autopilot_config(body: &[u8]) -> Result<AutopilotConfig, ApiError> {
     let value = parse_json(body)?;
-    let object = JsonObject::from_value(&value, "AutopilotConfiguration")?.reject_unknown_fields(&[
-        "CleanupDeadServers",
-        "LastContactThreshold",
-        "MaxTrailingLogs",
-        "MinQuorum",
-        "ServerStabilizationTime",
-        "RedundancyZoneTag",
-        "DisableUpgradeMigration",
-        "UpgradeVersionTag",
-        "CreateIndex",
-        "ModifyIndex",
-    ])?;
+    let object =
+        JsonObject::from_value(&value, "AutopilotConfiguration")?.reject_unknown_fields(&[
+            "CleanupDeadServers",
+            "LastContactThreshold",
+            "MaxTrailingLogs",
+            "MinQuorum",
+            "ServerStabilizationTime",
+            "RedundancyZoneTag",
+            "DisableUpgradeMigration",
+            "UpgradeVersionTag",
+            "CreateIndex",
+            "ModifyIndex",
+        ])?;
     for index in ["CreateIndex", "ModifyIndex"] {
         object.get_u64(index)?;
     }
@@ -101,7 +102,8 @@ pub(crate) async fn get_autopilot_health(api: Api, call: ApiCall) -> Result<Resp
     json_with_headers(call.pretty, status, HeaderMap::new(), &health)
 }
 
-/// Reports server health in the format that newer clients use.
+/// Handles `/v1/operator/autopilot/state`, which reports server health in the format of newer
+/// Consul versions.
 pub(crate) async fn get_autopilot_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
     call.check_datacenter(&api.options)?;
@@ -136,8 +138,8 @@ struct ServerHealthContext<'a> {
 }
 
 impl ServerHealthContext<'_> {
-    /// Builds one server's health entry. Without a recent report from the server, its statistics
-    /// are zero.
+    /// Builds one server's health entry. Its Raft statistics are zero unless the server has
+    /// reported them recently.
     fn server_health(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);

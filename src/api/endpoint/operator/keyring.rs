@@ -23,8 +23,8 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::{empty_ok_response, json};
 
-/// Lists the keys and how many agents have each. If there are no keys, the error uses the wording
-/// that scripts match on.
+/// Lists the gossip keys and how many agents have each. If there are no keys, fails with the exact
+/// error message that existing scripts match on.
 pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_keyring().or_deny("keyring:read", "")?;
     let is_local_only = parse_local_only(&call)?;

@@ -140,7 +140,8 @@ async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiE
         PreparedQueryId::new(id).map_err(|error| ApiError::Refused(invalid_id_message(error)))?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::PreparedQuery(id.clone())];
-    // IDs are never reused, so a blocking query for a deleted query must return immediately.
+    // Give a deleted prepared query the highest revision, so that a blocking query for it returns
+    // immediately. IDs are never reused, so it cannot reappear.
     let gone = Revision(u64::MAX);
     let revision = |view: &View| view.prepared_query(&id).map_or(gone, |q| q.modify_revision);
     let (view, index) = read_view(api, options, topics, revision).await?;
@@ -159,9 +160,11 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
             ApiError::Refused(format!("Error parsing 'connect' value: {reason}"))
         })?,
     };
-    let (view, index) = read_without_blocking(api, call.cacheable_read_options(&api.options)?).await?;
+    let (view, index) =
+        read_without_blocking(api, call.cacheable_read_options(&api.options)?).await?;
     let ResolvedQuery { query, filter, .. } = resolve_query(&view, name)?;
-    let filter = if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
+    let filter =
+        if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
     let near = call.params.non_empty_value("near").unwrap_or(&query.service.near);
     let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;
@@ -262,7 +265,8 @@ enum QueryAction {
 impl QueryAction {
     /// Splits a path into the query's name or ID and the trailing action.
     fn split_path(path: &str) -> (&str, Self) {
-        // As in Consul, a path that consists only of an action also uses it as the query name.
+        // As in Consul, a path that is just `execute` or `explain` is both the action and the name
+        // of the prepared query.
         let (name, action) = path.rsplit_once('/').unwrap_or((path, path));
         match action {
             "execute" => (name, Self::Execute),

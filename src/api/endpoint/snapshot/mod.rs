@@ -1,9 +1,10 @@
-//! Handles `/v1/snapshot`, which saves the whole state to a file and restores it from one.
+//! Handles `/v1/snapshot`, which saves the whole replicated state to a file and restores it from
+//! one.
 //!
-//! Packing and unpacking run on blocking threads, and chunks pass through small bounded channels. A
-//! save therefore needs memory for a few chunks and for the view being saved. A restore needs
-//! memory for the backup and for the catalog in it, once during validation and once during
-//! installation.
+//! Encoding and decoding run on blocking threads, and chunks pass through small bounded channels. A
+//! save therefore needs memory only for a few chunks and for the view being saved. A restore holds
+//! both the serialized and the decoded catalog in memory, first to validate the snapshot and again
+//! to install it.
 
 mod save;
 

@@ -1,7 +1,7 @@
-//! Restores the whole state from a snapshot.
+//! Restores the whole replicated state from a snapshot.
 //!
-//! The snapshot is validated while it is uploaded, staged in the catalog in parts, and then
-//! committed by a single command.
+//! The snapshot is validated while it is uploaded. It is then replicated through Raft in chunks,
+//! which take effect only when a final command commits the restore.
 
 use std::io::{self, Read as _};
 use std::time::Duration;
@@ -63,7 +63,8 @@ pub(crate) async fn restore_snapshot(
     let started = Instant::now();
     let restored = replicate_and_commit_snapshot(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
-        // Drop the staged parts now. If this fails too, the leader removes them after a timeout.
+        // Discard the snapshot chunks that were already replicated. If this fails too, the leader
+        // discards them after a timeout.
         let command = Command::DropStaged(AbortRestore { restore: id });
         let _ = api.services.proposer.propose(&call.principal, command).await;
     }
@@ -79,8 +80,8 @@ pub(crate) async fn restore_snapshot(
     Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
 }
 
-/// Returns a warning if this is a secondary datacenter that will drop the global tokens it has just
-/// restored.
+/// Returns a warning if this is a secondary datacenter and the snapshot contained global tokens.
+/// They belong to the primary datacenter, and are deleted here once it is reachable.
 fn global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
@@ -92,12 +93,12 @@ fn global_tokens_warning(api: &Api) -> Option<String> {
 struct ValidatedSnapshot {
     index: u64,
     provenance: ArchiveProvenance,
-    /// The catalog in backup format, split into parts that each fit in one command.
+    /// The serialized catalog, split into chunks that each fit in one Raft command.
     parts: Vec<Bytes>,
 }
 
-/// Decodes and validates a snapshot from a stream of chunks. The decoded catalog is dropped on
-/// return, before the servers build theirs from the parts.
+/// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
+/// decoded catalog is freed on return, before each server rebuilds it from those chunks.
 fn decode_snapshot(
     api: &Api,
     mut receiver: mpsc::Receiver<io::Result<Bytes>>,
@@ -159,8 +160,8 @@ async fn send_body_to_decoder(
     Err(error)
 }
 
-/// Stages the parts through Raft, then commits the restore. Parts are proposed one at a time
-/// because each must follow the previous one.
+/// Replicates the snapshot's chunks (`parts`) through Raft, then commits the restore. Chunks are
+/// proposed one at a time because they must be applied in order.
 async fn replicate_and_commit_snapshot(
     api: &Api,
     call: &ApiCall,

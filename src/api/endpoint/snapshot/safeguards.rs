@@ -38,14 +38,15 @@ pub(super) fn validate_consul_restore(
     )))
 }
 
-/// Describes one item that a client wrote since the last restore (or ever, if there was none).
-/// Services are ignored, because agents register them again.
+/// Describes one item that restoring `incoming` would lose, because a client wrote it after the
+/// last restore (or at any time, if there was none). Services are ignored, because agents register
+/// them again.
 fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.tables().restored;
     let mut pairs = view.pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
-        // After a trial restore, the restored sessions expire and thereby modify the keys they had
-        // locked. Ignore such keys if their content is unchanged.
+        // Sessions from an earlier restore expire, which modifies the keys they had locked. That is
+        // not a client write, so ignore unlocked keys whose value and flags match the snapshot.
         let is_preserved = incoming
             .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);

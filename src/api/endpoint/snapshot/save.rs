@@ -32,8 +32,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     api.services.proposer.read_barrier(consistency).await?;
     let saves = Arc::clone(&api.snapshot_limiter.saves);
     let permit = saves.acquire_owned().await.map_err(|_| ProposeError::Stopping)?;
-    // Load the view only after acquiring the permit, so that it is kept in memory only while it is
-    // being sent.
+    // Load the view only after acquiring the concurrency permit, so that a queued request does not
+    // keep an old view in memory.
     let view = api.services.reader.load_full();
     if !view.is_ready() {
         return Err(ApiError::Propose(ProposeError::NoLeader));

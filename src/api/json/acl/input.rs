@@ -60,7 +60,8 @@ pub(crate) struct LegacyTokenInput {
 pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
     let value = read_acl_body(body, "Token").await?;
     with_decode_context("Token", || {
-        let object = JsonObject::from_value(&value, "structs.ACLToken")?.reject_unknown_fields(TOKEN_KEYS)?;
+        let object = JsonObject::from_value(&value, "structs.ACLToken")?
+            .reject_unknown_fields(TOKEN_KEYS)?;
         if !object.get_str("Rules")?.is_empty() {
             return Err(ApiError::Refused("Rules cannot be specified for this token".to_owned()));
         }
@@ -90,8 +91,8 @@ pub(crate) async fn read_bootstrap_secret(body: Body) -> Result<String, ApiError
 pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
     let value = read_acl_body(body, "Policy").await?;
     with_decode_context("Policy", || {
-        let object =
-            JsonObject::from_value(&value, "structs.ACLPolicy")?.reject_unknown_fields(POLICY_KEYS)?;
+        let object = JsonObject::from_value(&value, "structs.ACLPolicy")?
+            .reject_unknown_fields(POLICY_KEYS)?;
         Ok(PolicyInput {
             id: object.get_str("ID")?.to_owned(),
             name: object.get_str("Name")?.to_owned(),
@@ -105,7 +106,8 @@ pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
 pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
     let value = read_acl_body(body, "Role").await?;
     with_decode_context("Role", || {
-        let object = JsonObject::from_value(&value, "structs.ACLRole")?.reject_unknown_fields(ROLE_KEYS)?;
+        let object =
+            JsonObject::from_value(&value, "structs.ACLRole")?.reject_unknown_fields(ROLE_KEYS)?;
         Ok(RoleInput {
             id: object.get_str("ID")?.to_owned(),
             name: object.get_str("Name")?.to_owned(),

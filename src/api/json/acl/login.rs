@@ -165,8 +165,8 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
 
 pub(crate) async fn read_login(body: Body) -> Result<LoginInput, ApiError> {
     let value = read_body_or_null(body).await?;
-    let object =
-        JsonObject::from_value(&value, "structs.ACLLoginParams")?.reject_unknown_fields(LOGIN_KEYS)?;
+    let object = JsonObject::from_value(&value, "structs.ACLLoginParams")?
+        .reject_unknown_fields(LOGIN_KEYS)?;
     Ok(LoginInput {
         method: object.get_str("AuthMethod")?.to_owned(),
         // Strip whitespace, because some programs wrap long tokens across lines.

@@ -200,5 +200,6 @@ const EXPIRED: &str = "validation failed, token is expired (exp)";
 /// Assumed lifetime of a token that has only a start or only an expiry time. Same as in Consul.
 const LEEWAY_DEFAULT: Duration = Duration::from_secs(150);
 
-/// Same default as in Consul.
+/// Default tolerance for clock differences between lictor and the token's issuer. Same as in
+/// Consul.
 const CLOCK_SKEW_DEFAULT: Duration = Duration::from_secs(60);

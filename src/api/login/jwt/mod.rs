@@ -91,7 +91,7 @@ impl JwtVerifier {
         Ok(Self { keys, algorithms, rules, mappings })
     }
 
-    /// Checks that remote keys can be fetched.
+    /// Checks that the signing keys can be fetched, if they come from a JWKS or OIDC discovery URL.
     pub(in crate::login) async fn check_keys_fetchable(&self, now: Now) -> Result<(), LoginError> {
         match &self.keys {
             VerifierKeys::Static(_) => Ok(()),
@@ -99,7 +99,7 @@ impl JwtVerifier {
         }
     }
 
-    /// Returns whether a claim is mapped to `name`.
+    /// Returns whether the auth method maps a JWT claim to the identity field `name`.
     pub(in crate::login) fn has_field(&self, name: &str) -> bool {
         self.mappings.has_mapping_to(name)
     }
@@ -121,7 +121,9 @@ impl JwtVerifier {
             );
         }
         let issuer = match &self.keys {
-            VerifierKeys::Static(keys) if keys.iter().any(|key| key.verifies_signature(&token)) => None,
+            VerifierKeys::Static(keys) if keys.iter().any(|key| key.verifies_signature(&token)) => {
+                None
+            }
             VerifierKeys::Static(_) => {
                 return reject_login("no known key successfully validated the token signature");
             }
@@ -132,7 +134,9 @@ impl JwtVerifier {
                     is_allowed && set.keys.iter().any(|key| key.verifies_signature(&token))
                 };
                 let Some(set) = remote.find_key_set(now, verifies).await? else {
-                    return reject_login("error verifying token: failed to verify id token signature");
+                    return reject_login(
+                        "error verifying token: failed to verify id token signature",
+                    );
                 };
                 set.issuer.clone()
             }
@@ -188,8 +192,8 @@ fn reject_login<T>(text: &str) -> Result<T, LoginError> {
     Err(LoginError::Rejected(text.to_owned()))
 }
 
-/// Settings may list this algorithm alongside others, but signatures that use it are never
-/// accepted.
+/// An algorithm that `JWTSupportedAlgs` may list alongside others, although tokens signed with it
+/// are always rejected.
 const UNSUPPORTED_ALGORITHM: &str = "ES512";
 
 /// The names of the settings that configure one kind of remote key source.

@@ -84,7 +84,8 @@ impl RemoteKeyCache {
         Ok(Some(set).filter(|set| is_match(set)))
     }
 
-    /// Returns the latest fetch if it is recent, and starts a new one otherwise.
+    /// Returns the future of the latest key fetch if that started recently, and starts a new fetch
+    /// otherwise. This rate-limits requests to the provider.
     fn join_or_start_fetch(&self, now: Now) -> KeyFetchFuture {
         let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |(started, fetch): &&(Now, KeyFetchFuture)| {

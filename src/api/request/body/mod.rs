@@ -61,7 +61,8 @@ async fn read_body_with_limits(
     let deadline = tokio::time::Instant::now() + HTTP_BODY_TIMEOUT;
     let seconds = HTTP_BODY_TIMEOUT.as_secs();
     let bytes = content_length.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(bytes_max);
-    let Ok(_permit) = tokio::time::timeout_at(deadline, reserve_body_memory(budget, bytes)).await else {
+    let Ok(_permit) = tokio::time::timeout_at(deadline, reserve_body_memory(budget, bytes)).await
+    else {
         let message = format!(
             "Timed out after {seconds} seconds waiting for memory to buffer the request body"
         );
@@ -98,8 +99,9 @@ fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// Waits for `bytes` of budget; small bodies are exempt. The whole size is reserved before reading,
-/// because bodies with partial reservations could deadlock.
+/// Waits until `bytes` can be reserved from the shared memory budget. Small bodies are exempt and
+/// get `None`. The whole size is reserved before reading, because bodies with partial reservations
+/// could deadlock.
 async fn reserve_body_memory(budget: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
     if bytes <= HTTP_BODY_EXEMPT_BYTES {
         return None;
@@ -108,8 +110,8 @@ async fn reserve_body_memory(budget: &Semaphore, bytes: usize) -> Option<Semapho
     budget.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await.ok()
 }
 
-/// Memory budget shared by all bodies that are being read. Once a body is complete, its command is
-/// charged to a separate budget.
+/// Memory budget shared by all request bodies that are still being read. Raft commands built from
+/// complete bodies count against a separate budget.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(HTTP_BODIES_BUFFERED_BYTES_MAX);
 
 #[cfg(test)]

@@ -81,7 +81,8 @@ fn compile_comparison(
     let kind = segments.last().map_or(FieldKind::Object(schema.fields()), |segment| segment.kind);
     let predicate = compile_predicate(&parsed, kind)?;
     let is_negated = parsed.operator.is_negated;
-    // A missing map key is empty, and fails every other predicate.
+    // For a missing map key, `is empty` is true and every other predicate is false, before
+    // negation.
     let result_if_no_key = matches!(predicate, FilterPredicate::Empty) != is_negated;
     let mut result_if_absent = predicate.matches_zero_value(kind) != is_negated;
     let mut steps = Vec::with_capacity(segments.len());
@@ -93,7 +94,8 @@ fn compile_comparison(
                 result_if_no_key
             }
             (false, false, FieldKind::ObjectList(_)) => false,
-            // A missing value is empty, and so are all fields of a missing object.
+            // A missing field is compared as its zero value, and so are all fields of a missing
+            // object.
             (false, ..) => result_if_absent,
         };
         steps.push(SelectorStep { name: segment.name.clone(), result_if_absent });
@@ -194,7 +196,8 @@ fn compile_regex(text: &str) -> Result<Regex, FilterError> {
         .build();
     built.map_err(|error| {
         let message = error.to_string();
-        // The reason is on the last line, below a diagram of the error's position.
+        // The regex crate's error message has the reason on its last line, below a diagram of the
+        // error's position.
         let last = message.lines().last().unwrap_or_default();
         let reason = last.strip_prefix("error: ").unwrap_or(last).to_owned();
         FilterError::InvalidPattern { pattern: text.to_owned(), reason }

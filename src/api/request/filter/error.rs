@@ -13,7 +13,8 @@ pub enum FilterError {
     /// The parser expected a different token.
     #[error("{at}: no match found, expected: {expected}")]
     Unexpected { at: FilterPosition, expected: &'static str },
-    /// A construct starts here but is malformed.
+    /// The parser recognized a construct, such as a string literal or an index, but it is
+    /// malformed.
     #[error("{at}: rule \"{rule}\": {message}")]
     Malformed {
         at: FilterPosition,

@@ -53,7 +53,7 @@ struct FilterEvaluator<'c> {
 #[derive(Clone, Copy)]
 enum EvaluationGoal<'c> {
     Satisfies(&'c CompiledComparison),
-    /// The value, a list element or map key, must equal this string.
+    /// The visited list element or map key must equal this string.
     Equals(&'c str),
 }
 
@@ -140,8 +140,8 @@ fn schema_mismatch<T>(found_type: &str) -> Result<T, SchemaMismatchError> {
 /// Evaluation state inside a list, map or struct.
 struct CompoundEvaluator<'c> {
     evaluator: FilterEvaluator<'c>,
-    /// Whether an element or key has matched. For a map with selector steps remaining: whether the
-    /// current key is the next step.
+    /// Whether a list element or map key has matched. While following the selector through a map,
+    /// it instead records whether the current key equals the next selector segment.
     found: bool,
     /// The result for the field or entry that the next selector step names, once it has been
     /// visited.

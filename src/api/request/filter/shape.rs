@@ -30,13 +30,15 @@ pub(in crate::request::filter) enum FieldKind {
 impl FilterSchema {
     /// Schema for `/v1/catalog/nodes`.
     pub const NODE: Self = Self(NODE);
-    /// Schema for `/v1/catalog/service/:s`, and for `/v1/catalog/services` before aggregation.
+    /// Schema for `/v1/catalog/service/:s`, and for `/v1/catalog/services`, which filters instances
+    /// before grouping them by service.
     pub const CATALOG_SERVICE: Self = Self(CATALOG_SERVICE);
     /// Schema for the services of a node or an agent.
     pub const SERVICE: Self = Self(SERVICE);
     /// Schema for health checks, in the catalog or on an agent.
     pub const CHECK: Self = Self(CHECK);
-    /// Schema for `/v1/health/service/:s`, and for `/v1/internal/ui/services` before aggregation.
+    /// Schema for `/v1/health/service/:s`, and for `/v1/internal/ui/services`, which filters
+    /// instances before grouping them by service.
     pub const INSTANCE: Self = Self(INSTANCE);
     /// Schema for `/v1/internal/ui/nodes`.
     pub const NODE_DUMP: Self = Self(NODE_DUMP);

@@ -117,8 +117,8 @@ fn query_escape(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")
 }
 
-/// Free-text parameters, in which invalid UTF-8 becomes replacement characters, as in Go. Rejecting
-/// the note of a check update would let the check's TTL expire.
+/// Free-text parameters, in which invalid UTF-8 is replaced rather than rejected, as in Go.
+/// Otherwise a bad `note` would fail a TTL check update, and the check would expire.
 const FREE_TEXT_PARAMS: [&str; 2] = ["note", "reason"];
 
 /// The characters to escape in a query string: all but the unreserved ones (RFC 3986 §2.3).

@@ -17,13 +17,17 @@ use lictor_base::model::lock::lock;
 use crate::error::ApiError;
 use crate::response::guarded_body::attach_guard;
 
-/// Charges a response to the budget until it has been sent. Replaces it with a 503 if the budget is
-/// exhausted.
+/// Counts a response's size against the memory budget for unread responses until it has been sent.
+/// Replaces the response with a 503 if the budget is exhausted.
 pub(crate) fn reserve_response_memory(client: IpAddr, response: Response) -> Response {
     reserve_response_memory_in(&RESPONSE_BUDGET, client, response)
 }
 
-fn reserve_response_memory_in(budget: &'static ResponseBudget, client: IpAddr, response: Response) -> Response {
+fn reserve_response_memory_in(
+    budget: &'static ResponseBudget,
+    client: IpAddr,
+    response: Response,
+) -> Response {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
     if bytes <= HTTP_UNREAD_EXEMPT_BYTES {
         return response;
@@ -54,7 +58,7 @@ struct BudgetReservation {
 
 impl ResponseBudget {
     fn reserve(&'static self, client: IpAddr, bytes: u64) -> Result<BudgetReservation, ApiError> {
-        // A response larger than the per-client limit is charged exactly that limit.
+        // Cap the reservation at the per-client limit, so that a larger response can still be sent.
         let bytes = bytes.min(HTTP_CLIENT_UNREAD_BYTES_MAX);
         let mut unread_bytes = self.lock();
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);

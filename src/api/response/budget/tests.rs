@@ -31,7 +31,8 @@ fn is_accepted(budget: &'static ResponseBudget, client: IpAddr, bytes: u64) -> b
 #[tokio::test]
 async fn response_is_charged_until_read() {
     let budget = new_budget();
-    let first = reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX - 100_000));
+    let first =
+        reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX - 100_000));
     assert!(is_accepted(budget, CLIENT, 100_000), "and is dropped");
     assert!(!is_accepted(budget, CLIENT, 100_001));
     assert_eq!(
@@ -48,7 +49,11 @@ fn per_client_and_total_limits_apply() {
     let client = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
     let mut responses = Vec::new();
     for last in 1..=u8::try_from(HTTP_UNREAD_BYTES_MAX / CLIENT_BYTES_MAX).unwrap() {
-        responses.push(reserve_response_memory_in(budget, client(last), response_of_size(CLIENT_BYTES_MAX)));
+        responses.push(reserve_response_memory_in(
+            budget,
+            client(last),
+            response_of_size(CLIENT_BYTES_MAX),
+        ));
         assert!(!is_accepted(budget, client(last), 100_000));
     }
     assert!(responses.iter().all(|response| response.status() == StatusCode::OK));
@@ -72,7 +77,8 @@ fn small_and_chunked_responses_are_exempt() {
 #[test]
 fn oversized_response_is_charged_the_client_limit() {
     let budget = new_budget();
-    let _largest = reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX * 2));
+    let _largest =
+        reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX * 2));
     assert_eq!(budget.lock().total, CLIENT_BYTES_MAX);
     assert!(!is_accepted(budget, CLIENT, 100_000));
 }

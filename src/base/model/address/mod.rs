@@ -1,10 +1,11 @@
 //! Defines the address of a node or service: an IP address, or a host name that DNS returns as a
 //! CNAME.
 //!
-//! Like a tag, an address keeps the exact string that was registered, and a different notation
-//! counts as a change, because some clients compare strings or append a port after the `]`. DNS
-//! uses [`Address::ip`]. As in Consul, the API accepts any string as an address, even an empty one;
-//! DNS omits such addresses.
+//! An address preserves the exact string that was registered, and a different notation of the same
+//! IP address counts as a change, because some clients compare strings or append a port to a
+//! bracketed address such as `[::1]`. DNS uses the parsed form, `Address::ip`. As in Consul, the
+//! API accepts any string, even an empty one; DNS omits an address that is neither an IP address
+//! nor a host name.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -33,9 +33,9 @@ pub struct CoordinateValues {
     pub vec: [f64; COORDINATE_DIMENSIONS],
     /// Uncertainty of the position.
     pub error: f64,
-    /// Offset, in seconds.
+    /// Correction added to distance estimates, in seconds.
     pub adjustment: f64,
-    /// Distance to the network, in seconds.
+    /// Latency of the node's access link, in seconds.
     pub height: f64,
 }
 

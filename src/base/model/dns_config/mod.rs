@@ -26,7 +26,7 @@ pub struct DnsConfig {
     /// Whether answers about other datacenters use addresses that are reachable from this one.
     pub translate_wan_addrs: bool,
     pub access: DnsAccessList,
-    /// Empty on a client agent.
+    /// Permissions for zone transfers and dynamic updates. Empty on a client agent.
     pub primary: PrimaryConfig,
     /// On a client agent, the zones in `dns_zones`. Queries for them are forwarded to the servers.
     pub server_zones: BTreeSet<String>,
@@ -63,8 +63,8 @@ pub struct DnsSettings {
     pub browsing_meta: Vec<String>,
     /// Maximum staleness of the catalog used to answer queries.
     pub stale_age_max: Duration,
-    /// Number of instances up to which a client agent prefetches all services; 0 turns prefetching
-    /// off.
+    /// A client agent caches all services in advance if the catalog has at most this many
+    /// instances; 0 disables prefetching.
     pub prefetch_limit: u32,
     pub soa: SoaTimers,
 }
@@ -74,15 +74,16 @@ pub struct DnsSettings {
 pub enum TruncationPolicy {
     /// Never sets TC, so clients never retry over TCP.
     Never,
-    /// Sets TC if records do not fit in the message (RFC 2181 §9). Records beyond Consul's limits
-    /// are dropped silently, so that clients without TCP still get an answer.
+    /// Sets TC if records do not fit in the message (RFC 2181 §9). Records omitted only because of
+    /// a record count limit such as `udp_answer_limit` do not set TC, so that clients without TCP
+    /// still get an answer.
     WhenFull,
     /// Sets TC if records do not fit in the message or exceed `udp_answer_limit`.
     Always,
 }
 
-/// Catalog age from which answers are marked as stale. Consul uses the same threshold for
-/// `dns.stale_queries`.
+/// DNS answers are marked as stale once the local catalog data may be this much out of date. Consul
+/// uses the same threshold for `dns.stale_queries`.
 pub const STALE_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// Ten years, like Consul's `max_stale`: a stale answer is better than none.

@@ -14,8 +14,8 @@ pub struct UserEvent {
     /// Arbitrary bytes; may be empty.
     pub payload: Vec<u8>,
     pub filter: EventFilter,
-    /// Lamport timestamp, or 0 if the event has not been fired yet. Any event fired after this one
-    /// was seen has a greater timestamp.
+    /// Lamport timestamp, or 0 if the event has not been fired yet. An agent that has seen this
+    /// event gives its own later events a greater timestamp.
     pub lamport_time: u64,
 }
 

@@ -33,7 +33,7 @@ pub struct HistoryLog {
 /// A single change. For a catalog change, all servers produce the same entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryEntry {
-    /// 0 if this is not a catalog change.
+    /// The catalog revision of the change; 0 if this is not a catalog change.
     pub revision: Revision,
     pub time: Now,
     pub kind: HistoryKind,

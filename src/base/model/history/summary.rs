@@ -33,7 +33,8 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         let service = entry.service.as_ref().map_or("", ServiceName::folded);
         let key = match entry.kind {
             HistoryKind::Leader => (entry.kind, "", ""),
-            // The line for the server's node already covers this.
+            // Skip the `consul` service, since the summary line for the server's node reports the
+            // same change.
             HistoryKind::Service if service == CONSUL_SERVICE => continue,
             HistoryKind::Service => (entry.kind, "", service),
             HistoryKind::Check | HistoryKind::Node => {
@@ -95,8 +96,8 @@ fn summarize_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     })
 }
 
-/// Joins the values in order. If there are too many, lists the count of each value and the last
-/// value instead.
+/// Joins the values in order. A long sequence is abbreviated to the count of each distinct value,
+/// followed by the last value.
 fn format_sequence<'a>(values: impl Iterator<Item = &'a str>) -> String {
     let values: Vec<&str> = values.collect();
     let mut changes = values.clone();

@@ -18,8 +18,10 @@ pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 /// Maximum TTL of an expiring token, as in Consul.
 pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Maximum number of missing ACL rules that an agent records.
+/// Maximum number of missing ACL rules that an agent records. A rule is missing if a token would
+/// need it under `default_policy = "deny"`.
 pub const MISSING_RULES_MAX: usize = 2_000;
 
-/// Maximum number of exact-name missing rules per token. Further names are recorded as prefixes.
+/// Number of missing ACL rules recorded per token with an exact resource name. Further names are
+/// generalized to prefix rules.
 pub const MISSING_NAMES_MAX: usize = 100;

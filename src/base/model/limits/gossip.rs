@@ -44,12 +44,13 @@ pub const GOSSIP_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 /// datagrams are dropped.
 pub const GOSSIP_FALLBACK_STREAMS_MAX: usize = 64;
 
-/// Maximum number of TCP fallback connections to one member. It is below
-/// [`GOSSIP_STREAMS_PER_ADDRESS_MAX`] so that liveness checks are still accepted.
+/// Maximum number of connections to one member for gossip over TCP, used while UDP is blocked. It
+/// is below `GOSSIP_STREAMS_PER_ADDRESS_MAX`, so that the member can still accept liveness checks.
 pub const GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX: usize = 8;
 
-/// Maximum number of datagrams in the response on a TCP fallback connection.
+/// Maximum number of datagrams in the reply to a gossip datagram that was sent over TCP.
 pub const GOSSIP_FALLBACK_REPLIES_MAX: usize = 4;
 
-/// Lifetime of a TCP fallback connection, which needs two round trips.
+/// Timeout for sending a gossip datagram over TCP and reading the reply, which takes two round
+/// trips including the handshake.
 pub const GOSSIP_FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);

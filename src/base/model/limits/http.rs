@@ -8,9 +8,9 @@ pub const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Time that a client has to send a request's body.
 pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An idle connection is closed after between one and two times this duration. Go clients reuse
-/// idle connections for 90 seconds, so a shorter timeout would make them write to closed
-/// connections.
+/// An idle HTTP connection is closed after at least this long, and at most twice this long. Go
+/// clients reuse idle connections for 90 seconds, so a shorter timeout would make them write to
+/// closed connections.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Default limit on the request line plus headers, which `http_config.max_header_bytes` overrides.
@@ -37,16 +37,16 @@ pub const HTTP_LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// forever.
 pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Maximum total size of buffered request bodies, not counting small ones. At the limit, reading
-/// the next chunk waits for capacity.
+/// Maximum total size of buffered request bodies, excluding `HTTP_BODY_EXEMPT_BYTES` per body. At
+/// the limit, reading the next chunk waits for capacity.
 pub const HTTP_BODIES_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Per-body allowance that does not count toward `HTTP_BODIES_BUFFERED_BYTES_MAX`. Most
 /// registrations and values are smaller.
 pub const HTTP_BODY_EXEMPT_BYTES: usize = 16 * 1024;
 
-/// Maximum total size of responses that clients have not read yet, not counting small ones. Further
-/// responses are refused.
+/// Maximum total size of responses that clients have not read yet, excluding
+/// `HTTP_UNREAD_EXEMPT_BYTES` per response. Further responses are refused.
 pub const HTTP_UNREAD_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// The share of `HTTP_UNREAD_BYTES_MAX` that one client address may use.
@@ -77,7 +77,8 @@ pub const BLOCKING_WAIT_DEFAULT_MS: u64 = 300_000;
 /// Maximum length of a request's `filter` expression.
 pub const FILTER_BYTES_MAX: usize = 16 * 1024;
 
-/// Maximum nesting of parentheses and `not` in a filter. Consul takes ten seconds for ten levels.
+/// Maximum nesting depth of parentheses and `not` in a filter expression. For comparison, Consul
+/// needs ten seconds for a filter with ten levels.
 pub const FILTER_DEPTH_MAX: usize = 64;
 
 /// Maximum number of comparisons in a filter. Each is evaluated for every item of the response.

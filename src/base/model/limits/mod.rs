@@ -34,16 +34,19 @@ pub use self::zone::*;
 /// could never be queried over DNS (RFC 1035 §2.3.4).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// Chosen so that a percent-encoded service ID still fits in an HTTP request head.
+/// Maximum length of a service ID, chosen so that it still fits in an HTTP request head when
+/// percent-encoded.
 pub const SERVICE_ID_BYTES_MAX: usize = 16 * 1024;
 
-/// Leaves space for check IDs that are derived from a service ID.
+/// Maximum length of a check ID. Leaves space for IDs derived from a service ID, such as
+/// `service:<id>`.
 pub const CHECK_ID_BYTES_MAX: usize = SERVICE_ID_BYTES_MAX + 64;
 
-/// fjall limits keys to 65,535 bytes, and stored keys also carry a prefix.
+/// Maximum length of a KV key. The storage engine, fjall, limits keys to 65,535 bytes including the
+/// prefix that lictor adds.
 pub const KV_KEY_BYTES_MAX: usize = 32 * 1024;
 
-/// Matches Consul's `kv_max_value_size`.
+/// Default limit on the size of a KV value, matching Consul's `kv_max_value_size`.
 pub const KV_VALUE_BYTES_MAX: usize = 512 * 1024;
 
 /// Maximum time that a lock stays unavailable after its holder loses it (Consul's `MaxLockDelay`).
@@ -56,7 +59,8 @@ pub const SESSION_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 pub const SESSION_CHECKS_MAX: usize = 256;
 
-/// A session's name is only descriptive, and must fit in a replicated command.
+/// Maximum length of a session's name, which is only descriptive but must fit in a replicated
+/// command.
 pub const SESSION_NAME_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of network segments in which one node has a coordinate. Consul's servers belong
@@ -73,11 +77,11 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 * 1024;
 /// in a replicated command.
 pub const CHECK_OUTPUT_STORED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Maximum length of a check's name and of its notes. Both share a replicated command with the
-/// output.
+/// Maximum length of a check's name, and separately of its notes. The name, notes and output must
+/// fit in one replicated command.
 pub const CHECK_TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// Matches Consul's `MinInterval`.
+/// Minimum interval between runs of a check, matching Consul's `MinInterval`.
 pub const CHECK_INTERVAL_MIN_MS: u64 = 1_000;
 
 /// Minimum value of `deregister_critical_service_after`.
@@ -121,17 +125,18 @@ pub const UDP_ANSWER_BYTES_MAX: u16 = 65_507;
 /// Maximum size of a UDP answer without EDNS (RFC 1035 §4.2.1).
 pub const UDP_ANSWER_BYTES_PLAIN: u16 = 512;
 
-/// Matches Consul's limit.
+/// Maximum number of records in a DNS answer over TCP, as in Consul.
 pub const TCP_ANSWER_RECORDS_MAX: usize = 4_096;
 
 /// Capacity of each thread's DNS answer cache.
 pub const DNS_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// How long a thread reuses the same sample of instances for an unchanged service that has too many
-/// for one message.
+/// If a service has too many instances for one DNS message, the answer contains a sample of them.
+/// This limits how long that answer is cached.
 pub const DNS_SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of queries waiting for a remote answer. Further queries fail immediately.
+/// Maximum number of DNS queries waiting for an answer from a recursor, a server or another
+/// datacenter. Further queries fail immediately.
 pub const DNS_QUERIES_WAITING_MAX: usize = 8_192;
 
 /// Maximum number of names followed in a CNAME chain (Consul: 3).
@@ -146,11 +151,12 @@ pub const DNS_GLUE_HOSTS_MAX: usize = 8;
 /// users behind a NAT may share an address.
 pub const DNS_TCP_CONNECTIONS_MAX: usize = 16_384;
 
-/// Number of connections that may briefly exceed `DNS_TCP_CONNECTIONS_MAX` while they are being
-/// evicted for new ones.
+/// Number of DNS over TCP connections allowed above `DNS_TCP_CONNECTIONS_MAX` while evicted
+/// connections are still closing.
 pub const DNS_TCP_EVICTING_MAX: usize = 64;
 
-/// RFC 7766 §6.2.3 recommends an idle timeout on the order of seconds.
+/// Idle timeout of a DNS over TCP connection. RFC 7766 §6.2.3 recommends a value on the order of
+/// seconds.
 pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shorter idle timeout that applies while three quarters of the connection slots are in use.
@@ -222,7 +228,8 @@ pub const SNAPSHOT_BODY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Chunk size for streaming a snapshot to or from a client. A few chunks are buffered.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 64 * 1024;
 
-/// How long the staged chunks of a stalled restore are retained.
+/// How long the chunks of a partly uploaded snapshot are retained without a new chunk before the
+/// leader aborts the restore.
 pub const STAGED_RESTORE_IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// Maximum size of a batch of log entries to read, replicate or apply. A larger entry forms its own
@@ -245,8 +252,8 @@ pub const STORE_TABLES_OPEN_MAX: usize = 24;
 /// processes. Further scripts wait until one exits or times out.
 pub const SCRIPTS_RUNNING_MAX: usize = 128;
 
-/// Maximum number of concurrent non-script probes, if the file descriptor limit allows. Other
-/// probes are delayed only if this many targets hang, and by at most their timeout.
+/// Maximum number of concurrent non-script probes, if the file descriptor limit allows. A further
+/// probe waits until a running one finishes or times out.
 pub const NETWORK_PROBES_RUNNING_MAX: usize = 1_024;
 
 /// Maximum number of concurrent probes of all kinds.
@@ -266,7 +273,7 @@ pub const CHECK_HEADERS_BYTES_MAX: u32 = 16 * 1024;
 /// Maximum size of a gRPC health response, which contains only one number.
 pub const GRPC_ANSWER_BYTES_MAX: usize = 4 * 1024;
 
-/// Matches systemd's limit on unit names.
+/// Maximum length of the systemd unit name in an OS service check, matching systemd's limit.
 pub const UNIT_NAME_BYTES_MAX: usize = 255;
 
 /// Maximum number of redirects that an HTTP check follows, as in Go's HTTP client.
@@ -279,8 +286,8 @@ pub const PERSISTED_FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// catalog.
 pub const SYNC_COMMANDS_MAX: usize = 64;
 
-/// Maximum size of the checks in one sync registration. Together with the largest service, they
-/// stay below [`COMMAND_BYTES_MAX`].
+/// Maximum total size of the checks in one command that syncs an agent's registrations to the
+/// catalog. Even with the largest service, the command stays below `COMMAND_BYTES_MAX`.
 pub const SYNC_CHECKS_BYTES_MAX: usize = 1024 * 1024;
 
 /// Capacity of the agent task's request queue. Callers wait if it is full.
@@ -302,7 +309,8 @@ pub const MAP_ENTRIES_MAX: usize = 4_096;
 /// Maximum number of HCL blocks merged into one object.
 pub const HCL_BLOCKS_MAX: usize = 1_024;
 
-/// Maximum number of characters of an unknown key that are compared with known keys.
+/// Maximum number of characters of an unknown configuration key that are compared with the valid
+/// keys to suggest a correction.
 pub const KEY_COMPARED_CHARS_MAX: usize = 64;
 
 /// Maximum number of characters of an unknown key quoted in an error message.
@@ -314,7 +322,7 @@ pub const ADDRESSES_MAX: usize = 64;
 /// Maximum length of a served domain. Names below it must fit in 255 octets (RFC 1035 §2.3.4).
 pub const DOMAIN_BYTES_MAX: usize = 120;
 
-/// Matches the limit in newer Consul versions.
+/// Maximum number of operations in a transaction, as in newer Consul versions.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 128;
 
 /// Maximum total size of the keys and values that a transaction returns. Without it, each of 128

@@ -18,8 +18,8 @@ pub const MESH_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of entries in a metadata map, as in Consul.
 pub const META_ENTRIES_MAX: usize = 64;
 
-/// Matches Consul's limit.
+/// Maximum length of a metadata key, as in Consul.
 pub const META_KEY_BYTES_MAX: usize = 128;
 
-/// Matches Consul's limit.
+/// Maximum length of a metadata value, as in Consul.
 pub const META_VALUE_BYTES_MAX: usize = 512;

@@ -16,20 +16,21 @@ pub const RPC_CALL_OVERHEAD_BYTES: usize = 1_024;
 /// one call is always accepted.
 pub const RPC_CONNECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Maximum total size of in-flight calls across all connections of a lane. Further calls wait.
+/// Maximum total size of in-flight calls across all connections of one RPC traffic class (lane).
+/// Further calls wait.
 pub const RPC_LANE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Limit on a connection's unwritten data, above which no more calls are sent or read.
 pub const RPC_UNWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
-/// Matches Consul's `rpc_handshake_timeout`.
+/// Timeout for the handshake of an RPC connection, matching Consul's `rpc_handshake_timeout`.
 pub const RPC_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of connections to the RPC port, if the file descriptor limit allows.
 pub const RPC_CONNECTIONS_MAX: usize = 16_384;
 
-/// Maximum number of connections per address (Consul's `rpc_max_conns_per_client`). An agent opens
-/// one per lane.
+/// Maximum number of RPC connections per client address (Consul's `rpc_max_conns_per_client`). An
+/// agent opens one for each RPC traffic class.
 pub const RPC_CONNECTIONS_PER_CLIENT_MAX: u32 = 100;
 
 /// Maximum number of client requests that an agent relays concurrently on one connection. A

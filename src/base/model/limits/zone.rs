@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-/// Maximum total size of a zone's files, counting every inclusion. Enough for a few million names.
+/// Maximum total size of a zone's files, counting a file once per `$INCLUDE` of it. Enough for a
+/// few million names.
 pub const ZONE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Maximum number of files in a zone, counting every inclusion.
+/// Maximum number of files in a zone, counting a file once per `$INCLUDE` of it.
 pub const ZONE_FILES_MAX: usize = 1_000;
 
 pub const ZONE_INCLUDE_DEPTH_MAX: usize = 8;
@@ -15,7 +16,7 @@ pub const ZONE_RECORDS_MAX: usize = 8_000_000;
 /// Maximum number of record types per name. They are searched linearly.
 pub const ZONE_NAME_TYPES_MAX: usize = 256;
 
-/// Maximum number of affected records that a warning lists. The rest are only counted.
+/// Maximum number of affected records that a warning about a zone lists. The rest are only counted.
 pub const WARNING_RECORDS_LISTED_MAX: usize = 3;
 
 /// Maximum number of extra NSEC3 hash iterations. RFC 9276 recommends 0, and validators ignore
@@ -51,8 +52,8 @@ pub const DYNAMIC_NAME_RECORDS_MAX: usize = 1_000;
 /// one response.
 pub const DYNAMIC_NAME_BYTES_MAX: usize = 48 * 1024;
 
-/// Maximum encoded size of the records that seed a dynamic zone. They form one replicated command,
-/// so this leaves a margin for its other fields.
+/// Maximum encoded size of the initial records imported into a dynamic zone. They are sent in one
+/// replicated command, so this leaves a margin for the command's other fields.
 pub const IMPORT_BYTES_MAX: usize = super::COMMAND_BYTES_MAX - 64 * 1024;
 
 /// Upper bound on the encoded size of an imported record, excluding its owner name and data.

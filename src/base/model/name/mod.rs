@@ -149,7 +149,7 @@ macro_rules! names {
 macro_rules! compared_folded {
     ($($name:ident)*) => {$(
         impl $name {
-            /// Compares two names case-sensitively.
+            /// Returns whether two names are equal in a case-sensitive comparison.
             #[must_use]
             pub fn is_spelled_like(&self, other: &Self) -> bool {
                 self.as_str() == other.as_str()

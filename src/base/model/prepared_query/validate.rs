@@ -14,7 +14,8 @@ pub enum PreparedQueryError {
     /// The query has no name or session and is not a template, so it cannot be looked up by name
     /// and would never be deleted.
     Unbound,
-    /// The token is the redaction placeholder, sent back by the client.
+    /// The token is the literal `<hidden>`, which a client gets when it reads a query with a
+    /// redacted token and writes it back.
     RedactedToken,
     NoService,
     NegativeNearestN(i64),
@@ -108,7 +109,8 @@ fn validate_service(service: &ServiceQuery) -> Result<(), PreparedQueryError> {
     if !failover.targets.is_empty() && !is_plain {
         return Err(PreparedQueryError::ConflictingFailover);
     }
-    meta::parse_node_meta_filter(service.node_meta.clone()).map_err(PreparedQueryError::NodeMeta)?;
+    meta::parse_node_meta_filter(service.node_meta.clone())
+        .map_err(PreparedQueryError::NodeMeta)?;
     let counts = [
         ("Failover.Datacenters", failover.datacenters.len()),
         ("Failover.Targets", failover.targets.len()),

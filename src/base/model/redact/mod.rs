@@ -30,8 +30,9 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     Cow::Owned(redacted + text.get(copied_to..).unwrap_or_default())
 }
 
-/// Returns the byte ranges of secrets, which may overlap. Each boundary is next to an ASCII
-/// character or at the end of the text.
+/// Returns the byte ranges of secrets, which may overlap, percent-decoding the text up to
+/// `decodings` times. Each boundary is next to an ASCII character or at the end of the text, so it
+/// never splits a UTF-8 sequence.
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
@@ -105,8 +106,8 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
         return Some(start + 1..start + 1 + prefix_len(list, |byte| byte != b']'));
     }
     let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
-    let is_whole_line =
-        is_header || equals_any_ignoring_case(take_while(value, is_name_byte), &["bearer", "basic"]);
+    let is_whole_line = is_header
+        || equals_any_ignoring_case(take_while(value, is_name_byte), &["bearer", "basic"]);
     let value = take_while(value, |byte| match byte {
         b'&' => !is_parameter,
         b' ' => is_whole_line,
@@ -128,7 +129,10 @@ fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
 /// Returns whether `name:` is more likely an HTTP header than part of an error message.
 fn is_header_name(name: &[u8]) -> bool {
     name.iter().any(|byte| b"-_".contains(byte))
-        || equals_any_ignoring_case(name, &["authorization", "cookie", "password", "passwd", "secret", "apikey"])
+        || equals_any_ignoring_case(
+            name,
+            &["authorization", "cookie", "password", "passwd", "secret", "apikey"],
+        )
 }
 
 /// If `text` starts with a possibly escaped quote, returns the number of backslashes and the quote
@@ -138,8 +142,9 @@ fn leading_quote(text: &[u8]) -> Option<(usize, u8)> {
     text.get(backslashes).filter(|mark| b"\"'".contains(mark)).map(|mark| (backslashes, *mark))
 }
 
-/// Returns the length of a quoted string whose opening quote was preceded by `backslashes`
-/// backslashes. Each level of quoting doubles the inner backslashes.
+/// Returns the length of a quoted string's contents, given the text after its opening quote. `mark`
+/// is the quote character, and `backslashes` is the number of backslashes that escape the opening
+/// quote, as in nested JSON.
 fn quoted_content_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
     let mut run = 0;
     for (at, byte) in text.iter().enumerate() {
@@ -193,7 +198,7 @@ fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
 /// encoded.
 const DECODINGS_MAX: usize = 2;
 
-/// How far to search for the `@` if a URL's password contains a slash.
+/// Number of bytes after `://` that are searched for the `@` if a URL's password contains a slash.
 const PASSWORD_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ pub struct RepeatSuppressor<K> {
     /// The subjects with recent events. All subjects beyond `REPEATS_SUBJECTS_MAX` share the key
     /// `None`.
     bursts: BTreeMap<Option<K>, Burst>,
-    /// The next deadline of each burst.
+    /// The time at which each subject must next be checked for a summary or the end of its burst,
+    /// earliest first.
     due: BTreeSet<(Now, Option<K>)>,
 }
 

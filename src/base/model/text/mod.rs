@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use crate::model::config_error::SourceLocation;
 
-/// The error for input that is not valid text. The preceding text determines the error's line and
-/// column.
+/// The error for input that is not valid text. Its line and column are computed from `before`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct TextDecodeError {
@@ -122,8 +121,8 @@ fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
         Ok(text) => return Ok(Cow::Borrowed(text)),
         Err(error) => error,
     };
-    // Legacy encodings have no zero bytes either, so a zero byte anywhere means that the input is
-    // binary.
+    // Neither UTF-8 text nor legacy encodings such as Latin-1 contain zero bytes, so a zero byte
+    // anywhere means that the input is binary.
     let (at, kind) = match bytes.iter().position(|byte| *byte == 0) {
         Some(at) => (at, TextErrorKind::NulByte),
         None => (error.valid_up_to(), TextErrorKind::NotUtf8),
@@ -131,7 +130,8 @@ fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
     let mut before =
         strip_bom(String::from_utf8_lossy(bytes.get(..at).unwrap_or_default())).into_owned();
     if !bytes.contains(&b'\n') {
-        // The lines end in `\r` alone.
+        // Without any `\n`, treat `\r` as the line ending, so that the error has the right line
+        // number.
         before = before.replace('\r', "\n");
     }
     Err(TextDecodeError { before, kind })

@@ -1,5 +1,5 @@
-//! Collects the facts for `lictor compare` from a cluster's HTTP API. No fact contains a secret or
-//! a KV value.
+//! Fetches the data that `lictor compare` compares from a cluster's HTTP API, as sets of strings
+//! ("facts"). No fact contains a secret or a KV value.
 
 use std::io::BufReader;
 
@@ -32,7 +32,8 @@ pub(super) fn collect_catalog(
         let fact = |exemption| AnswerFact { node: Some(key.clone()), exemption };
         if service_filter.is_none() {
             let mut meta = node.meta.clone();
-            // Agents set the `consul-` keys themselves, and they differ between versions.
+            // Ignore metadata keys that start with `consul-`: agents set them automatically, and
+            // they differ between versions.
             meta.retain(|name, _| !name.starts_with("consul-"));
             meta.sort_keys();
             let answer = answers.facts_mut(format!("node {key}"));

@@ -1,4 +1,5 @@
-//! Collects the facts for `lictor compare` from a cluster's DNS.
+//! Queries a cluster's DNS for `lictor compare`, and reduces each answer to a set of comparable
+//! strings ("facts").
 //!
 //! Queries use TCP, because a UDP answer contains only some of the instances.
 

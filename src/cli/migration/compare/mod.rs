@@ -1,8 +1,9 @@
 //! Implements `lictor compare`, which sends the same queries to two clusters and reports the
 //! differing answers.
 //!
-//! Each answer is reduced to a set of facts (strings), so order, indexes and TTLs are ignored. A
-//! fact that may differ by design carries the reason as its exemption.
+//! Each answer is reduced to a set of strings, called facts, so that order, indexes and TTLs are
+//! ignored. If Consul and lictor may differ on a fact by design, its `exemption` field gives the
+//! reason.
 
 mod api;
 
@@ -71,7 +72,7 @@ struct ClusterAnswers {
     by_question: BTreeMap<String, AnswerFacts>,
 }
 
-/// One answer, as a set of facts keyed by their text.
+/// One answer, reduced to a set of comparable strings ("facts").
 #[derive(Default)]
 struct AnswerFacts {
     by_text: BTreeMap<String, AnswerFact>,
@@ -143,8 +144,9 @@ fn check_clusters_differ(
                     .to_owned(),
         });
     }
-    // Equal DNS records alone prove nothing: a Consul cluster that restored lictor's snapshot lists
-    // lictor's servers for a while.
+    // Equal DNS records for the service `consul` indicate a shared DNS server only if the HTTP APIs
+    // list different servers: a Consul cluster that restored lictor's snapshot lists lictor's
+    // servers for a while.
     let has_same_dns = old.dns.address == new.dns.address
         || (old.fetch_healthy_servers()? != new.fetch_healthy_servers()?
             && old

@@ -14,8 +14,8 @@ pub(super) struct ComparisonReport {
     questions: usize,
     /// Keyed by question.
     differences: BTreeMap<String, AnswerDifference>,
-    /// Names the cluster whose DNS returns no records at all, which is a single cause for many
-    /// differences.
+    /// Names the cluster (or both) whose DNS returns no records at all. The report shows this as
+    /// the common cause of the DNS differences.
     empty_dns_cluster: Option<&'static str>,
 }
 
@@ -23,7 +23,8 @@ pub(super) struct ComparisonReport {
 #[serde(rename_all = "PascalCase")]
 struct AnswerDifference {
     question: String,
-    /// Number of facts in the old cluster's answer; `new` counts those of the new cluster.
+    /// Number of compared entries, such as DNS records, in the old cluster's answer. `new` counts
+    /// those of the new cluster.
     old: usize,
     new: usize,
     missing: Vec<String>,
@@ -187,5 +188,6 @@ impl AnswerDifference {
     }
 }
 
-/// Facts per list in text output. JSON output includes all of them.
+/// Maximum number of missing or extra entries that text output lists for one answer. JSON output
+/// includes all of them.
 const FACTS_PRINTED_MAX: usize = 3;

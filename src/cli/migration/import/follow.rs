@@ -1,11 +1,11 @@
-//! Implements `lictor import -follow`, which keeps copies of the old cluster's nodes up to date in
-//! the new cluster.
+//! Implements `lictor import -follow`, which continuously copies the old cluster's nodes into the
+//! new cluster.
 //!
 //! Invariants:
-//! - Each round compares the full catalogs, so data that either cluster lost is copied again.
+//! - Each sync round compares the full catalogs, so data that either cluster lost is copied again.
 //! - Only a complete node list from a cluster with a leader is trusted, and nothing is removed
 //!   while its index is below the highest one seen.
-//! - Only one copier writes at a time: each round begins by acquiring the lock on
+//! - Only one import process writes at a time: each round begins by acquiring the lock on
 //!   [`IMPORT_LOCK_KEY`].
 
 use std::collections::BTreeSet;
@@ -23,8 +23,8 @@ use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
 use crate::cli::migration::import::plan::{CopyPlan, plan_import_writes};
 use crate::cli::migration::{
-    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_resources,
-    ensure_token_reads_all,
+    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_all,
+    ensure_token_reads_resources,
 };
 use crate::cli::output::Output;
 use crate::cli::session::CliSession;
@@ -34,9 +34,10 @@ struct CatalogCopier<'a> {
     old: &'a AgentClient,
     new: &'a AgentClient,
     output: &'a mut Output,
-    /// Index of the last node list that was copied; 0 makes the next read return without blocking.
+    /// The old cluster's Raft index at the last sync, used for the next blocking query. 0 makes
+    /// that query return at once.
     index: u64,
-    /// The warnings of the last round, which are not printed again.
+    /// The warnings of the previous sync round, kept so that they are not printed again.
     warnings: BTreeSet<String>,
 }
 
@@ -63,8 +64,12 @@ pub(super) async fn copy_continuously(
     output.print_text("Stopped. The copies stay until `lictor import -remove`")
 }
 
-/// Removes all copied nodes. Fails if a copier is running.
-pub(super) async fn remove_imported_nodes(new: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+/// Removes all nodes that `lictor import -follow` has imported. Fails if that command is still
+/// running.
+pub(super) async fn remove_imported_nodes(
+    new: &AgentClient,
+    output: &mut Output,
+) -> Result<(), CliError> {
     ensure_token_reads_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
     let session = create_import_session(new).await?;
     let removed = async {
@@ -87,7 +92,8 @@ impl<'a> CatalogCopier<'a> {
     async fn run(&mut self, session: &mut CliSession<'a>) -> Infallible {
         loop {
             tokio::select! {
-                // A copier must stop writing when its session expires.
+                // Stop writing as soon as the session expires, because the import lock is lost with
+                // it.
                 biased;
                 () = session.renew_until_expired() => {}
                 never = self.copy_loop(session) => match never {},
@@ -121,8 +127,8 @@ impl<'a> CatalogCopier<'a> {
         }
     }
 
-    /// Waits up to `BLOCKING_WAIT` for a change, then updates the copies. Returns the warnings of
-    /// this round.
+    /// Waits up to `BLOCKING_WAIT` for a change in the old cluster, then updates the imported nodes
+    /// in the new cluster. Returns the warnings to print.
     async fn sync_once(&mut self, session: &CliSession<'_>) -> Result<Vec<String>, CliError> {
         let (source, index) = self.fetch_old_catalog().await?;
         let highest = acquire_import_lock(self.new, session, index).await?;
@@ -132,10 +138,13 @@ impl<'a> CatalogCopier<'a> {
             removals.clear();
             warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it catches up"));
         }
-        // An entry may only look deleted: the token may have lost permissions since startup, or
-        // have a deny rule for that name.
+        // Before removing a node or service, verify that the token can read it in the old cluster.
+        // ACLs may only be hiding it: the token may have lost permissions since startup, or have a
+        // deny rule for that name.
         for resources in missing.chunks(AUTHORIZE_BATCH_MAX) {
-            if let Err(error) = ensure_token_reads_resources(self.old, OLD_CLUSTER_CONTEXT, resources).await {
+            if let Err(error) =
+                ensure_token_reads_resources(self.old, OLD_CLUSTER_CONTEXT, resources).await
+            {
                 removals.clear();
                 warnings.push(format!("{error}; nothing is removed"));
                 break;
@@ -201,9 +210,11 @@ async fn create_import_session(new: &AgentClient) -> Result<CliSession<'_>, CliE
     CliSession::create(new, NEW_CLUSTER_CONTEXT, "lictor import", SessionBehavior::Release).await
 }
 
-/// Acquires or keeps the lock, and records the current time in the key's flags.
+/// Acquires or keeps the lock on `IMPORT_LOCK_KEY`, and records the current time in the key's
+/// flags.
 ///
-/// Returns the highest index that any copier has seen, which is stored as the key's value.
+/// Returns the old cluster's highest index that any import process has seen, which is stored as the
+/// key's value.
 async fn acquire_import_lock(
     new: &AgentClient,
     session: &CliSession<'_>,
@@ -226,8 +237,8 @@ async fn acquire_import_lock(
     ))
 }
 
-/// Releases the lock, preserving the key's value and flags. Only destroying the session would block
-/// other copiers for the lock delay.
+/// Releases the lock on `IMPORT_LOCK_KEY`, preserving the key's value and flags, and destroys the
+/// session. Without the explicit release, the next import would have to wait for the lock delay.
 async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Result<(), CliError> {
     let released = async {
         let flags =
@@ -255,7 +266,10 @@ async fn read_highest_index(new: &AgentClient) -> Result<u64, CliError> {
     Ok(value.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or(0))
 }
 
-async fn plan_writes_to_new_cluster(new: &AgentClient, source: &CatalogDump) -> Result<CopyPlan, CliError> {
+async fn plan_writes_to_new_cluster(
+    new: &AgentClient,
+    source: &CatalogDump,
+) -> Result<CopyPlan, CliError> {
     let target = CatalogDump::new(&get_json(new, CatalogDump::PATH).await?);
     // Fetch the members after the nodes, so that an agent that joined in between is included.
     Ok(plan_import_writes(source, &target, &get_json(new, "/v1/agent/members").await?))
@@ -285,10 +299,11 @@ const DEREGISTER_PATH: &str = "/v1/catalog/deregister";
 /// Resource kinds that the token must be able to read in both clusters.
 const REQUIRED_RESOURCES: [&str; 2] = ["node", "service"];
 
-/// Wait time of the blocking query, and thus the longest time between two rounds.
+/// Wait time of the blocking query on the old cluster's catalog, and thus the longest time between
+/// two syncs.
 const BLOCKING_WAIT: &str = "5s";
 
-/// Minimum time between two rounds, because a busy cluster changes constantly and each round reads
+/// Minimum time between two syncs, because a busy cluster changes constantly and each sync reads
 /// its whole catalog.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
 

@@ -45,8 +45,8 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
     check_clusters_differ(&open(&old, output)?, &new)?;
-    // Create a new client without pooled connections, because the copier drives both clients on the
-    // runtime of `new`.
+    // Create a second client for the old cluster, without pooled connections, because `-follow`
+    // runs the requests of both clients on the Tokio runtime of `new`.
     let old = open(&old, output)?;
     if flags.follow {
         return new.block_on(follow::copy_continuously(&old, &new, output));

@@ -20,8 +20,8 @@ use crate::gossip::wire::{DatacenterHash, GossipDatagram, ProbeMessage, WireCoor
 /// Measures round-trip times to other agents by inspecting every datagram that is sent or received.
 pub(in crate::gossip) struct CoordinateTracker {
     datacenter_hash: DatacenterHash,
-    /// The coordinates reported by other members. `None` except in the WAN pool, which has few
-    /// members.
+    /// The coordinates reported by other members. They are stored only in the WAN pool, which has
+    /// few members; `None` in the LAN pool.
     peers: Option<BTreeMap<NodeName, Coordinate>>,
     vivaldi: Vivaldi,
     /// The most recent unacknowledged probes.
@@ -44,7 +44,7 @@ impl Default for PoolCoordinates {
 struct PendingPing {
     to: SocketAddr,
     number: ProbeNumber,
-    /// Measured from the start of the agent.
+    /// When the ping was sent, as the time since the agent started.
     sent_at: Duration,
 }
 
@@ -65,8 +65,8 @@ impl CoordinateTracker {
         PoolCoordinates { local: self.coordinate(), peers: self.peers.clone().unwrap_or_default() }
     }
 
-    /// Inspects an outgoing datagram. For every second probe, records the send time of the ping, or
-    /// appends this agent's coordinate to the ack.
+    /// Inspects an outgoing datagram. Only every second probe measures the round-trip time: for its
+    /// ping, this records the send time, and for its ack, appends this agent's coordinate.
     pub(in crate::gossip) fn on_send(
         &mut self,
         to: SocketAddr,
@@ -123,7 +123,8 @@ impl CoordinateTracker {
     }
 }
 
-/// Returns whether the ack of this probe carries a coordinate. One sample per second is enough.
+/// Returns whether the ack of this probe carries a coordinate. Only every second ack does, which
+/// gives about one round-trip sample per second.
 fn ack_carries_coordinate(number: ProbeNumber) -> bool {
     number.is_multiple_of(2)
 }

@@ -60,7 +60,10 @@ impl Vivaldi {
     }
 
     /// Drops the latencies of agents that are no longer members.
-    pub(in crate::gossip) fn retain_member_latencies(&mut self, is_member: impl Fn(&NodeName) -> bool) {
+    pub(in crate::gossip) fn retain_member_latencies(
+        &mut self,
+        is_member: impl Fn(&NodeName) -> bool,
+    ) {
         self.latencies.retain(|agent, _| is_member(agent));
     }
 
@@ -87,8 +90,9 @@ impl Vivaldi {
         self.apply_force(local, &other, VIVALDI_CC * weight * (secs - estimate));
     }
 
-    /// Returns half of the mean difference between measured round-trip times and coordinate
-    /// distances. The other agent's adjustment contributes the other half.
+    /// Records a sample and returns the new adjustment term: half of the mean difference between
+    /// measured round-trip times and coordinate distances. It is half because a distance estimate
+    /// adds the terms of both agents.
     fn update_adjustment(
         &mut self,
         local: &CoordinateValues,
@@ -160,8 +164,8 @@ fn push_bounded(values: &mut VecDeque<f64>, value: f64, count_max: usize) {
     values.push_back(value);
 }
 
-/// Longer samples are rejected: they indicate a broken clock or a paused host rather than network
-/// latency.
+/// Maximum accepted round-trip time. A longer one indicates a broken clock or a paused host rather
+/// than network latency.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
 /// Values below this are treated as zero, in seconds.

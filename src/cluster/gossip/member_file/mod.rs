@@ -16,7 +16,7 @@ use crate::gossip::membership::SavedMember;
 /// a join address.
 #[derive(Clone, Debug)]
 pub struct MemberFile {
-    /// The parent directory must exist.
+    /// The path of the member file. Its parent directory must exist.
     pub path: PathBuf,
     /// Whether an agent that left the pool also rejoins on restart (Consul's `rejoin_after_leave`).
     pub rejoins_after_leave: bool,
@@ -34,8 +34,8 @@ pub(in crate::gossip) struct MemberFileWriter {
 
 #[derive(Serialize, Deserialize)]
 struct MemberFileJson {
-    /// The file is ignored if the datacenter has changed, since its members would reject this
-    /// agent.
+    /// The datacenter of the saved members. The file is ignored if this agent's datacenter has
+    /// changed, since those members would reject it.
     datacenter: Datacenter,
     members: Vec<SavedMember>,
 }
@@ -82,7 +82,11 @@ impl MemberFileWriter {
 
     /// Writes the final member list on shutdown. The list is cleared if the agent has left and is
     /// not configured to rejoin.
-    pub(in crate::gossip) async fn write_on_shutdown(&mut self, members: Vec<SavedMember>, has_left: bool) {
+    pub(in crate::gossip) async fn write_on_shutdown(
+        &mut self,
+        members: Vec<SavedMember>,
+        has_left: bool,
+    ) {
         while self.writing.join_next().await.is_some() {}
         let should_clear = has_left && !self.file.rejoins_after_leave;
         self.write(if should_clear { Vec::new() } else { members });

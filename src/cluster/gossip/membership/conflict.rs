@@ -97,7 +97,10 @@ impl Membership {
             && self.local.departed_rival.as_ref() != Some(identity);
         if is_live_rival && (is_superseded || self.local.is_new) {
             let id = self.local_node_id().filter(|id| node_id_tag(tags) == Some(*id)).cloned();
-            self.withdraw_for_conflicting_agent(identity, id.map_or(ConflictKind::Name, ConflictKind::Both));
+            self.withdraw_for_conflicting_agent(
+                identity,
+                id.map_or(ConflictKind::Name, ConflictKind::Both),
+            );
         } else if is_superseded {
             self.local.renew_above = Some(identity.generation);
         }
@@ -113,8 +116,8 @@ impl Membership {
         }
     }
 
-    /// Checks whether the live member `identity` has this agent's node ID, and yields to it if
-    /// necessary.
+    /// Checks whether the live member `identity` has this agent's node ID. If so, this agent
+    /// withdraws from the pool, unless it has already joined and is the newer of the two.
     pub(super) fn detect_node_id_conflict(
         &mut self,
         identity: &MemberIdentity,
@@ -146,8 +149,9 @@ impl Membership {
             return;
         }
         if 0 < self.swim.num_members() {
-            // On a name conflict, members keep only the newer identity anyway. On a node ID
-            // conflict, they must be notified that this agent is leaving.
+            // On a name conflict, leave silently: the other members keep only the newer identity
+            // for each name. On a node ID conflict the names differ, so the members must be
+            // notified that this agent is leaving.
             let _ = match &kind {
                 ConflictKind::Name | ConflictKind::Both(_) => {
                     self.swim.leave_cluster(&mut IncarnationCapture(0))
@@ -171,8 +175,8 @@ impl Membership {
         self.outbox.schedule(TimerEvent::PollRival, Duration::ZERO);
     }
 
-    /// Records whether received member records list the conflicting agent as alive, and picks
-    /// witnesses from them if there are none yet.
+    /// Records whether the received member records list the conflicting agent as alive. If there
+    /// are no members to ask about that agent yet, picks some from the records.
     pub(super) fn record_conflicting_agent_status(&mut self, records: &[MemberRecord]) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         let alive = records.iter().filter(|record| record.is_alive());
@@ -221,10 +225,14 @@ impl Membership {
         start_exchange(rival.address, ExchangePurpose::Rival(rival));
     }
 
-    /// Handles the outcome of polling for the conflicting agent, after
-    /// [`record_conflicting_agent_status`](Self::record_conflicting_agent_status) has seen the response. `is_direct` is set
-    /// if that agent itself was queried, rather than another member.
-    pub(super) fn handle_conflict_poll_outcome(&mut self, is_direct: bool, outcome: ExchangeOutcome) {
+    /// Handles the outcome of polling for the conflicting agent. The response must already have
+    /// been passed to `record_conflicting_agent_status`. `is_direct` is set if that agent itself
+    /// was queried, rather than another member.
+    pub(super) fn handle_conflict_poll_outcome(
+        &mut self,
+        is_direct: bool,
+        outcome: ExchangeOutcome,
+    ) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if std::mem::take(&mut conflict.is_reported_alive) && outcome == ExchangeOutcome::Answered {
@@ -270,8 +278,8 @@ impl Membership {
         }));
     }
 
-    /// Takes over the contested identity and joins the pool. `is_certain` is set if the conflicting
-    /// agent is known to be gone rather than just unresponsive.
+    /// Takes over the name or node ID of the conflicting agent and joins the pool. `is_certain` is
+    /// set if that agent is known to be gone rather than just unresponsive.
     fn claim_identity(&mut self, is_certain: bool) {
         let state = std::mem::replace(&mut self.local.state, LocalMemberState::Active);
         let LocalMemberState::Yielding(NameConflict {
@@ -291,8 +299,9 @@ impl Membership {
         }
     }
 
-    /// Checks the sender of a state exchange for conflicts. Yields if it is the previous owner of
-    /// this agent's identity, and logs a warning if it is a newcomer with the same name.
+    /// Checks the sender of a state exchange for conflicts. If this agent took over the sender's
+    /// name or node ID earlier, it withdraws from the pool again. If the sender is a new agent with
+    /// this agent's name, logs a warning.
     pub(super) fn check_sender_conflict(&mut self, other: &MemberIdentity) {
         let (local, claimant) = (self.swim.identity(), Claimant::from_identity(other));
         let has_same_name = other.name == local.name && other.address != local.address;
@@ -342,8 +351,8 @@ impl Membership {
         let local = self.swim.identity();
         let identity = local.with_generation(local.generation.max(generation) + 1);
         self.local.state = LocalMemberState::Active;
-        // Both calls fail only if the identity cannot be encoded, and the previous identity could
-        // be.
+        // Both calls fail only if the new identity cannot be encoded. It differs from the previous
+        // one only in its generation, so it can.
         let _ = self.swim.change_identity(identity, &mut self.outbox);
         let _ = self.swim.apply_many(std::iter::empty(), true, &mut self.outbox);
         self.outbox.needs_full_refresh = true;
@@ -367,8 +376,9 @@ impl Membership {
         );
     }
 
-    /// Rejoins with a new identity if this agent is still declared dead. Had the inquiry found a
-    /// newer agent with its name, it would have yielded already.
+    /// Rejoins with a new identity if this agent is still declared dead after asking a member why.
+    /// If the response had listed a newer agent with its name, this agent would already have
+    /// withdrawn from the pool.
     pub(super) fn rejoin_if_declared_dead(&mut self) {
         if matches!(self.local.state, LocalMemberState::DeclaredDead) {
             self.renew_identity(0);
@@ -407,12 +417,12 @@ const FREE_AFTER: Duration = Duration::from_secs(15);
 /// host has changed its address.
 const MOVED_AFTER: Duration = Duration::from_millis(2_500);
 
-/// Time after which a conflict is logged even though only other members can reach the conflicting
-/// agent.
+/// Time after which a conflict counts as confirmed and is logged, even if the conflicting agent has
+/// not responded to this agent directly.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
-/// Time without any report of the conflicting agent after which this agent takes over the identity.
-/// It checks again when it next contacts other members.
+/// If no agent reports the conflicting agent as alive for this long, this agent takes over the name
+/// or node ID. The conflict is detected again if later member records still list that agent.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of members to ask about the conflicting agent.

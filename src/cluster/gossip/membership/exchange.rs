@@ -99,10 +99,11 @@ impl Membership {
         Ok(self.select_records(filter))
     }
 
-    /// Raises this agent's incarnation if an exchange is a liveness check that lists it as alive.
+    /// Raises this agent's incarnation if it receives a liveness check that lists it as alive.
     ///
-    /// Versions without the fallback omit their suspicion from the check, and declare the member
-    /// dead although it responded. A higher incarnation in the response refutes the suspicion.
+    /// Older agents, which cannot gossip over TCP, suspect this agent without including the
+    /// suspicion in the check, and would declare it dead although it responded. The higher
+    /// incarnation in the response refutes that suspicion.
     fn refute_implicit_suspicion(&mut self, filter: &MemberFilter, records: &[MemberRecord]) {
         let local = self.swim.identity().clone();
         let is_check = matches!(filter, MemberFilter::One(name) if *name == local.name);
@@ -160,8 +161,8 @@ impl Membership {
             // A new agent with an identity conflict stays out of the pool.
             return Ok(());
         }
-        // A joining agent only receives what the other members already know, so it does not
-        // rebroadcast it.
+        // A joining agent only receives records that the other members already have, so it does not
+        // rebroadcast them.
         let is_joining = self.swim.num_members() == 0;
         let event_time = records.iter().filter_map(|record| record.event_time).max();
         self.user_events.observe_lamport_time(event_time.unwrap_or_default(), now);
@@ -180,7 +181,9 @@ impl Membership {
             }
             let MemberRecord { identity: MemberIdentity { name, .. }, tags, left, .. } = record;
             broadcasts.extend(
-                left.map(|generation| MemberBroadcast::leave_announcement(&name, generation, false)),
+                left.map(|generation| {
+                    MemberBroadcast::leave_announcement(&name, generation, false)
+                }),
             );
             broadcasts.extend(tags.map(|tags| MemberBroadcast::tags_update(&name, tags)));
         }
@@ -206,8 +209,8 @@ impl Membership {
         let Some(swim) =
             self.roster.get(&record.identity.name).and_then(|entry| entry.swim.as_ref())
         else {
-            // For this agent's own name, foca only receives suspicions; `local.rs` and
-            // `conflict.rs` handle the rest.
+            // Of the records with this agent's own name, pass only suspicions to foca. `local.rs`
+            // and `conflict.rs` handle the others.
             let is_local = record.identity.name == self.swim.identity().name;
             let is_suspicion = record.state == State::Suspect;
             let is_self_suspected = is_suspicion && record.identity == *self.swim.identity();
@@ -279,9 +282,9 @@ impl Membership {
         self.outbox.schedule(TimerEvent::Rejoin, Duration::ZERO);
     }
 
-    /// Contacts a few members of the previous run while this agent is alone. Afterwards `reconnect`
-    /// contacts the rest periodically, because the pool may have split if all of its agents
-    /// restarted at once.
+    /// Contacts a few of the members saved before the restart, as long as this agent knows no live
+    /// member. Afterwards `reconnect_to_failed_member` contacts the rest periodically, because the
+    /// pool may have split if all of its agents restarted at once.
     pub(super) fn contact_saved_members(&mut self) {
         if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.backoff() {
             return;
@@ -327,8 +330,9 @@ impl Membership {
     }
 
     fn send_liveness_check(&mut self, identity: &MemberIdentity) {
-        // Refresh the roster entry first: foca emits no notification for suspicions, and the member
-        // can only refute a suspicion that the check includes.
+        // Copy foca's state of this member into the member list first, because foca emits no
+        // notification for suspicions. The liveness check must include the suspicion, or the member
+        // cannot refute it.
         self.roster.refresh(
             self.swim.iter_membership_state().filter(|it| it.id() == identity),
             self.outbox.now,
@@ -344,11 +348,16 @@ impl Membership {
         }
     }
 
-    /// Notifies members that they were declared dead, so that live ones can refute it. SWIM detects
-    /// the ones that really are dead.
+    /// Notifies members that they were declared dead, so that those that are alive can refute it.
+    /// SWIM's regular probes detect the others.
     fn notify_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
-            self.send_member_down_updates(members, &Message::TurnUndead, MemberIdentity::clone, None);
+            self.send_member_down_updates(
+                members,
+                &Message::TurnUndead,
+                MemberIdentity::clone,
+                None,
+            );
         }
     }
 

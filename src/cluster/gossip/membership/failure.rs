@@ -32,7 +32,8 @@ struct LivenessCheck {
 
 /// Tracks whether this agent is receiving datagrams from any member.
 struct InboundActivity {
-    /// Start of the current period of inbound traffic without a long gap.
+    /// When datagrams started to arrive again after the last long silence, or the start time of the
+    /// pool if there was none.
     since: Now,
     last: Now,
 }
@@ -78,9 +79,13 @@ impl FailureDetector {
         true
     }
 
-    /// Returns the identity to check again. Ends the check if the member is down or has a new
-    /// identity.
-    pub(super) fn identity_to_recheck(&mut self, name: &NodeName, swim: &Swim) -> Option<MemberIdentity> {
+    /// Returns the identity of the member whose liveness check must be repeated. If the member is
+    /// down or has a new identity, ends the check and returns `None`.
+    pub(super) fn identity_to_recheck(
+        &mut self,
+        name: &NodeName,
+        swim: &Swim,
+    ) -> Option<MemberIdentity> {
         let identity = self.checks.get(name)?.identity.clone();
         if find_member(swim, &identity).is_some_and(|member| member.state() != State::Down) {
             return Some(identity);

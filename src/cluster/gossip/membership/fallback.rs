@@ -38,9 +38,10 @@ pub(super) struct TcpFallback {
     last_udp_ack: Option<Now>,
     /// Whether any member needs TCP. [`TimerEvent::TestUdp`] is scheduled while this is set.
     is_active: bool,
-    /// The members in the last [`GossipAction::UdpBlocked`].
+    /// The members most recently reported as reachable only over TCP (`GossipAction::UdpBlocked`).
     reported: Vec<SocketAddr>,
-    /// Actions whose transport is already chosen.
+    /// Additional sends that this struct has generated: datagrams for TCP, and probes that test
+    /// UDP. They are returned as is, without being duplicated over TCP.
     actions: Vec<GossipAction>,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct TcpFallback {
 struct PathState {
     /// Consecutive probes that were answered only over TCP.
     tcp_acks: u8,
-    /// The member runs a version without the fallback.
+    /// Whether the member runs an older version that cannot receive gossip datagrams over TCP.
     is_legacy: bool,
     tested_at: Option<Now>,
 }
@@ -65,7 +66,8 @@ pub(super) enum GossipTransport {
 pub(in crate::gossip) enum FallbackReply {
     /// The member processed the datagram, and these are its replies.
     Datagrams(Vec<Vec<u8>>),
-    /// The member runs a version without the fallback: it responded, but ignored the datagram.
+    /// The member runs an older version that cannot receive gossip datagrams over TCP: it
+    /// responded, but ignored the datagram.
     Unsupported,
     Failed,
 }
@@ -124,8 +126,8 @@ impl TcpFallback {
         }
     }
 
-    /// Schedules the next round of test probes if any of `members` needs one, and returns the
-    /// members to probe now, least recently tested first.
+    /// Returns the `members` to probe now for a blocked UDP port, least recently tested first.
+    /// Schedules the next round of these probes unless `members` is empty.
     pub(super) fn schedule_udp_probe_round(
         &mut self,
         mut members: Vec<MemberIdentity>,
@@ -141,7 +143,8 @@ impl TcpFallback {
         members
     }
 
-    /// Sends a test probe over UDP, and also over TCP until the path is known to be blocked.
+    /// Sends a probe over UDP to test whether the member's port is blocked. Also sends it over TCP,
+    /// until enough TCP-only replies have confirmed the block.
     pub(super) fn send_udp_test_probe(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
         let Some(path) = self.paths.get_mut(&to) else { return };
         path.tested_at = Some(now);
@@ -151,8 +154,12 @@ impl TcpFallback {
         self.actions.push(GossipAction::Send { to, datagram });
     }
 
-    /// Removes the paths of members that are down, and returns the members that need TCP.
-    pub(super) fn refresh_tcp_only_members(&mut self, roster: &MemberRoster) -> Vec<MemberIdentity> {
+    /// Drops the UDP reachability state of members that are no longer alive, and returns the live
+    /// members that have replied only over TCP.
+    pub(super) fn refresh_tcp_only_members(
+        &mut self,
+        roster: &MemberRoster,
+    ) -> Vec<MemberIdentity> {
         let mut before = std::mem::take(&mut self.paths);
         let mut members = Vec::new();
         for member in roster.with_status(MemberStatus::Alive) {
@@ -181,7 +188,8 @@ impl TcpFallback {
         Some(blocked)
     }
 
-    /// Records whether a member runs a version without the fallback.
+    /// Records whether a member runs an older version that cannot receive gossip datagrams over
+    /// TCP.
     pub(super) fn set_tcp_gossip_unsupported(&mut self, member: SocketAddr, is_legacy: bool) {
         if let Some(path) = self.paths.get_mut(&member) {
             path.is_legacy = is_legacy;
@@ -189,7 +197,12 @@ impl TcpFallback {
     }
 
     /// Inspects a datagram that is sent over UDP, and sends a copy over TCP if necessary.
-    fn duplicate_over_tcp_if_needed(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
+    fn duplicate_over_tcp_if_needed(
+        &mut self,
+        to: SocketAddr,
+        datagram: &[u8],
+        needs_tcp_for_all: bool,
+    ) {
         let path = self.paths.get(&to);
         let needs_tcp = needs_tcp_for_all || path.is_some_and(PathState::needs_tcp);
         let is_copied = match ProbeMessage::from_datagram(datagram) {
@@ -198,7 +211,8 @@ impl TcpFallback {
                 self.probe = (!needs_tcp).then(|| (to, datagram.to_vec()));
                 needs_tcp
             }
-            // An ack uses the same transport as its ping.
+            // Never duplicate an ack over TCP: it is returned on the transport on which its ping
+            // arrived.
             Some(ProbeMessage::Ack(_)) => false,
             None => needs_tcp && !path.is_some_and(|path| path.is_legacy),
         };
@@ -242,12 +256,12 @@ const BLOCKED_ACKS_MIN: u8 = 8;
 /// Probe periods without any UDP reply after which TCP is used for all members.
 const SILENT_PROBES_MIN: u32 = 2;
 
-/// Interval between two rounds of test probes.
+/// Interval between two rounds of the probes that test whether UDP is blocked.
 const TEST_PERIOD: Duration = Duration::from_millis(500);
 
-/// Maximum number of members tested in one round.
+/// Maximum number of members that are probed for a blocked UDP port in one round.
 const TESTS_PER_PERIOD_MAX: usize = 16;
 
-/// The sequence number of test probes. It is odd, because replies to even probes are used for
-/// network coordinates.
+/// The sequence number of the probes that test whether UDP is blocked. It is odd, because replies
+/// to even probes are used for network coordinates.
 pub(super) const TEST_PROBE: ProbeNumber = 1;

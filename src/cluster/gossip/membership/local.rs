@@ -33,8 +33,8 @@ pub(super) struct LocalMember {
     /// An agent with this agent's name or node ID that is known to be gone, even if other members
     /// still list it as alive.
     pub(super) departed_rival: Option<MemberIdentity>,
-    /// The agent whose name or node ID this agent has taken over. It gets the identity back if it
-    /// returns.
+    /// The agent whose name or node ID this agent has taken over. If that agent returns, this agent
+    /// withdraws from the pool again.
     pub(super) displaced_owner: Option<(ConflictKind, Claimant)>,
     /// The last agent logged for claiming this agent's name, to avoid repeating the warning.
     pub(super) logged_claimant: Option<Claimant>,
@@ -169,8 +169,8 @@ impl Membership {
             && (self.local.tags.version < tags.version
                 || self.local.tags.version == tags.version && self.local.tags != tags)
         {
-            // These tags are from an earlier run of this agent whose clock was ahead. Supersede
-            // them.
+            // These tags are from an earlier run of this agent whose clock was ahead. Give the
+            // current tags a higher version, so that they win.
             self.local.tags.version = tags.version + 1;
             self.broadcast_tags();
         }
@@ -221,7 +221,12 @@ impl Membership {
             entries.filter_map(|entry| Some(entry.swim.as_ref()?.id().clone())).collect();
         let local = self.swim.identity().clone();
         let broadcast = MemberBroadcast::leave_announcement(&local.name, local.generation, false);
-        self.send_member_down_updates(&members, &Message::Gossip, |_| local.clone(), Some(&broadcast));
+        self.send_member_down_updates(
+            &members,
+            &Message::Gossip,
+            |_| local.clone(),
+            Some(&broadcast),
+        );
         self.outbox.schedule(TimerEvent::AnnounceLeave, LEAVE_RETRY_PERIOD);
     }
 
@@ -302,8 +307,9 @@ impl Membership {
         Some(self.outbox.datacenter_hash().build_datagram(&bytes))
     }
 
-    /// Sends each member a notice that an identity is down, bypassing foca. `down_identity` selects
-    /// either the recipient or this agent.
+    /// Sends each of `members` a SWIM update that marks an identity as down, bypassing foca.
+    /// `down_identity` maps a recipient to that identity: the recipient itself if it was declared
+    /// dead, or this agent if it is leaving.
     pub(super) fn send_member_down_updates(
         &mut self,
         members: &[MemberIdentity],
@@ -352,9 +358,9 @@ impl Runtime<MemberIdentity> for IncarnationCapture {
 /// Maximum encoded size of a broadcast: a name, tags and framing.
 const BROADCAST_BYTES_MAX: usize = 1_024;
 
-/// Interval between leave notices to a member that has not acknowledged. A member acknowledges the
-/// second notice at the earliest.
+/// Interval between repeated leave announcements to a member that has not acknowledged. A member
+/// acknowledges only once it already considers this agent down, so at least two are needed.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_millis(50);
 
-/// Maximum number of members sent a leave notice in one round.
+/// Maximum number of members to which this agent announces its leave in one round.
 const LEAVE_BATCH_MAX: usize = 256;

@@ -86,7 +86,7 @@ pub(in crate::gossip) struct Membership {
     user_events: EventHistory,
     timing: GossipTiming,
     rng: fastrand::Rng,
-    /// Whether the member list has changed since the last call to `take_members`.
+    /// Whether the member list has changed since the last call to `members_if_changed`.
     is_list_dirty: bool,
     /// Whether this agent knows no other live member.
     is_alone: bool,
@@ -111,8 +111,8 @@ pub(in crate::gossip) enum GossipAction {
     },
     /// Report the new set of members that reply only over TCP.
     UdpBlocked(Vec<SocketAddr>),
-    /// Exchange state over a stream; then call [`Membership::merge`] and
-    /// [`Membership::finish_exchange`].
+    /// Exchange state over a stream; then call `Membership::merge_records` and
+    /// `Membership::finish_exchange`.
     Exchange {
         to: SocketAddr,
         filter: MemberFilter,
@@ -211,7 +211,7 @@ impl Membership {
         let is_legacy = match reply {
             FallbackReply::Datagrams(datagrams) => {
                 for datagram in datagrams {
-                    // A rejected reply is equivalent to a lost one.
+                    // Ignore errors: an invalid reply is treated like a lost datagram.
                     let _ = self.handle_datagram(GossipTransport::Tcp, &datagram, now);
                 }
                 false
@@ -353,13 +353,13 @@ impl Membership {
         }
     }
 
-    /// Updates the roster from SWIM's member state.
+    /// Updates the member list (`MemberRoster`) from foca's SWIM state.
     fn refresh_roster(&mut self) {
         self.refresh_roster_where(|_| true);
     }
 
-    /// Updates the roster for the selected members only. A full refresh per join is too slow when
-    /// hundreds of members join.
+    /// Updates the member list from foca's SWIM state, but only for the selected members. A full
+    /// refresh per join is too slow when hundreds of members join.
     fn refresh_roster_where(&mut self, is_selected: impl Fn(&MemberIdentity) -> bool) {
         self.is_list_dirty = true;
         let local = &self.swim.identity().name;
@@ -388,15 +388,16 @@ impl Membership {
         if is_full { Err(DatagramError::TooManyMembers) } else { Ok(()) }
     }
 
-    /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a
-    /// large pool to distinguish a blocked port from packet loss, or to notice that the port is
-    /// open again.
+    /// Probes the members that reply only over TCP, in rotation, to test whether UDP is blocked.
+    /// SWIM alone probes each member too rarely in a large pool to distinguish a blocked port from
+    /// packet loss, or to notice that the port is open again.
     fn probe_tcp_only_members(&mut self) {
         let members = self.fallback.refresh_tcp_only_members(&self.roster);
         let was_blocked = self.fallback.has_reported_blocked_udp();
         if let Some(blocked) = self.fallback.blocked_members_if_changed() {
             if !was_blocked {
-                // Updates may have been lost before the fallback started.
+                // Membership updates may have been lost between UDP being blocked and gossip
+                // switching to TCP.
                 self.sync_with_random_member();
             }
             self.outbox.actions.push(GossipAction::UdpBlocked(blocked));

@@ -15,7 +15,7 @@ use crate::gossip::wire::DatacenterHash;
 /// machine.
 pub(super) struct SwimOutbox {
     datacenter_hash: DatacenterHash,
-    /// The time of the call being processed.
+    /// The current time, as passed to the `Membership` method that is running.
     pub(super) now: Now,
     pub(super) actions: Vec<GossipAction>,
     pub(super) timers: TimerQueue,

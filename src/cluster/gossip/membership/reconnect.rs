@@ -21,7 +21,8 @@ pub(super) fn choose_reconnect_target(
     if rng.usize(..agents) < failed.len() { rng.choice(failed) } else { None }
 }
 
-/// Returns whether the roster and a received record disagree on whether the same identity is dead.
+/// Returns whether the local member list and a received record disagree on whether the same
+/// identity is dead.
 pub(super) fn is_liveness_disputed(roster: &MemberRoster, record: &MemberRecord) -> bool {
     let entry = roster.get(&record.identity.name);
     let Some(member) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };

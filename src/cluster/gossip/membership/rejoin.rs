@@ -26,7 +26,8 @@ pub(super) struct PreviousMembers {
     members: BTreeMap<NodeName, SocketAddr>,
     /// The delay after the next rejoin attempt.
     backoff: Duration,
-    /// When to stop contacting these members. They are retained as long as failed members.
+    /// When to stop contacting these members. The timeout is the same as for failed members
+    /// (`failed_retention`).
     expires_at: Now,
 }
 
@@ -58,8 +59,8 @@ impl PreviousMembers {
         self.backoff *= 2;
     }
 
-    /// Drops the members that have been found or have expired, and returns the addresses of the
-    /// rest.
+    /// Drops the saved members that are in the current member list, or all of them after
+    /// `expires_at`. Returns the addresses of the rest.
     pub(super) fn pending_addresses(&mut self, roster: &MemberRoster, now: Now) -> Vec<SocketAddr> {
         let is_expired = self.expires_at <= now;
         self.members.retain(|name, _| !is_expired && roster.get(name).is_none());
@@ -117,9 +118,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// Delay between a membership change and saving it, so that changes are batched.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
 
-/// Minimum interval between saves, per member. A large pool must not be saved constantly, but when
-/// hosts change addresses one after another, the last one must have saved the new address of the
-/// first.
+/// The minimum interval between saves of the member list is this value times the number of members.
+/// A large pool is thus not saved constantly, while a small one saves address changes promptly.
 const SAVE_PERIOD_PER_MEMBER: Duration = Duration::from_millis(10);
 
 /// Upper bound on the interval between saves of the member list.

@@ -26,15 +26,15 @@ pub(super) struct RosterEntry {
     pub(super) tags: Option<VersionedTags>,
     /// The latest generation of this member that announced a leave.
     left: Option<u64>,
-    /// A pruned member is hidden. Its entry is retained for a while, so that a state exchange
-    /// cannot add it again.
+    /// Whether the member was removed with `force-leave -prune`. Its entry is hidden but retained
+    /// for a while, so that a state exchange cannot add it again.
     is_pruned: bool,
     /// When to remove this entry. `None` while the member is alive.
     reap_at: Option<Now>,
 }
 
-/// The fields of a member that enter the sync checksum. Suspicions are excluded because they are
-/// transient.
+/// The fields of a member from which the checksum of the member list is computed. Suspicions are
+/// excluded because they are transient.
 pub(super) struct MemberFingerprint<'a> {
     pub(super) identity: &'a MemberIdentity,
     pub(super) status: MemberStatus,
@@ -105,8 +105,8 @@ impl MemberRoster {
         self.entries.len()
     }
 
-    /// Copies SWIM's state into the roster. Returns the names of the members that have become
-    /// active.
+    /// Copies foca's SWIM state into the member list. Returns the names of the members that are now
+    /// alive or suspect, and were down or unknown before.
     pub(super) fn refresh<'a>(
         &mut self,
         members: impl Iterator<Item = &'a foca::Member<MemberIdentity>>,
@@ -170,8 +170,8 @@ impl MemberRoster {
         is_new
     }
 
-    /// Adopts another agent's removal deadline for a member that was already down when this agent
-    /// learned of it.
+    /// Shortens the removal deadline to the one in another agent's `record`. Used for a member that
+    /// was already down when this agent learned of it.
     pub(super) fn merge_removal_deadline(&mut self, record: &MemberRecord, now: Now) {
         let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {

@@ -45,8 +45,9 @@ impl EventHistory {
             return;
         }
         self.clock = self.clock.max(time);
-        // Consider all reports within the join window: if several agents start together, the first
-        // peer may be just as new as this agent.
+        // Treat events before this Lamport time as old if it is reported within `JOIN_WINDOW` of
+        // the first report. The first report alone is not enough: it may come from an agent that
+        // has also just started.
         if now.since(*self.joined_at.get_or_insert(now)) <= JOIN_WINDOW {
             self.seen_until = self.seen_until.max(time.saturating_sub(1));
         }
@@ -108,9 +109,10 @@ fn broadcast_event(event: &WireUserEvent, swim: &mut Swim) {
     }
 }
 
-/// Period after joining in which events already seen by peers are treated as old. It covers the
-/// first join response, and ends before `TAGS_WAIT`, after which tag fetches report the times of
-/// events that are still propagating.
+/// For this long after joining, events older than a peer's reported Lamport time count as fired
+/// before the join, and are not delivered. It must be shorter than `TAGS_WAIT`: the responses to
+/// tag requests also report Lamport times, and would suppress new events that are still
+/// propagating.
 const JOIN_WINDOW: Duration = Duration::from_millis(200);
 
 /// Maximum amount by which another agent's Lamport time may exceed the local clock.

@@ -59,7 +59,8 @@ impl UdpBlock {
     }
 }
 
-/// Returns a pool in which the TCP fallback has been active for a few seconds.
+/// Returns a pool in which UDP is blocked and the agents have been gossiping over TCP for a few
+/// seconds.
 fn blocked_pool(seed: u64, count: usize, block: UdpBlock) -> GossipNetwork {
     let mut network = converged_pool(seed, count);
     network.run_for(Duration::from_millis(6_000 + seed * 137));

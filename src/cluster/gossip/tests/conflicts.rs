@@ -32,7 +32,7 @@ fn await_member(
 }
 
 /// Returns the conflicts that `agent` reported, each as the other agent's IP address and whether
-/// `agent` yielded.
+/// `agent` withdrew from the pool.
 fn reported_conflicts(network: &GossipNetwork, agent: usize) -> Vec<(String, bool)> {
     let conflicts = network.agents[agent].conflicts.iter();
     conflicts
@@ -59,7 +59,8 @@ fn existing_agent_keeps_its_name() {
     for seed in 0..3 {
         let mut network = converged_pool(seed, 4);
         let newcomer = network.add_agent("n1", 9);
-        // Join itself first: all hosts often share one list of join addresses.
+        // The new agent joins its own address first, as happens when all hosts share one list of
+        // join addresses.
         network.join(newcomer, newcomer);
         network.run_for(Duration::from_millis(seed * 10));
         network.join(newcomer, 3);
@@ -130,7 +131,9 @@ fn closed_witness_ports_do_not_free_a_name() {
         network.agents[agent].state = ProcessState::Killed;
     }
     network.run_for(Duration::from_secs(5));
-    assert!(network.with_membership(newcomer, |membership, _| membership.conflicting_agent().is_some()));
+    assert!(
+        network.with_membership(newcomer, |membership, _| membership.conflicting_agent().is_some())
+    );
 }
 
 #[test]

@@ -13,12 +13,15 @@ use crate::gossip::wire::{MemberFilter, MemberRecord};
 fn large_pool(count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::large(1, count);
     let local_records = |agent| {
-        network.with_membership(agent, |membership, _| membership.select_records(&MemberFilter::All))
+        network
+            .with_membership(agent, |membership, _| membership.select_records(&MemberFilter::All))
     };
     let records: Vec<MemberRecord> = (0..count).flat_map(local_records).collect();
     for agent in 0..count {
         let records = records.clone();
-        network.with_membership(agent, |membership, now| membership.merge_records(records, now)).unwrap();
+        network
+            .with_membership(agent, |membership, now| membership.merge_records(records, now))
+            .unwrap();
     }
     network
 }
@@ -90,7 +93,8 @@ fn synced_agents_skip_full_state_exchange() {
     let before = network.sent_bytes;
     network.run_for(Duration::from_secs(60));
     let rate = (network.sent_bytes - before) / count / 60;
-    // Exchanging full member lists would add 600 bytes per second.
+    // The limit is low enough to fail if idle agents exchanged full member lists, which would add
+    // 600 bytes per second.
     assert!(rate <= 550, "an idle agent sends {rate} bytes per second");
 }
 

@@ -34,7 +34,7 @@ pub(super) struct GossipNetwork {
     pub(super) sent_bytes: usize,
     /// `(sender, receiver)` pairs for which UDP is dropped.
     pub(super) udp_blocks: BTreeSet<(usize, usize)>,
-    /// Number of TCP connections that the fallback has opened.
+    /// Number of TCP connections that were opened to carry gossip datagrams.
     pub(super) fallback_count: usize,
     timing: GossipTiming,
     /// If set, member lists are updated only by [`GossipNetwork::refresh_members`]. Updating them
@@ -61,11 +61,11 @@ pub(super) struct VirtualAgent {
     /// The side of a network partition. Only hosts on the same side can reach each other.
     pub(super) side: u8,
     pub(super) members: BTreeMap<NodeName, Member>,
-    /// Behaves like a version without the TCP fallback.
+    /// Whether the agent simulates an older version that cannot send gossip datagrams over TCP.
     pub(super) is_legacy: bool,
     /// The members to which this agent reports UDP as blocked.
     pub(super) udp_blocked: Vec<SocketAddr>,
-    /// Number of open TCP fallback connections.
+    /// Number of open TCP connections that carry this agent's gossip datagrams.
     pub(super) fallback_streams: usize,
     pub(super) conflicts: Vec<IdentityConflict>,
     /// User events received from other agents, in order of arrival.

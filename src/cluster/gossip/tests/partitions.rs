@@ -73,8 +73,8 @@ fn pool_heals_within_seconds_after_partition() {
     }
 }
 
-/// The suspicion timeout is slightly longer than this partition, and restarts when connectivity
-/// returns.
+/// The partition ends shortly before the suspicion timeout expires. The timeout restarts when
+/// connectivity returns, so members have time to refute the suspicions.
 #[test]
 fn partition_under_three_seconds_fails_no_member() {
     for seed in 0..20 {

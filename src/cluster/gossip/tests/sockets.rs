@@ -142,7 +142,9 @@ async fn datagrams_use_the_socket_of_their_address_family() {
     for socket in [&ipv4, &ipv6] {
         socket.writable().await.unwrap();
     }
-    let sockets = PoolSockets::from_dual_stack_sockets(vec![ipv4, ipv6], TcpListeners::new(vec![tcp])).datagrams;
+    let sockets =
+        PoolSockets::from_dual_stack_sockets(vec![ipv4, ipv6], TcpListeners::new(vec![tcp]))
+            .datagrams;
     for address in addresses {
         sockets.send(b"ping", address);
         let readable = std::future::poll_fn(|context| sockets.poll_readable(context));
@@ -306,7 +308,8 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
     log.expect_line(&warning).await;
     assert_eq!(a.pool.watch_blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
 
-    // User events are sent only in datagrams, so this exercises the TCP fallback.
+    // User events are sent only in datagrams, so this tests that datagrams are carried over TCP
+    // while UDP is blocked.
     b.pool
         .fire_event(&UserEvent::new(7, "deploy", vec![], EventFilter::default()).unwrap())
         .await

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::wire::VersionedTags;
 
-/// A tag update or leave notice for one member. Agents rebroadcast it a few times, without any
-/// fields that they do not know.
+/// A tag update or leave announcement for one member. Agents rebroadcast it a few times, and drop
+/// any fields that their version does not know when they do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct MemberBroadcast {
     #[serde(rename = "n")]
@@ -49,8 +49,9 @@ impl MemberBroadcast {
     }
 }
 
-/// Assigns keys to broadcasts, so that foca can replace outdated ones. It sees only items queued by
-/// this agent, because `GossipDatagram` strips the items from incoming datagrams.
+/// Assigns a key to each broadcast, so that foca can replace a queued broadcast with a newer one of
+/// the same key. It sees only broadcasts that this agent queues, because `GossipDatagram` removes
+/// them from incoming datagrams before foca gets those.
 #[derive(Default)]
 pub(in crate::gossip) struct BroadcastClassifier {
     /// Sequence number of the last user event queued, modulo `EVENT_BROADCASTS_MAX`.

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;
 
-/// The wire format of a [`Coordinate`]. `f32` gives nanosecond precision.
+/// The wire format of a `Coordinate`. `f32` gives nanosecond precision.
 ///
-/// It has neither the `n` field of broadcasts nor the `e` field of user events, so agents that know
-/// only those item types ignore it.
+/// It must not have a field named `n` or `e`. Older agents recognize member broadcasts and user
+/// events by those fields, and ignore a datagram item that has neither.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireCoordinate {
     #[serde(rename = "v")]

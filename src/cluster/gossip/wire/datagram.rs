@@ -26,7 +26,8 @@ pub(in crate::gossip) struct GossipDatagram<'a> {
     pub(in crate::gossip) is_ack: bool,
     /// The sender's network coordinate.
     pub(in crate::gossip) coordinate: Option<WireCoordinate>,
-    /// The bytes to pass to foca: the header and updates, without the trailing items.
+    /// The bytes to pass to foca: the header and SWIM updates, without the broadcasts, user events
+    /// and coordinate that follow them.
     pub(in crate::gossip) message: &'a [u8],
 }
 
@@ -101,7 +102,8 @@ impl<'a> GossipDatagram<'a> {
         Ok(datagram)
     }
 
-    /// Decodes the length-prefixed items that follow the foca message. Unknown items are skipped.
+    /// Decodes the length-prefixed broadcasts, user events and coordinate that follow the foca
+    /// message. Items of unknown type are skipped.
     fn decode_items(&mut self, mut bytes: &[u8]) {
         while let Ok(length) = bytes.try_get_u16() {
             let Some((item, rest)) = bytes.split_at_checked(usize::from(length)) else { break };

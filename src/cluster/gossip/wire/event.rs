@@ -4,10 +4,11 @@ use bytes::Bytes;
 use lictor_base::model::event::{EventError, EventFilter, UserEvent};
 use serde::{Deserialize, Serialize};
 
-/// The wire format of a [`UserEvent`]. Filters remain strings, so that agents can forward an event
+/// The wire format of a `UserEvent`. Filters remain strings, so that agents can forward an event
 /// without compiling them.
 ///
-/// It has no `n` field, so versions that predate user events drop the item.
+/// It must not have a field named `n`: versions that predate user events would then mistake it for
+/// a `MemberBroadcast` instead of dropping it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireUserEvent {
     #[serde(rename = "e")]

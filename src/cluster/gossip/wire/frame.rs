@@ -39,8 +39,9 @@ pub(in crate::gossip) struct StreamFrame {
     /// The response to a keyring request.
     #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) key_report: Option<KeyringReport>,
-    /// A datagram sent over the TCP fallback, or the replies to it. If it is set, an agent that
-    /// supports the fallback ignores the other fields, and always sets this field in its response.
+    /// A gossip datagram that is sent over TCP because UDP is blocked, or the replies to it. If
+    /// this field is set in a request, the receiver ignores the other fields and sets this one in
+    /// its response. Older versions ignore it.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) datagrams: Option<Vec<Bytes>>,
 }

@@ -49,7 +49,8 @@ pub(in crate::gossip) use crate::gossip::wire::version::{
     ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError,
 };
 
-/// One agent's view of a member. Datagrams carry only the first three fields.
+/// One agent's view of a member. Datagrams carry only the identity, incarnation and SWIM state;
+/// state exchanges carry all fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::gossip) struct MemberRecord {
     #[serde(rename = "m")]

@@ -11,9 +11,11 @@ use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{register_health_check, serf_health_check};
 
-/// Returns the time of the last import, and commands that add it to the check output of imported
-/// nodes. Returns `None` while the importer is active, or if all nodes are already marked. The
-/// nodes keep their health status.
+/// Returns the time of the last import from another cluster, and commands that write "not updated
+/// since" that time into the check output of each imported node. The nodes keep their health
+/// status.
+///
+/// Returns `None` while the importer is active, or if all imported nodes already have that output.
 #[must_use]
 pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
@@ -33,6 +35,6 @@ pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Comm
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())
 }
 
-/// Time for which a running importer may get no response from its source before the imported nodes
-/// are marked as stale.
+/// How long a running importer may get no response from the cluster that it imports from, before
+/// the imported nodes are marked as stale.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -34,7 +34,8 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
             MemberStatus::Alive => reconcile_alive_member(member, entry, &mut commands),
             MemberStatus::Failed => mark_node_failed(member, entry, &mut commands),
             MemberStatus::Left if entry.is_some() => commands.push(deregister_node(&member.name)),
-            // A leaving member is still responding, and this left member is already deregistered.
+            // No command is needed for a leaving member, which is still responding, or for a member
+            // that has left and is no longer in the catalog.
             MemberStatus::Leaving | MemberStatus::Left => {}
         }
     }
@@ -52,8 +53,9 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         && !entry.node.id.is_empty()
         && entry.node.id != id
     {
-        // Gossip allows one node per name, so the previous owner is gone. Mark it as failed first,
-        // because the catalog only reassigns the name of a node that is not alive.
+        // The member has a different node ID than the catalog node of the same name. Gossip allows
+        // one node per name, so the catalog node is gone. Mark it as failed first, because the
+        // catalog only reassigns the name of a node that is not alive.
         mark_node_failed(member, Some(entry), commands);
         node_info = Some(node_attributes(member, id));
     }
@@ -62,8 +64,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
     let is_service_current = match (&service, before) {
         (None, _) => true,
         (Some(_), None) => false,
-        // The agent has registered its own service with this ID. Leave it alone, or the two writers
-        // would keep overwriting each other.
+        // The agent has registered its own service with the ID `consul`. Keep that service, or the
+        // leader and the agent would keep overwriting each other.
         (Some(_), Some(before)) if !before.is_leader_managed() => true,
         (Some(service), Some(before)) => {
             let (create_revision, modify_revision) =
@@ -85,8 +87,9 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
             service: service.clone().filter(|_| !is_service_current),
             checks: if is_node_current { Vec::new() } else { vec![alive] },
         });
-        // An unknown node may register itself before this command is applied. `Welcome` does not
-        // overwrite its attributes.
+        // A node that is not in the catalog yet may register itself before this command is applied.
+        // Use `Command::Welcome` for it, which unlike `Register` does not overwrite the node's
+        // attributes.
         let is_new = entry.is_none();
         let command = if is_new { Command::Welcome } else { Command::Register };
         commands.push(command(registration));

@@ -54,8 +54,8 @@ pub fn reap_orphaned_nodes(
     commands
 }
 
-/// Returns the time until which a restored node is kept without an agent, or `None` if the node was
-/// registered after the last restore.
+/// Returns the time until which a node restored from a snapshot stays in the catalog without an
+/// agent, or `None` if the node was registered after the last restore.
 fn restore_grace_deadline(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
     is_restored

@@ -15,11 +15,15 @@ use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::{Command, View};
 
-/// Deletes the global tokens that came from a snapshot, and marks those created in this datacenter
-/// as local, since they were never valid elsewhere. The anonymous token and the configured
-/// `initial_management` token are unchanged.
+/// Returns commands that leave a secondary datacenter without stored global tokens. Tokens restored
+/// from a snapshot are deleted. Tokens created in this datacenter become local, since they were
+/// never valid elsewhere. The anonymous token and the configured `initial_management` token are
+/// unchanged.
 #[must_use]
-pub fn delete_or_localize_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
+pub fn delete_or_localize_global_tokens(
+    view: &View,
+    initial: Option<&TokenSecret>,
+) -> Vec<Command> {
     let mut tokens = view.acl_tokens();
     tokens.retain(|it| !it.is_local && !it.is_anonymous() && Some(&it.secret) != initial);
     let commands = tokens.iter().map(|token| {
@@ -32,8 +36,9 @@ pub fn delete_or_localize_global_tokens(view: &View, initial: Option<&TokenSecre
     commands.collect()
 }
 
-/// Writes the replicas that differ from the primary's policies and roles, and deletes those that
-/// the primary has deleted. A row that was never seen at the primary is left alone.
+/// Returns commands that update the local replicas of the primary datacenter's policies and roles,
+/// and delete the replicas whose original was deleted. Policies and roles that were created in this
+/// datacenter are left alone.
 #[must_use]
 pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
@@ -98,8 +103,9 @@ fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     (!is_current).then(|| Command::AclRoleSet(Box::new(replica)))
 }
 
-/// Returns the name for a replicated policy or role. If a different row already has the name, the
-/// ID is appended.
+/// Returns the name for a replicated policy or role. `holder` is the ID of the local policy or role
+/// that already has `name`, if any. If that is not `id`, then `id` is appended to make the name
+/// unique.
 fn replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
     if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
 }

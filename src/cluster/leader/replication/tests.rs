@@ -25,8 +25,8 @@ fn apply_command(catalog: &mut Catalog, command: &Command) {
     apply::apply(catalog, revision, Now(0), command);
 }
 
-/// Replicates until nothing differs, and returns the names of the stored policies in the order of
-/// their ids.
+/// Replicates `policies` from the primary datacenter until the catalog matches, and returns the
+/// names of the stored policies, sorted by policy ID.
 fn converge(catalog: &mut Catalog, revision: u64, policies: &[AclPolicy]) -> Vec<String> {
     let rows = policies.iter().cloned().map(Arc::new).map(ReplicatedAcl::Policy).collect();
     let primary = PrimaryAcls { revision: Revision(revision), rows };

@@ -10,7 +10,7 @@ use crate::leader::servers::parse_server_tags;
 /// Whether enough servers have joined to bootstrap a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapReadiness {
-    /// Only this many of the expected servers have joined.
+    /// Too few servers have joined. Contains the number that have joined so far.
     Waiting(usize),
     /// These servers can form a cluster. The first one in the list bootstraps it.
     Ready(Vec<RaftPeer>),
@@ -20,8 +20,8 @@ pub enum BootstrapReadiness {
         /// The value of that server's `expect` tag.
         expects: String,
     },
-    /// The named server already belongs to a cluster or bootstraps alone. Its leader will add the
-    /// other servers.
+    /// The named server already belongs to a cluster, or bootstraps one alone. The leader of that
+    /// cluster will add the other servers.
     ClusterExists(NodeName),
 }
 

@@ -15,7 +15,8 @@ use lictor_state::cluster::{ClusterIdentity, RaftPeer};
 
 use crate::leader::servers::{TaggedServer, parse_server_tags};
 
-/// The cluster that a member advertises.
+/// The value of a member's `cluster` gossip tag, which identifies the Raft cluster that the member
+/// belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterTag {
     /// No tag: a server of version 0.1.0, or a client agent that is not bound to a cluster.
@@ -46,7 +47,7 @@ impl ClusterTag {
     }
 }
 
-/// Evidence of clusters that have no running server, but may return.
+/// The gossip members that belong to a cluster whose servers are all down but may come back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingCluster {
     pub failed_servers: Vec<NodeName>,
@@ -70,8 +71,9 @@ impl MissingCluster {
             {
                 continue;
             }
-            // A failed server of version 0.1.0 has no cluster tag. It may have data, and may belong
-            // to this server's cluster.
+            // A failed server without a cluster tag runs version 0.1.0, and may have data. It
+            // counts as part of another cluster only if this server has no cluster, because
+            // otherwise it may belong to the same one.
             let is_other = tag != ClusterTag::Absent || local.is_none();
             if member.is_server() && member.status == MemberStatus::Failed && is_other {
                 missing.failed_servers.push(member.name.clone());
@@ -84,16 +86,17 @@ impl MissingCluster {
     }
 }
 
-/// Binds a client agent to one cluster.
+/// Tracks which Raft cluster a client agent belongs to, so that the agent does not send RPCs to the
+/// servers of another cluster in the same gossip pool.
 #[derive(Debug, Default)]
 pub struct ClusterBinding {
-    /// The cluster that this agent was last bound to. Its server list is empty once the cluster is
-    /// gone.
+    /// The ID and the servers of the cluster that this agent last belonged to. The server list is
+    /// empty once none of those servers can come back.
     identity: Option<ClusterIdentity>,
     /// Servers known before this agent's restart that have not appeared in the gossip pool yet.
     unseen: BTreeSet<NodeName>,
-    /// When another cluster was first seen running while none of the bound cluster's servers had
-    /// appeared in the pool.
+    /// The time since which another cluster has been running in the gossip pool while no server of
+    /// this agent's cluster has appeared there. Starts the `POOL_MERGE_MAX` timeout.
     contested_since: Option<Now>,
 }
 
@@ -190,7 +193,7 @@ impl ClusterBinding {
         (!peers.is_empty() || !others.is_empty()).then_some(peers)
     }
 
-    /// Returns the live servers of other clusters, if no server of the bound cluster is alive.
+    /// Returns the live servers of other clusters, if no server of this agent's cluster is alive.
     #[must_use]
     pub fn ignored_foreign_servers(&self, members: &[Member]) -> Vec<NodeName> {
         let alive: Vec<_> =
@@ -251,6 +254,7 @@ fn is_alive(member: &Member) -> bool {
     member.status == MemberStatus::Alive
 }
 
-/// Time for which a restarted client agent waits for its servers in a pool that contains only
-/// another cluster. After that, it assumes that it was moved there on purpose.
+/// How long a restarted client agent waits for its servers to appear in a gossip pool that contains
+/// only another cluster. The agent then assumes that it was moved on purpose, and switches to that
+/// cluster.
 const POOL_MERGE_MAX: Duration = Duration::from_secs(5);

@@ -52,7 +52,11 @@ impl AutopilotPlanner {
         let health = cluster.health(local, members, settings);
         let healthy =
             cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
-        update_first_seen_times(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
+        update_first_seen_times(
+            &mut self.healthy_since,
+            now,
+            healthy.map(|(peer, _)| peer.id).collect(),
+        );
         let servers: Vec<TaggedServer> = members
             .iter()
             .filter(|member| is_in_datacenter(member, datacenter))

@@ -36,9 +36,9 @@ impl SessionTimers {
     /// Updates the timers from `view` and `renewed`, and returns commands that destroy the expired
     /// sessions.
     ///
-    /// Call this when sessions are created, destroyed or renewed, and at
-    /// [`SessionTimers::next_deadline`]. `now` must be monotonic, but may have any epoch. A command
-    /// that has no effect is returned again after ten seconds.
+    /// Call this when sessions are created, destroyed or renewed, and at `next_deadline`. `now`
+    /// must be monotonic, but may have any epoch. If an expired session still exists after ten
+    /// seconds, its command is returned again.
     #[must_use = "a session does not expire until the command is proposed"]
     pub fn poll(
         &mut self,

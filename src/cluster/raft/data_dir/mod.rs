@@ -75,7 +75,8 @@ impl DataDir {
         self.path.join("state")
     }
 
-    /// Moves a corrupt mirror to `state.damaged`, replacing any earlier one.
+    /// Moves a corrupt on-disk catalog to `state.damaged`, replacing any earlier directory of that
+    /// name.
     ///
     /// # Errors
     /// Returns [`RaftNodeError::Io`] on I/O failure.
@@ -90,7 +91,8 @@ impl DataDir {
         Ok(fs::rename(&path, &quarantine)?)
     }
 
-    /// Opens or creates the log, and verifies it against the watermark.
+    /// Opens or creates the Raft log, and verifies that it reaches the last durable position that
+    /// the watermark file records.
     ///
     /// # Errors
     /// Returns an error if the log is corrupt or has lost acknowledged data.

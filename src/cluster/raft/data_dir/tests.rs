@@ -220,7 +220,8 @@ fn vote_older_than_watermark_is_rejected() {
     let result = |expected: Option<Vote>, vote: Option<Vote>| {
         let marks = DurableMarks { node_id: 1, vote: expected, ..DurableMarks::default() };
         let meta = LogMeta { node_id: Some(1), vote, ..LogMeta::default() };
-        verify_log_against_watermark(&marks, &meta, &LogExtent::default()).map_err(|error| error.to_string())
+        verify_log_against_watermark(&marks, &meta, &LogExtent::default())
+            .map_err(|error| error.to_string())
     };
     let (older, newer) = (Vote::new(1, 1), Vote::new_committed(2, 1));
     assert_eq!(result(None, None), Ok(()));

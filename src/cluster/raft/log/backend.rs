@@ -20,13 +20,14 @@ pub(in crate::raft) struct CommitGroup {
     pub(in crate::raft) committed: Option<LogId>,
     /// The last entry to purge.
     pub(in crate::raft) purged: Option<LogId>,
-    /// Whether a caller is waiting for the watermark file to be synced as well.
+    /// Whether a caller has requested a flush, which also syncs the watermark file (the record of
+    /// the log's durable end).
     pub(in crate::raft) is_flush: bool,
 }
 
 /// Durable storage for the log. After any error, no further writes are attempted.
 pub(in crate::raft) trait LogBackend: Send + 'static {
-    /// Writes and syncs a commit group.
+    /// Writes a batch of log changes, and makes it durable with one sync.
     fn write(&mut self, group: &CommitGroup) -> io::Result<()>;
 
     /// Durably removes all entries at or after index `from`.
@@ -41,11 +42,11 @@ pub(in crate::raft) trait LogBackend: Send + 'static {
         Ok(())
     }
 
-    /// Returns the most recently written watermark.
+    /// Returns the log positions and the vote that were last written to the watermark file.
     fn watermark(&self) -> DurableMarks;
 
-    /// Writes the watermark without syncing it, so it survives a process crash but not a power
-    /// loss.
+    /// Records the durable log positions and vote in the watermark file, without syncing it. The
+    /// record survives a process crash but not a power loss.
     fn write_watermark(&mut self, marks: DurableMarks) -> io::Result<()>;
 
     /// Syncs the watermark so that it survives a power loss.

@@ -240,8 +240,8 @@ impl LogBackend for DiskLogBackend {
         let needed = self.row_bytes;
         self.db.replace(|LogDatabase(store)| {
             let garbage = store.bytes_on_disk()?.saturating_sub(needed);
-            // Compaction rewrites all live rows, so a larger log requires more garbage to justify
-            // it.
+            // Compact only if the deleted data is at least twice the size of the live rows, because
+            // compaction rewrites all live rows.
             let is_worth_it = GARBAGE_BYTES_MIN.max(2 * needed) <= garbage;
             let is_due = is_worth_it && health.has_free_space(needed);
             let store = if is_due { store.rewrite().map_err(to_io_error)? } else { store };
@@ -304,7 +304,8 @@ const COMMITTED_KEY: &str = "committed";
 
 const PURGED_KEY: &str = "purged";
 
-/// The block cache size. It is small because the in-memory tail serves nearly all reads.
+/// The size of fjall's block cache. It is small because nearly all reads are for the newest
+/// entries, which the log keeps in memory.
 const CACHE_BYTES: u64 = 512 * 1024;
 
 /// The minimum reclaimable disk space that justifies compacting the log database.

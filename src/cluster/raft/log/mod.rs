@@ -49,7 +49,7 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 /// A cloneable handle to the Raft log.
 #[derive(Clone)]
 pub(in crate::raft) struct LogStore {
-    /// The job queue and the in-memory tail of the log.
+    /// The job queue and the newest log entries, shared with the log thread.
     shared: Arc<SharedLog>,
     /// The source of entries that are no longer in memory, or `None` without a data dir.
     db: Option<SharedLogDatabase>,
@@ -137,7 +137,10 @@ impl LogStore {
             // count as stalled.
             self.health
                 .stalls
-                .await_with_stall_detection(ended, STALL_THRESHOLD_MIN.max(4 * self.write_latency()))
+                .await_with_stall_detection(
+                    ended,
+                    STALL_THRESHOLD_MIN.max(4 * self.write_latency()),
+                )
                 .await;
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }
@@ -163,7 +166,7 @@ impl LogStore {
         self.submit(LogJob::Flush).await
     }
 
-    /// Returns the typical time to write and sync one commit group.
+    /// Returns the typical time to write and sync one batch of log changes.
     pub(in crate::raft) fn write_latency(&self) -> Duration {
         self.shared.lock().write_latency()
     }
@@ -274,8 +277,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    // The commit index is persisted lazily with the next commit group. A stale value only leaves
-    // more entries to apply after startup.
+    // The commit index is persisted lazily, with the next batch of log writes. A stale value only
+    // leaves more entries to apply after startup.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut state = self.shared.lock();
         state.committed = committed;

@@ -18,7 +18,7 @@ use crate::raft::types::{Entry, LogId, Vote};
 
 #[derive(Default)]
 pub(in crate::raft) struct SharedLog {
-    /// Locked only briefly.
+    /// Must only be locked briefly, because async tasks lock it too.
     state: Mutex<SharedLogState>,
     pub(in crate::raft) wake_writer: Condvar,
     /// Wakes the task that replaces the log thread in simulations.
@@ -64,7 +64,8 @@ pub(in crate::raft) struct SharedLogState {
     pub(in crate::raft) vote: Option<Vote>,
     /// The last entry known to be committed.
     pub(in crate::raft) committed: Option<LogId>,
-    /// The value of `committed`, if the log thread has not yet picked it up for writing.
+    /// The commit position that still has to be written to disk, or `None` once the log thread has
+    /// taken it for writing.
     pub(in crate::raft) committed_unsaved: Option<LogId>,
     /// The index of the first entry. Meaningless if the log is empty.
     first_index: u64,
@@ -195,7 +196,8 @@ impl SharedLogState {
 /// The number of recent writes used to estimate disk latency.
 const LATENCY_SAMPLES: usize = 5;
 
-/// The size limit of a commit group, which bounds how long a vote queued behind it must wait.
+/// The size limit of the jobs written with one sync, which bounds how long a vote queued behind
+/// them must wait.
 const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The size of the in-memory cache of durable entries, which holds the entries that are applied

@@ -95,7 +95,10 @@ impl<J: LogBackend> LogWriter<J> {
     }
 
     /// Executes an operation unless the disk has already failed, and records any new failure.
-    pub(in crate::raft) fn execute_if_disk_healthy(&mut self, operation: LogOperation) -> io::Result<()> {
+    pub(in crate::raft) fn execute_if_disk_healthy(
+        &mut self,
+        operation: LogOperation,
+    ) -> io::Result<()> {
         let result = match self.health.failure() {
             Some(reason) => Err(io::Error::other(reason)),
             None => catch_io_panic(|| self.execute(operation)),
@@ -178,9 +181,9 @@ impl<J: LogBackend> LogWriter<J> {
                 Ok(())
             }
             LogOperation::SyncWatermark => {
-                // No further commit group has persisted the commit index, so store it in the
-                // watermark. A server that restarts without a leader applies entries only up to
-                // that index.
+                // If the commit index has changed since the last log write, store it in the
+                // watermark file. A server that restarts without a leader applies entries only up
+                // to the stored commit index.
                 let committed = self.shared.lock().committed_unsaved.take();
                 if committed.is_some() {
                     self.backend
@@ -217,9 +220,9 @@ impl<J: LogBackend> LogWriter<J> {
         self.backend.write_watermark(marks)?;
         self.unsynced_since = self.unsynced_since.or_else(|| Some(Instant::now()));
         self.uncompacted_since = self.uncompacted_since.map(|_| Instant::now());
-        // Syncing the watermark for every group would double the cost of a write. It would help
-        // only if a power loss also corrupted journal data synced within the last second. Votes are
-        // rare, so they always sync it.
+        // Sync the watermark file immediately only for votes, purges and flushes, which are rare.
+        // Syncing it after every append would double the cost of a write, and would help only if a
+        // power loss also corrupted journal data synced within the last second.
         let is_urgent = group.vote.is_some() || group.purged.is_some() || group.is_flush;
         let is_due =
             self.unsynced_since.is_some_and(|since| WATERMARK_SYNC_DELAY <= since.elapsed());

@@ -70,13 +70,13 @@ impl PeerNetwork {
         }
     }
 
-    /// Binds the network to the timing and the log of a new openraft instance.
+    /// Returns this RPC client with the timing and the log of a new openraft instance.
     pub(in crate::raft) fn with_timing_and_log(self, timing: RaftTiming, log: LogStore) -> Self {
         Self { timing, log: Some(log), ..self }
     }
 
-    /// Calls a server and waits for its response. A call that is not a leader request is aborted if
-    /// the server's address changes.
+    /// Calls a server and waits for its response. The call is aborted if the server's address
+    /// changes, unless it is a request forwarded to the leader.
     ///
     /// # Errors
     /// Returns an error if the call fails. An undecodable response is reported as unanswered.
@@ -149,9 +149,10 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // Workaround for openraft#2245: a replication stream from an earlier term can pair its
-        // uncommitted entries with the commit index of a later term. The later vote is stored
-        // before that index exists, so comparing votes detects a stale stream.
+        // Do not send entries for a term that has ended (workaround for openraft#2245). A
+        // replication stream from an earlier term can pair its uncommitted entries with the commit
+        // index of a later term. This server stores the later term's vote before that commit index
+        // exists, so a request with an older vote comes from such a stream.
         let local_vote = self.network.log.as_ref().and_then(LogStore::vote);
         if local_vote.is_some_and(|vote| request.vote.leader_id < vote.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
@@ -286,8 +287,8 @@ fn to_rpc_error(error: &RpcError) -> RPCError<TypeConfig> {
 /// follower disk, but limits how long a lost response stalls replication.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a leader request waits to connect before it checks for a new leader. The connection
-/// attempt continues in the background, so that a retry can use it.
+/// How long a request forwarded to the leader waits for a connection before it checks for a new
+/// leader. The connection attempt continues in the background, so that a retry can use it.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(25);
 
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(30);

@@ -71,10 +71,11 @@ impl RaftNode {
         initialize_and_enable_elections(self).await
     }
 
-    /// Adapts the Raft timing to the measured latency.
+    /// Adapts the heartbeat and election timeouts to the measured latency.
     ///
-    /// A slower timing is applied immediately, and a faster one only after `SPEED_UP_DELAY`,
-    /// measured from `stable_since`.
+    /// Longer timeouts are applied immediately, and shorter ones only after `SPEED_UP_DELAY`.
+    /// `stable_since` holds the time since which the current timeouts have differed from the
+    /// required ones.
     async fn adjust_timing(&self, stable_since: &mut Option<Instant>) {
         let now = self.consensus().timing;
         let needed = self.inner.monitor.cluster_timing(&self.consensus());
@@ -104,7 +105,10 @@ impl RaftNode {
         }
         let _guard = inner.restart_lock.lock().await;
         let running = self.consensus();
-        if inner.is_stopping() || inner.health.is_failed_or_stalled() || running.stopped.is_cancelled() {
+        if inner.is_stopping()
+            || inner.health.is_failed_or_stalled()
+            || running.stopped.is_cancelled()
+        {
             return;
         }
         tracing::info!(

@@ -147,7 +147,9 @@ impl ClusterBootstrapper {
                 let cluster = self.network.cluster.id();
                 if *phase == BootstrapPhase::Bootstrapped || cluster == Some(self.network.local_id)
                 {
-                    return Err(refused_error(format!("{name} has already bootstrapped a cluster")));
+                    return Err(refused_error(format!(
+                        "{name} has already bootstrapped a cluster"
+                    )));
                 }
                 if *phase == BootstrapPhase::CollectingPromises {
                     *phase = BootstrapPhase::Idle;
@@ -211,10 +213,11 @@ impl ClusterBootstrapper {
         local.get_or_persist(cluster).await.map_err(refused_error)
     }
 
-    /// Moves to phase `next` unless this server is bound to a different cluster or initiator.
+    /// Moves to phase `next`, unless this server has already joined another cluster or must keep a
+    /// promise to another initiator.
     ///
-    /// Of two competing initiators, the one with the lower `rank` wins and the other is asked to
-    /// yield.
+    /// `rank` is the Raft ID of the requesting initiator, or 0 when joining an existing cluster. If
+    /// two initiators compete, the lower value wins and the other initiator is asked to yield.
     async fn transition_to(
         &self,
         cluster: u64,
@@ -238,7 +241,9 @@ impl ClusterBootstrapper {
                         )));
                     }
                     BootstrapPhase::CollectingPromises if self.network.local_id < rank => {
-                        return Err(refused_error(format!("{name} is bootstrapping its own cluster")));
+                        return Err(refused_error(format!(
+                            "{name} is bootstrapping its own cluster"
+                        )));
                     }
                     BootstrapPhase::Idle
                     | BootstrapPhase::Promised { .. }

@@ -1,8 +1,9 @@
 //! Submits commands to openraft in batches.
 //!
-//! openraft processes all waiting commands in one step, and a step costs as much as the rest of a
-//! write. However, Tokio runs a freshly woken task next, so openraft would find only one command at
-//! a time. Commands therefore pass through a task that first yields to other proposers.
+//! openraft processes all waiting commands in one iteration of its event loop, and an iteration
+//! costs as much as the rest of a write, so batching pays off. However, Tokio runs a freshly woken
+//! task next, so openraft would find only one command at a time. Commands therefore pass through a
+//! task that first yields to other proposers.
 
 use openraft::raft::ClientWriteResult;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};

@@ -109,7 +109,7 @@ impl Consensus {
         publisher: Arc<ViewPublisher>,
         timing: RaftTiming,
     ) -> Result<Self, RaftNodeError> {
-        // Leader requests now wait for the next openraft instance.
+        // Make requests that need the leader wait for the next openraft instance.
         self.stopped.cancel();
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;
@@ -120,8 +120,12 @@ impl Consensus {
         while published_index.changed().await.is_ok() {}
         // Flush the log, because a new openraft instance assumes that all existing entries are
         // durable.
-        let flushed =
-            self.mirror_writer.health().stalls.await_with_stall_detection(self.log.flush(), STALL_THRESHOLD_MIN).await;
+        let flushed = self
+            .mirror_writer
+            .health()
+            .stalls
+            .await_with_stall_detection(self.log.flush(), STALL_THRESHOLD_MIN)
+            .await;
         flushed.map_err(consensus_error)?;
         let (log, mirror_writer) = (self.log.clone(), Arc::clone(&self.mirror_writer));
         let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_replica());

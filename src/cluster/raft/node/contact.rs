@@ -103,8 +103,9 @@ impl ContactTracker {
         self.publish_when_caught_up(consensus);
     }
 
-    /// Continues [`ContactTracker::schedule_publishing`] on the current openraft instance. The
-    /// deadline is not extended, because DNS queries are waiting for the catalog.
+    /// Spawns a task on the current openraft instance that publishes the catalog once it has caught
+    /// up with the leader, or at the deadline set by `schedule_publishing`. A restart of openraft
+    /// does not extend that deadline, because DNS queries are waiting for the catalog.
     pub(super) fn publish_when_caught_up(&self, consensus: &Consensus) {
         // `consensus` owns the task, so the task must not hold a reference to it.
         let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());

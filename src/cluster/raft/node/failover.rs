@@ -36,7 +36,10 @@ async fn fail_over_if_unreachable(
     let Some((leader, node)) = consensus.load().remote_leader(network.local_id) else { return };
     let timing = consensus.load().timing;
     let (vote, last_contact) = (consensus.load().metrics().vote, contact.last_contact());
-    if request_status_report(network, (leader, node.address), timing.heartbeat_interval()).await.is_ok() {
+    if request_status_report(network, (leader, node.address), timing.heartbeat_interval())
+        .await
+        .is_ok()
+    {
         return;
     }
     let lease = timing.election_timeout_max().saturating_sub(contact.time_since_contact());

@@ -71,8 +71,8 @@ impl LeaderRequest for BarrierRequest {
             return Ok(LeaderResponse::NotLeader);
         }
         let role = VoterRole::from_metrics(&consensus.metrics_rx.borrow_watched(), node.inner.id);
-        // A leader that was removed from the voters has no valid lease, because a sole remaining
-        // voter elects itself immediately.
+        // A leader that is no longer a voter cannot rely on its lease, because a sole remaining
+        // voter elects itself without waiting for the lease to expire.
         let has_lease = !self.is_linearizable && role != VoterRole::NonVoter;
         // On a slow network, the lease may expire before its acknowledgement arrives. openraft then
         // falls back to a quorum check.
@@ -141,13 +141,16 @@ impl RaftNode {
     }
 
     /// Waits until the published `View` is recent enough for a lease read or a linearizable read.
-    pub(super) async fn wait_for_read_barrier(&self, is_linearizable: bool) -> Result<(), ProposeError> {
+    pub(super) async fn wait_for_read_barrier(
+        &self,
+        is_linearizable: bool,
+    ) -> Result<(), ProposeError> {
         let inner = &self.inner;
         if inner.is_stopping() {
             return Err(ProposeError::Stopping);
         }
-        // Nothing can be committed without a sole voter, so its published catalog is current even
-        // after its disk has failed.
+        // If this server is the only voter, no other server can commit entries, so its published
+        // catalog is current even after its disk has failed.
         if self.is_unwritable_sole_voter() || (!is_linearizable && inner.holds_lease()) {
             return Ok(());
         }

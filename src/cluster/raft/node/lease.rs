@@ -27,7 +27,11 @@ impl RaftNodeInner {
         self.holds_lease_given_metrics(&consensus, &consensus.metrics_rx.borrow_watched())
     }
 
-    fn holds_lease_given_metrics(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
+    fn holds_lease_given_metrics(
+        &self,
+        consensus: &Consensus,
+        metrics: &RaftMetrics<TypeConfig>,
+    ) -> bool {
         if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
             return false;
         }
@@ -117,7 +121,7 @@ fn time_since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Duration {
     acked.map_or(Duration::MAX, |acked| acked.elapsed())
 }
 
-/// A server's position among the cluster's voters.
+/// Whether a server is the only voter, one of several voters, or a non-voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum VoterRole {
     SoleVoter,

@@ -16,19 +16,20 @@ use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
 use crate::raft::network::PeerNetwork;
 use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 
-/// The command level that each peer last reported, by Raft ID. `None` means that the peer was
-/// queried but has never responded.
+/// The version of the command set (`CommandLevel`) that each peer last reported, by Raft ID. `None`
+/// means that the peer was queried but has never responded.
 #[derive(Default)]
 pub(super) struct PeerCommandLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
 
 impl PeerCommandLevels {
-    /// Returns whether the server has been queried for its command level, successfully or not.
+    /// Returns whether the server has been asked which version of the command set it supports,
+    /// successfully or not.
     pub(super) fn was_queried(&self, id: u64) -> bool {
         lock(&self.0).contains_key(&id)
     }
 
-    /// Records the result of querying a server's command level, and drops the levels of servers
-    /// that are not in `members`.
+    /// Records which version of the command set server `id` supports, and forgets the servers that
+    /// are not in `members`. A `level` of `None` (no response) keeps the previous value.
     pub(super) fn record(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
         let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
@@ -36,7 +37,7 @@ impl PeerCommandLevels {
         *stored = level.or(*stored);
     }
 
-    /// Downgrades the command to the lowest level that `servers` support, if necessary.
+    /// Converts the command, if necessary, to an older form that all of `servers` can apply.
     pub(super) fn downgrade_for_servers<'a>(
         &self,
         encoded: EncodedCommand,
@@ -50,8 +51,8 @@ impl PeerCommandLevels {
     }
 }
 
-/// Infers the command level of a 0.1.0 server, which does not report one. Only builds with dynamic
-/// zones have the `Diagnostics` RPC method.
+/// Infers which version of the command set a 0.1.0 server supports, since it does not report that.
+/// Only builds that support dynamic zone commands have the `Diagnostics` RPC method.
 pub(super) async fn probe_command_level(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
@@ -72,8 +73,10 @@ fn downgrade_to_lowest_level<'a>(
     let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
     match levels.min() {
         Some((level, name)) if level < encoded.command().level() => {
-            let command =
-                encoded.command().downgrade_to_level(level).ok_or_else(|| outdated_server_error(name))?;
+            let command = encoded
+                .command()
+                .downgrade_to_level(level)
+                .ok_or_else(|| outdated_server_error(name))?;
             EncodedCommand::new(command, encoded.timestamp())
         }
         Some(_) | None => Ok(encoded),
@@ -88,8 +91,8 @@ pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
     ))
 }
 
-/// The command level assumed for a server that has not responded since this one started. A lower
-/// level would block zone updates and restores whenever a server is down.
+/// The version of the command set assumed for a server that has not responded since this server
+/// started. A lower version would block zone updates and restores whenever a server is down.
 const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,5 @@
-//! Polls the other servers, and caches their reports, command levels and round-trip times.
+//! Polls the other servers, and caches their status, the version of the command set that they
+//! support, and their round-trip times.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -28,7 +29,7 @@ pub(super) struct PeerMonitor {
     /// This server's node name.
     name: NodeName,
     network: PeerNetwork,
-    /// The latest report from each peer with its arrival time, sorted by Raft ID.
+    /// The latest status report from each other server with its arrival time, sorted by Raft ID.
     reports: Mutex<Vec<(PeerReport, Instant)>>,
     levels: PeerCommandLevels,
     timing: TimingEstimator,
@@ -46,7 +47,7 @@ impl PeerMonitor {
         }
     }
 
-    /// Requests a report from every other server.
+    /// Requests a status report from every other server, and caches the responses.
     pub(super) async fn poll(&self, consensus: &ArcSwap<Consensus>) {
         let metrics = consensus.load().metrics();
         let others =
@@ -62,7 +63,8 @@ impl PeerMonitor {
         reports.sort_by_key(|(report, _)| report.id);
     }
 
-    /// Returns the peer reports that have not expired, sorted by Raft ID.
+    /// Returns the other servers' status reports that are newer than `REPORT_AGE_MAX`, sorted by
+    /// Raft ID.
     pub(super) fn reports(&self) -> Vec<PeerReport> {
         let reports = lock(&self.reports);
         let fresh = reports.iter().filter(|(_, at)| at.elapsed() < REPORT_AGE_MAX);
@@ -110,7 +112,8 @@ impl PeerMonitor {
         self.levels.downgrade_for_servers(encoded, others())
     }
 
-    /// Requests a server's report, and records the round-trip time and the server's command level.
+    /// Requests a server's status report, and records the round-trip time and the version of the
+    /// command set that the server supports.
     async fn poll_peer(
         &self,
         consensus: &ArcSwap<Consensus>,
@@ -146,5 +149,5 @@ pub(super) async fn request_status_report(
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a cached peer report stays valid.
+/// How long another server's cached status report stays valid.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);

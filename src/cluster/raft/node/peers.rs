@@ -57,7 +57,12 @@ impl RaftNode {
     /// Returns a human-readable reason if the server belongs to another cluster or its Raft ID has
     /// changed.
     pub async fn check_can_join(&self, peer: &RaftPeer) -> Result<(), String> {
-        match request_status_report(&self.inner.network, (peer.id, peer.address), JOIN_CHECK_TIMEOUT).await
+        match request_status_report(
+            &self.inner.network,
+            (peer.id, peer.address),
+            JOIN_CHECK_TIMEOUT,
+        )
+        .await
         {
             Err(RpcError::Refused(reason)) if peer.id != self.inner.id => Err(reason),
             _ => Ok(()),

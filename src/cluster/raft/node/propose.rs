@@ -39,8 +39,10 @@ impl LeaderRequest for CommandRequest {
 
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
-        node.reserve_capacity_and_commit(&monitor.downgrade_for_peers(consensus, self.command.clone()).await?)
-            .await
+        node.reserve_capacity_and_commit(
+            &monitor.downgrade_for_peers(consensus, self.command.clone()).await?,
+        )
+        .await
     }
 }
 
@@ -88,8 +90,8 @@ impl RaftNode {
             return Ok(LeaderResponse::NotLeader);
         }
         if let Command::Restore(_) = encoded.command() {
-            // A restore writes the staged backup to disk again, alongside the catalog that it
-            // replaces.
+            // A restore needs disk space for a second copy of the uploaded backup, alongside the
+            // catalog that it replaces.
             let state = consensus.mirror_writer.latest_replica();
             inner.health.ensure_free_space(
                 state.catalog.staged_restore().map_or(0, |staged| staged.size_bytes()),

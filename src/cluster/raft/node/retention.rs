@@ -117,7 +117,8 @@ mod tests {
         for (bounds, end) in [
             // There are no other servers.
             (bounds(100, None, None, Some(100)), 100),
-            // The log is still smaller than the retained tail.
+            // Nothing is purged while the log is smaller than the size retained for restarting
+            // servers.
             (bounds(100, None, Some(100), None), 0),
             (bounds(100, Some(40), None, None), 40),
             (bounds(100, Some(40), Some(90), None), 40),

@@ -173,9 +173,9 @@ impl RaftNode {
         let Some(received) = self.inner.snapshots.receive(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));
         };
-        // openraft mishandles a snapshot whose last entry is already in the local log: it stalls,
-        // or acknowledges entries that are not yet durable. Committing the local entries instead
-        // has the same result.
+        // First try to commit the local log up to the snapshot's last entry, which has the same
+        // result as installing the snapshot. If that entry is already in the local log, openraft
+        // mishandles the snapshot: it stalls, or acknowledges entries that are not yet durable.
         let commit = AppendEntriesRequest {
             vote,
             prev_log_id: last,
@@ -222,5 +222,6 @@ pub(super) fn refused_error(reason: impl Display) -> RpcError {
     RpcError::Refused(reason.to_string())
 }
 
-/// How long a heartbeat waits for the disk before it is answered anyway.
+/// How long a follower waits for its pending disk writes before it acknowledges a heartbeat without
+/// them.
 const HEARTBEAT_DISK_TIMEOUT: Duration = Duration::from_millis(30);

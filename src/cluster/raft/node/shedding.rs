@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use crate::raft::health::DiskHealth;
 use crate::raft::node::{RaftNode, RaftNodeInner};
 
-/// Tracks whether client agents should switch to another server. See
-/// [`RaftNode::subscribe_client_redirect`].
+/// Tracks whether client agents should switch to another server, because this server's disk is
+/// stalled or has failed. See `RaftNode::subscribe_client_redirect`.
 pub(super) struct LoadShedding {
     is_active: watch::Sender<bool>,
 }
@@ -57,8 +57,8 @@ impl LoadShedding {
     }
 }
 
-/// Enables load shedding and transfers the leadership whenever the disk is stalled or has failed.
-/// Runs until the node is dropped.
+/// Signals client agents to switch to another server, and transfers the leadership, whenever the
+/// disk is stalled or has failed. Runs until the node is dropped.
 pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
@@ -77,7 +77,8 @@ pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.transfer_to_healthy_voter(TRANSFER_DELAY).await {
+            if transfer_at <= Instant::now() && node.transfer_to_healthy_voter(TRANSFER_DELAY).await
+            {
                 transfer_at = Instant::now() + TRANSFER_DELAY;
             }
             drop(node);
@@ -86,7 +87,7 @@ pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Returns the reports of the other voters that are healthy.
+/// Returns the status reports of the other voters whose disk and Raft node are working.
 fn healthy_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
     let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
@@ -102,7 +103,8 @@ pub(super) fn choose_successor(cluster: &ClusterStatus) -> Option<u64> {
 }
 
 /// How long a leader with a stalled disk waits before transferring the leadership. If all servers
-/// share the stalled storage, their reports show that by then.
+/// share the stalled storage, the others report their own stall within this time, and no transfer
+/// is attempted.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
 /// How often a waiting request checks for a disk stall.

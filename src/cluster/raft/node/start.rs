@@ -245,7 +245,9 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
         // openraft stopped because the disk failed, but previously committed data can still be
         // served.
         Err(_) if node.inner.health.has_failed() => {
-            node.inner.publisher.publish_and_wake_all(running.mirror_writer.latest_replica().view());
+            node.inner
+                .publisher
+                .publish_and_wake_all(running.mirror_writer.latest_replica().view());
             Ok(())
         }
         Err(error) => Err(consensus_error(error)),

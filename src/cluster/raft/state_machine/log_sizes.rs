@@ -13,7 +13,8 @@ pub(in crate::raft) struct LogSizeIndex {
 }
 
 impl LogSizeIndex {
-    /// The largest tail size that `index_before_tail` can look up.
+    /// The largest number of bytes, counted from the end of the log, that `index_before_tail` can
+    /// look up.
     pub(in crate::raft) const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
     /// Records newly applied entries that end at `index` and have a total size of `bytes`.
@@ -35,7 +36,7 @@ impl LogSizeIndex {
         }
     }
 
-    /// Returns the last checkpointed index that is followed by at least `bytes` bytes of entries,
+    /// Returns the highest sampled log index that is followed by at least `bytes` bytes of entries,
     /// if any.
     pub(in crate::raft) fn index_before_tail(&self, bytes: u64) -> Option<u64> {
         let end = self.checkpoints.partition_point(|(_, total)| *total + bytes <= self.total_bytes);
@@ -43,7 +44,7 @@ impl LogSizeIndex {
     }
 }
 
-/// The approximate distance between checkpoints.
+/// The approximate number of log bytes between two sampled indexes.
 const CHECKPOINT_BYTES: u64 = 64 * 1024;
 
 #[cfg(test)]
@@ -60,7 +61,7 @@ mod tests {
         let mib = 1024 * 1024;
         assert_eq!(sizes.index_before_tail(0), Some(1_000));
         assert_eq!(sizes.index_before_tail(1_000 * mib), None);
-        // 32 entries make up 1 MiB, and every second entry is a checkpoint.
+        // 32 entries make up 1 MiB, and the index of every second entry is sampled.
         let found = sizes.index_before_tail(mib).unwrap();
         assert!((966..=968).contains(&found), "{found}");
         assert!(sizes.checkpoints.len() < 510, "{}", sizes.checkpoints.len());

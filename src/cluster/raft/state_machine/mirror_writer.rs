@@ -35,15 +35,16 @@ pub(in crate::raft) struct MirrorWriter {
     /// of a write.
     mirror: Mutex<Option<CatalogMirror>>,
     is_on_disk: bool,
-    /// The sequence number of the first unsynced batch, which a simulated power loss may discard.
+    /// The fjall sequence number of the first unsynced write batch, which a simulated power loss
+    /// may discard.
     first_unsynced_seqno: std::sync::atomic::AtomicU64,
     health: Arc<DiskHealth>,
     /// The number of applied entries that triggers a log purge.
     purge_entries: u64,
     /// The total size of applied commands that triggers a log purge.
     purge_bytes: usize,
-    /// The log size retained for briefly absent servers, and the maximum retained for any lagging
-    /// server.
+    /// Two sizes in bytes: the amount of log that is always retained so that a restarting server
+    /// can catch up, and the maximum amount retained for a lagging server.
     retention_bytes: (u64, u64),
 }
 
@@ -138,10 +139,11 @@ impl MirrorWriter {
         }
     }
 
-    /// Returns the log indexes that precede the minimum and the maximum retained tail.
+    /// Converts the two sizes in `retention_bytes` to log indexes.
     ///
-    /// Briefly absent servers do not need entries up to the first index. Entries up to the second
-    /// are purged even if a server needs them.
+    /// Entries after the first index are always retained, so that a restarting server can catch up.
+    /// Entries up to the second index are purged even if a lagging server needs them. An index is
+    /// `None` if the log is smaller than the corresponding size.
     pub(in crate::raft) fn purge_bounds(&self) -> (Option<u64>, Option<u64>) {
         let (tail_bytes, bytes_max) = self.retention_bytes;
         // If disk space is low, do not retain extra entries for a lagging server.
@@ -256,8 +258,9 @@ impl MirrorWriter {
         let writer = Arc::clone(self);
         let locked = move || {
             let mut slot = lock(&writer.mirror);
-            // Check for a failure under the lock. A failed operation leaves the slot empty, which
-            // the next caller must not mistake for success without a database.
+            // Check for a disk failure while holding the lock. A failed operation leaves `None` in
+            // `mirror`, which must not be mistaken for a server that has no database and nothing to
+            // write.
             if let Some(reason) = writer.health.failure() {
                 return Err(io::Error::other(reason));
             }
@@ -350,8 +353,8 @@ mod tests {
         writer.close().await.unwrap();
     }
 
-    /// A false success from `persist` would let openraft purge entries that are not in the on-disk
-    /// catalog.
+    /// A false success from `flush_and_sync` would let openraft purge entries that are not in the
+    /// on-disk catalog.
     #[tokio::test]
     async fn persist_queued_behind_failure_fails() {
         let dir = tempfile::tempdir().unwrap();

@@ -27,8 +27,8 @@ pub(in crate::raft) struct AppliedPosition {
     /// The cluster membership as of the last applied entry.
     #[serde(default)]
     pub(in crate::raft) membership: StoredMembership,
-    /// The offset of revisions from log indexes. Restoring a backup raises it, because log indexes
-    /// cannot jump and revisions must never decrease.
+    /// The offset that is added to a log index to get its catalog revision. Restoring a backup
+    /// raises it, because log indexes cannot jump and revisions must never decrease.
     #[serde(default)]
     pub(in crate::raft) index_base: u64,
 }
@@ -59,7 +59,7 @@ impl Replica {
 #[derive(Clone)]
 pub struct CatalogSnapshot {
     pub(in crate::raft) catalog: Catalog,
-    /// The offset of revisions from log indexes.
+    /// The offset that is added to a log index to get its catalog revision.
     pub(in crate::raft) index_base: u64,
 }
 

@@ -126,8 +126,9 @@ impl FjallStore {
     }
 
     fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
-        // Removing the clean-close marker needs no sync: only a reboot could undo the removal, and
-        // that also empties the page cache.
+        // Remove the file that records a clean close. The removal needs no sync: only a reboot
+        // could undo it, and a reboot also discards the unwritten cached pages that make a journal
+        // rewrite necessary.
         match fs::remove_file(options.path.join(CLOSED_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             Ok(()) | Err(_) => {}
@@ -157,10 +158,11 @@ impl FjallStore {
 
 impl Drop for FjallStore {
     fn drop(&mut self) {
-        // `persist` fails after any failed write or sync, so the marker file is created only on a
-        // clean close.
+        // Create `CLOSED_FILE` only if all data is on disk. The `persist` call fails after any
+        // failed write or sync.
         if !std::thread::panicking() && self.database.persist(PersistMode::SyncAll).is_ok() {
-            // A failure is harmless: without the marker file, the next startup only takes longer.
+            // A failure is harmless: without `CLOSED_FILE`, the next startup only takes longer,
+            // because it rewrites the journals.
             let _ = fs::File::create(self.options.path.join(CLOSED_FILE));
         }
     }
@@ -200,8 +202,8 @@ pub(in crate::raft) fn bytes_on_disk(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The marker file for a clean close. It exists only while the database is closed and all its syncs
-/// have succeeded.
+/// The name of an empty file that records a clean close. It exists only while the database is
+/// closed and all its syncs have succeeded.
 const CLOSED_FILE: &str = "closed";
 
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;

@@ -32,7 +32,8 @@ pub(in crate::raft) struct DurableMarks {
     /// The last purged entry.
     #[serde(default)]
     pub(in crate::raft) purged: Option<LogId>,
-    /// The last entry known to be committed, if no later commit group has stored it in the log.
+    /// The last entry known to be committed. It is stored here only if no log write followed that
+    /// could have stored it in the log database.
     #[serde(default)]
     pub(in crate::raft) committed: Option<LogId>,
 }
@@ -50,7 +51,7 @@ pub(in crate::raft) struct WatermarkFile {
     file: File,
     /// The number of writes so far. Even-numbered writes use the first slot.
     sequence: u64,
-    /// The contents of the newest slot.
+    /// The durable log positions and vote that were written last.
     marks: DurableMarks,
 }
 
@@ -101,7 +102,8 @@ impl WatermarkFile {
         &self.marks
     }
 
-    /// Writes `marks` to the older slot, without syncing.
+    /// Writes the durable log positions and vote to the older of the file's two slots, without
+    /// syncing.
     pub(in crate::raft) fn write(&mut self, marks: DurableMarks) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let mut bytes = vec![0; 8];
@@ -123,7 +125,7 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Syncs the file so that the latest marks survive a power loss.
+    /// Syncs the file so that the last write survives a power loss.
     pub(in crate::raft) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }

@@ -1,5 +1,5 @@
-//! Merges the excerpts received from servers into a client agent's partial catalog. Performs no
-//! I/O.
+//! Merges excerpts into a client agent's partial catalog. An excerpt is a server's data about one
+//! service, node or ACL token. Performs no I/O.
 //!
 //! Excerpts overlap: a node can appear in its own excerpt and in those of several services. They
 //! may be from different revisions, and the newer one wins in a conflict.
@@ -19,7 +19,8 @@ use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
 
-/// The cached excerpts, and the partial catalog merged from them.
+/// The cached data (excerpt) of each subscribed service, node and token, and the partial catalog
+/// merged from it.
 #[derive(Default)]
 pub struct ExcerptStore {
     catalog: Catalog,
@@ -28,21 +29,21 @@ pub struct ExcerptStore {
 }
 
 struct CachedExcerpt {
-    /// The server-side revision of the excerpt's last change.
+    /// The catalog revision at which this service, node or token last changed on the servers.
     revision: Revision,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
-    /// The token's permissions, if this is a token excerpt.
+    /// The token's permissions, if this cache entry is for an ACL token.
     grants: Option<Arc<TokenGrants>>,
-    /// Set if the excerpt was read since `accessed_at`.
+    /// Set if this cache entry was read since `accessed_at`.
     accessed: AccessFlag,
     accessed_at: Now,
 }
 
 impl ExcerptStore {
-    /// Stores an excerpt that is a delta against revision `base`, or a full excerpt if `base` is
-    /// zero.
+    /// Stores a server's data for the service, node or token `key`. The data is a delta against
+    /// revision `base`, or complete if `base` is zero.
     ///
-    /// Returns `None` if the cached excerpt is no longer at `base`, because the delta cannot be
+    /// Returns `None` if the cache entry is no longer at `base`, because the delta cannot be
     /// applied then.
     pub fn apply_update(
         &mut self,
@@ -87,25 +88,27 @@ impl ExcerptStore {
         changes
     }
 
-    /// Returns the revision of the cached excerpt, or zero if `key` is not cached.
+    /// Returns the revision of the cache entry for `key`, or zero if `key` is not cached.
     pub(super) fn revision(&self, key: &ExcerptKey) -> Revision {
         self.entries.get(key).map_or(Revision(0), |cached| cached.revision)
     }
 
-    /// Marks every excerpt as older than any server response, because revisions of different
-    /// clusters are not comparable.
+    /// Marks every cache entry as older than any server response. Used when the cluster was
+    /// replaced, because revisions of different clusters are not comparable.
     pub(super) fn mark_all_unconfirmed(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }
 
-    /// Returns whether an excerpt has yet to be confirmed by the servers. Empty excerpts are
-    /// excluded, because servers use the `PROVISIONAL` revision for those that were always empty.
+    /// Returns whether the cache entry for `key` has yet to be confirmed by the current servers. An
+    /// empty entry never counts, because servers also report the `PROVISIONAL` revision for a key
+    /// that has never had any data.
     pub(super) fn is_unconfirmed(&self, key: &ExcerptKey) -> bool {
         let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
         cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
     }
 
-    /// Returns the revision to send in a subscription request. Zero requests the full excerpt.
+    /// Returns the revision of `key` to send in a subscription request. For an entry that the
+    /// servers have not confirmed it is zero, which requests the complete data instead of a delta.
     pub(super) fn confirmed_revision(&self, key: &ExcerptKey) -> Revision {
         if self.is_unconfirmed(key) { Revision(0) } else { self.revision(key) }
     }
@@ -120,7 +123,7 @@ impl ExcerptStore {
             catalog
                 < reported.map(|cached| cached.revision).max().unwrap_or_default().max(node_excerpt)
         };
-        // A revision of zero means that the server does not report one, so accept its excerpt.
+        // A revision of zero means that the server does not report one, so accept its data.
         catalog != Revision(0) && excerpt.nodes.iter().any(is_newer)
     }
 
@@ -128,7 +131,8 @@ impl ExcerptStore {
         self.entries.iter().map(|(key, cached)| (key, cached.revision))
     }
 
-    /// Iterates over the cached excerpts, in the form in which a server sends them.
+    /// Iterates over the cached services, nodes and tokens, in the form in which a server sends
+    /// them.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ExcerptKey, Excerpt)> {
         self.entries.iter().map(|(key, cached)| {
             let nodes = cached.nodes.values().cloned().collect();
@@ -142,10 +146,11 @@ impl ExcerptStore {
         View::from_excerpts(self.catalog.clone(), self.names.clone())
     }
 
-    /// Sets `accessed_at` to `now` for the excerpts that were read since the last call.
+    /// Sets `accessed_at` to `now` for the cache entries that were read since the last call.
     ///
-    /// Also advances the catalog's revision, so that answer caches read the view again and mark the
-    /// excerpts that are still in use.
+    /// Also advances the catalog's revision, which invalidates cached answers. Rebuilding an answer
+    /// reads its cache entries again, so that entries that are still in use are not evicted as
+    /// idle.
     pub(super) fn record_accesses(&mut self, now: Now) {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
@@ -153,8 +158,8 @@ impl ExcerptStore {
         self.rebuild_nodes(&BTreeSet::new(), Revision(0));
     }
 
-    /// Returns whether there are more than `capacity` excerpts, or more than `EXCERPT_NODES_MAX`
-    /// nodes in them.
+    /// Returns whether more than `capacity` services, nodes and tokens are cached, or their entries
+    /// contain more than `EXCERPT_NODES_MAX` nodes in total.
     pub(super) fn is_over_capacity(&self, capacity: usize) -> bool {
         let nodes = self.entries.values().map(|cached| cached.nodes.len()).sum::<usize>();
         capacity < self.entries.len() || EXCERPT_NODES_MAX < nodes
@@ -174,10 +179,12 @@ impl ExcerptStore {
         Some((key.clone(), cached.accessed_at))
     }
 
-    /// Rebuilds the `touched` nodes in the catalog from all excerpts.
+    /// Rebuilds the `touched` nodes in the partial catalog from all cache entries that contain
+    /// them.
     fn rebuild_nodes(&mut self, touched: &BTreeSet<NodeName>, reported: Revision) -> Changes {
-        // Always increase the revision: cached answers stay valid until it changes, and the changes
-        // of one server revision may arrive in two excerpts.
+        // Always increase the local revision, because cached answers stay valid until it changes.
+        // The server's revision is not enough: its changes may arrive in two separate cache
+        // entries.
         let last = self.catalog.tables().applied;
         let revision = reported.max(Revision(last.0 + 1));
         let mut changes = Changes::default();
@@ -204,8 +211,8 @@ impl ExcerptStore {
         apply::put_cached_grants(&mut self.catalog, revision, *secret, grants)
     }
 
-    /// Merges a node's data from all excerpts that contain it. Returns `None` if the node no longer
-    /// exists.
+    /// Merges a node's data from its own cache entry and from those of its services. Returns `None`
+    /// if the node no longer exists.
     fn merge_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
         let reported = || {
             let reported = self.entries.iter();
@@ -222,8 +229,9 @@ impl ExcerptStore {
             BTreeMap::new();
         for (key, revision, node) in reported() {
             for service in &node.services {
-                // The revision of the other excerpt that could contain this instance: the node's or
-                // the service's.
+                // An instance appears in the cache entries of both its node and its service. Get
+                // the revision of the other of the two, so that the newer entry decides whether the
+                // instance exists.
                 let other = match key {
                     ExcerptKey::Service(_) | ExcerptKey::Token(_) => self.revision(&node_key),
                     ExcerptKey::Node(_) => {
@@ -254,7 +262,8 @@ impl ExcerptStore {
     }
 }
 
-/// Fills in a check's notes, output and definition, which only the node's excerpt contains.
+/// Fills in a check's notes, output and definition from the cached data of its node. The cached
+/// data of a service omits these fields.
 fn with_check_details(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) -> Arc<Check> {
     let full = node_excerpt
         .and_then(|node_excerpt| node_excerpt.checks.iter().find(|full| full.id == check.id));
@@ -266,8 +275,8 @@ fn with_check_details(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) ->
     Arc::new(Check { notes, output, definition, ..(**check).clone() })
 }
 
-/// Marks unconfirmed excerpts. No write has this revision, because the first Raft log entry is the
-/// list of servers.
+/// The revision of cache entries that the current servers have not confirmed. No write has this
+/// revision, because the first Raft log entry is the list of servers.
 const PROVISIONAL: Revision = Revision(1);
 
 #[cfg(test)]

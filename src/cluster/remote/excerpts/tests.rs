@@ -1,5 +1,5 @@
-//! Tests that cached excerpts converge under random commands, even if some updates come from a
-//! lagging server.
+//! Tests that the cached services and nodes converge to the servers' catalog under random commands,
+//! even if some updates come from a lagging server.
 
 use fastrand::Rng;
 use lictor_base::fixture::scaled;
@@ -17,7 +17,7 @@ fn node_key(name: &str) -> ExcerptKey {
     ExcerptKey::Node(NodeName::new(name).unwrap())
 }
 
-/// Updates one excerpt from `server`, unless that server is behind the cache.
+/// Updates the cache entry for `key` from `server`, unless that server is behind the cache.
 fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey) {
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);

@@ -52,7 +52,8 @@ pub(super) struct CacheSnapshot {
 pub(super) struct CacheLogEntry {
     #[serde(default)]
     pub(super) confirmed: Now,
-    /// Excerpt changes, oldest first. Each one builds on the previous ones.
+    /// Changes to the cached services, nodes and tokens, oldest first. Each one builds on the
+    /// previous ones.
     #[serde(default)]
     pub(super) changes: Vec<ExcerptChange>,
     #[serde(default)]
@@ -65,10 +66,11 @@ pub(super) struct CacheLogEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExcerptChange {
     pub(super) key: ExcerptKey,
-    /// The base revision of this delta, or zero for a full excerpt.
+    /// The revision to which this delta applies, or zero if `excerpt` is the complete data for
+    /// `key`.
     #[serde(default)]
     pub(super) known: Revision,
-    /// `None` if the excerpt was evicted.
+    /// The server's data for `key`, or `None` if the key was evicted from the cache.
     #[serde(default)]
     pub(super) excerpt: Option<Excerpt>,
 }
@@ -161,8 +163,8 @@ impl CacheFile {
     }
 
     fn write_snapshot(&mut self, snapshot: &CacheSnapshot) -> io::Result<()> {
-        // Serialize into a single buffer: with prefetched services, a second copy would take a
-        // fifth of the agent's memory.
+        // Serialize directly after the header, into a single buffer. With prefetched services the
+        // snapshot is large, and a second buffer would take about a fifth of the agent's memory.
         let mut bytes = [SNAPSHOT_MAGIC, &[0; 4]].concat();
         let header = bytes.len();
         rmp_serde::encode::write_named(&mut bytes, snapshot).map_err(io::Error::other)?;

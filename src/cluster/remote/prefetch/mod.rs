@@ -39,13 +39,14 @@ pub struct PrefetchScope {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PrefetchState {
-    /// No pass has completed since startup.
+    /// The first transfer of the services since startup, or since the prefetch settings changed,
+    /// has not completed yet.
     #[default]
     Loading,
     Complete,
     /// Prefetching is disabled in the configuration.
     Off,
-    /// The catalog has more instances than the limit.
+    /// The catalog has more visible instances than `dns_config.prefetch_limit`.
     TooManyInstances,
     /// The services are larger than [`PREFETCH_BYTES_MAX`].
     TooManyBytes,
@@ -90,7 +91,8 @@ pub(super) struct Prefetcher {
     scope: Option<PrefetchScope>,
     /// The earliest time for the next request.
     due: Instant,
-    /// Bytes that the current pass has transferred.
+    /// Bytes received so far in the current incremental update. They determine the delay before the
+    /// next update.
     pass_bytes: usize,
 }
 
@@ -114,8 +116,8 @@ impl Prefetcher {
         }
     }
 
-    /// Sets the scope. Returns `None` if the rules and the limit are unchanged, so that the pending
-    /// request stays valid.
+    /// Sets which services are prefetched. Returns `None` if the ACL rules and the instance limit
+    /// are unchanged, in which case a pending request stays valid.
     pub(super) fn configure(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
@@ -151,8 +153,8 @@ impl Prefetcher {
             known: self.store.known,
             after: self.store.cursor().cloned(),
         };
-        // Block only once the copy is complete: a server without prefetch support would otherwise
-        // delay the response.
+        // Let the server block only after all services have been prefetched. A server without
+        // prefetch support would otherwise block instead of revealing that it lacks the support.
         let is_current = self.state == PrefetchState::Complete && request.after.is_none();
         (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
     }
@@ -193,7 +195,8 @@ impl Prefetcher {
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
-    /// Starts a full pass over all services. The old copies are kept until they are replaced.
+    /// Fetches all services again, starting with the next request. The stored services are kept
+    /// until they are replaced.
     pub(super) fn refetch_all_services(&mut self) -> PrefetchChange {
         if self.store.newest_revision() == Revision(0) {
             return PrefetchChange::None;
@@ -203,7 +206,8 @@ impl Prefetcher {
         PrefetchChange::Reset
     }
 
-    /// Pauses prefetching for `retry`, and drops the copy so that it cannot silently become stale.
+    /// Pauses prefetching for `retry`, and drops the prefetched services so that they cannot
+    /// silently become stale.
     fn suspend(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.warning_message() {
@@ -214,24 +218,27 @@ impl Prefetcher {
     }
 }
 
-/// Returns the delay before the next pass. It limits the combined call rate and bandwidth of all
-/// agents.
+/// Returns the delay between a completed update of the prefetched services and the next request. It
+/// limits the combined call rate and bandwidth of all agents.
 fn delay_before_next_update(agent_count: u32, bytes: usize) -> Duration {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     let cost = DELAY_PER_CALL + DELAY_PER_BYTE * bytes;
     cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)
 }
 
-/// Limits the whole gossip pool to 500 prefetch calls per second.
+/// Delay after each update, multiplied by the number of agents. It limits all agents together to
+/// 500 prefetch calls per second.
 const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 
-/// Limits the whole gossip pool to about 32 MiB per second.
+/// Delay for each byte of an update, multiplied by the number of agents. It limits all agents
+/// together to about 32 MiB per second.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
 /// Minimum retry interval while the catalog is too large or the server is too old.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
-/// Limits the whole gossip pool to ten retries per second.
+/// The retry interval of suspended prefetching grows by this much per agent, which limits all
+/// agents together to ten retries per second.
 const RETRY_PER_AGENT: Duration = Duration::from_millis(100);
 
 /// Retry interval after exceeding [`PREFETCH_BYTES_MAX`]. It is long because each attempt transfers

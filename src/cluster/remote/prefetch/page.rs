@@ -16,13 +16,14 @@ use crate::remote::message::encode_message;
 pub(in crate::remote) struct PrefetchRequest {
     pub(in crate::remote) rules: CatalogRules,
     pub(in crate::remote) instances_max: u32,
-    /// The revision of the last complete pass. Zero requests all services.
+    /// The revision up to which the agent has received every change. Zero requests all services.
     pub(in crate::remote) known: Revision,
-    /// The previous page's [`PrefetchPage::next`].
+    /// The position after which the page starts: `next` of the previous page, or `None` for the
+    /// first page.
     pub(in crate::remote) after: Option<PrefetchCursor>,
 }
 
-/// The last service and node in a page.
+/// A pagination cursor: the last service and node that a page contains.
 pub(super) type PrefetchCursor = (ServiceName, NodeName);
 
 /// One page of the services that changed since a given revision.
@@ -50,7 +51,8 @@ pub(super) struct ServiceDelta {
     pub(super) revision: Revision,
     /// A serialized `NodeExcerpt` for each node that changed.
     pub(super) changed: Vec<(NodeName, Bytes)>,
-    /// The names of all nodes that run the service. Only set in the service's last delta.
+    /// The names of all nodes that run the service, so that the agent can drop the others. If the
+    /// service is split across pages, only its last part sets this.
     pub(super) all: Option<Vec<NodeName>>,
 }
 
@@ -70,14 +72,14 @@ impl ServiceDelta {
 }
 
 /// Returns the revision of the last change to any node, service or check. It is at least 1, because
-/// zero means that the agent has no copy.
+/// in a request zero means that the agent has prefetched nothing.
 pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
     let tables = view.tables();
     tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
 }
 
-/// Hashes the service revisions, to detect a copy from another cluster, whose revisions are
-/// unrelated.
+/// Hashes the service revisions. A mismatch shows that an agent's prefetched services come from
+/// another cluster, whose revisions are unrelated.
 pub(super) fn checksum(revisions: impl Iterator<Item = Revision>) -> u64 {
     revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }
@@ -103,8 +105,8 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
         let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
         for excerpt in service.instances_by_node(is_wanted) {
             let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
-            // Skip a row that is too large for any message. The service's other nodes are still
-            // useful.
+            // Skip a node whose serialized instances are too large for any message. The service's
+            // other nodes are still useful.
             if ROW_BYTES_MAX < row.len() {
                 continue;
             }
@@ -142,6 +144,6 @@ fn visible_services<'v>(
     within_limit.collect()
 }
 
-/// Maximum serialized size of one service's instances on one node. The rest of a message is
-/// reserved for the page's earlier rows and for names.
+/// Maximum serialized size of one service's instances on one node. The rest of an RPC message is
+/// reserved for the data already in the page and for the lists of service and node names.
 const ROW_BYTES_MAX: usize = RPC_BODY_BYTES_MAX / 4 * 3;

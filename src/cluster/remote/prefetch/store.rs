@@ -1,5 +1,5 @@
-//! Stores a client agent's prefetched services. It performs no I/O, so replaying the pages from the
-//! cache file restores it.
+//! Stores the services that a client agent has prefetched for outages. The store performs no I/O,
+//! and is restored by replaying the pages saved in the cache file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +20,11 @@ use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, 
 pub(in crate::remote) struct PrefetchStore {
     /// The ACL rules that selected the services.
     rules: Option<CatalogRules>,
-    /// The copy includes every change up to this revision. Zero until a pass has completed.
+    /// The stored services include every change up to this revision. Zero until all services have
+    /// been fetched once.
     pub(in crate::remote) known: Revision,
-    /// For an unfinished pass, the revision of its first page and the cursor for its next page.
+    /// While an update of several pages is in progress, the revision of its first page and the
+    /// cursor for its next page.
     pass: Option<(Revision, PrefetchCursor)>,
     services: BTreeMap<ServiceName, PrefetchedService>,
 }
@@ -30,14 +32,15 @@ pub(in crate::remote) struct PrefetchStore {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct PrefetchedService {
     revision: Revision,
-    /// A serialized [`NodeExcerpt`] for each node, sorted by name. A map's overhead would exceed
-    /// the size of a service with one instance.
+    /// The service's instances and checks on each node, as a serialized `NodeExcerpt`, sorted by
+    /// node name. A `Vec` is used because a map's overhead would exceed the size of a service with
+    /// one instance.
     nodes: Vec<(NodeName, Bytes)>,
 }
 
 impl PrefetchStore {
-    /// Sets the ACL rules and returns whether they changed. If so, the next pass fetches all
-    /// services.
+    /// Sets the ACL rules and returns whether they changed. If so, the next request fetches all
+    /// services again.
     pub(super) fn set_rules(&mut self, rules: CatalogRules) -> bool {
         let is_changed = self.rules.as_ref() != Some(&rules);
         if is_changed {
@@ -63,7 +66,8 @@ impl PrefetchStore {
         self.pass.as_ref().map(|(_, cursor)| cursor)
     }
 
-    /// Returns the minimum revision that a server needs in order to update this copy.
+    /// Returns the minimum revision that a server's catalog must have in order to update the stored
+    /// services.
     pub(in crate::remote) fn newest_revision(&self) -> Revision {
         self.pass.as_ref().map_or(self.known, |(pass_revision, _)| *pass_revision)
     }
@@ -95,12 +99,13 @@ impl PrefetchStore {
         !is_only_page || checksum(self.services.values().map(|it| it.revision)) == page.checksum
     }
 
-    /// Returns a revision up to which the copy of a service includes every change.
+    /// Returns a revision up to which the stored data of a service includes every change, or `None`
+    /// if the service is not stored.
     pub(in crate::remote) fn service_revision(&self, name: &ServiceName) -> Option<Revision> {
         Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
     }
 
-    /// Deserializes a service into the excerpt that a server would send.
+    /// Deserializes a prefetched service into the form in which a server sends a subscribed one.
     pub(in crate::remote) fn decode_service(&self, name: &ServiceName) -> Option<Excerpt> {
         let rows = self.services.get(name)?.nodes.iter();
         let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;
@@ -108,7 +113,8 @@ impl PrefetchStore {
         (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
     }
 
-    /// Returns a node with the instances of the first service that runs on it.
+    /// Looks up a node among the prefetched services. The result contains only the instances of the
+    /// first service found on that node.
     pub(in crate::remote) fn decode_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
         self.services.values().find_map(|service| {
             let index = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;

@@ -140,10 +140,11 @@ impl ServerRoute {
         lock(&self.shared.state).all_lost_since.is_some()
     }
 
-    /// Returns `normal_timeout` minus the duration of the current outage.
+    /// Returns `normal_timeout` minus the time for which all servers have been unreachable.
     ///
-    /// The timeout exists to bridge a server restart, so it counts from the loss of the last
-    /// server. Up to `OUTAGE_TIMEOUT` always remains, to find a server that has recovered.
+    /// Requests wait so that a short server restart causes no errors, which is pointless once the
+    /// outage has lasted longer than the timeout. The result is never reduced below
+    /// `OUTAGE_TIMEOUT`, so that a request can still find a server that has recovered.
     #[must_use]
     pub fn timeout_adjusted_for_outage(&self, normal_timeout: Duration) -> Duration {
         let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
@@ -236,12 +237,13 @@ impl RouteState {
 /// Timeout for connecting to a server before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an outage must last before requests fail fast. It lets a server with a 600 ms
-/// round-trip time finish connecting and respond, although it is already marked as lost.
+/// How long an outage must last before requests fail fast. A server with a 600 ms round-trip time
+/// exceeds `CONNECT_TIMEOUT` and is marked as unreachable, but can still connect and respond within
+/// this time.
 const SLOW_LINK_GRACE: Duration = Duration::from_millis(1_500);
 
-/// How long a failed attempt counts as evidence of an outage. A subscribed agent retries more often
-/// than this.
+/// How long a failed call counts as evidence that all servers are still unreachable. An agent with
+/// a catalog subscription retries more often than this, so it always has recent evidence.
 const FAILURE_TTL: Duration = Duration::from_secs(3);
 
 /// Timeout per request while all servers are unreachable, enough to find one that has recovered. A

@@ -171,7 +171,7 @@ async fn timeout_counts_from_start_of_outage() {
         OUTAGE_TIMEOUT,
         "some time remains to find a recovered server"
     );
-    // A new server does not count as lost until a call to it fails.
+    // A new server does not count as unreachable until a call to it fails.
     route.set_servers(&server_addresses(3..=4));
     assert_eq!(route.timeout_adjusted_for_outage(hold_timeout), hold_timeout);
 }

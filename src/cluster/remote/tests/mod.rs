@@ -566,7 +566,8 @@ async fn refused_write_is_retried_on_another_server() {
     let errors = [1, 2].map(|server| (server_address(server), Err(lost.clone())));
     cluster.write_errors.lock().unwrap().extend(errors);
     assert_eq!(write().await, Err(ProposeError::Unknown));
-    // If both servers refuse, their error is returned after the hold timeout.
+    // If both servers refuse the write, their error is returned once the proposer's `hold_timeout`
+    // has expired.
     let stops = [1, 2].map(|server| (server_address(server), Ok(ProposeError::Stopping)));
     cluster.write_errors.lock().unwrap().extend(stops);
     let started = Instant::now();

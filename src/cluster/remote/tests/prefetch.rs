@@ -1,4 +1,5 @@
-//! Tests prefetching, which lets a client agent answer first queries during an outage.
+//! Tests prefetching, which lets a client agent answer queries during an outage even for services
+//! that were never queried before.
 
 use fastrand::Rng;
 use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, PREFETCH_FALLBACK_AFTER};
@@ -38,7 +39,8 @@ impl FakeCluster {
 }
 
 impl TestClientAgent {
-    /// Returns the names of a service's nodes in the prefetched copy.
+    /// Returns the names of the nodes on which a service runs, according to the agent's prefetched
+    /// data.
     fn prefetched_nodes(&self, name: &str) -> Vec<String> {
         let state = self.cache.shared.state.lock().unwrap();
         let excerpt = state.prefetcher.store.decode_service(&ServiceName::new(name).unwrap());
@@ -51,12 +53,8 @@ impl TestClientAgent {
             (self.cache.shared.state.lock().unwrap(), cluster.catalog.lock().unwrap());
         let names = catalog.services().map(|service| service.name.clone());
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
-            let copy = state
-                .prefetcher
-                .store
-                .decode_service(&name)
-                .map(|it| it.nodes)
-                .unwrap_or_default();
+            let copy =
+                state.prefetcher.store.decode_service(&name).map(|it| it.nodes).unwrap_or_default();
             assert_eq!(copy, catalog.excerpt(&ExcerptKey::Service(name), Revision(0)).nodes);
         }
     }
@@ -220,7 +218,8 @@ async fn prefetch_is_throttled_but_subscriptions_are_not() {
 
 #[tokio::test(start_paused = true)]
 async fn prefetch_from_another_cluster_is_replaced() {
-    // Test a new cluster whose revision is below the copy's, and one whose revision is above it.
+    // Test a new cluster whose revision is below that of the prefetched data, and one whose
+    // revision is above it.
     for changes in [0, 20] {
         let cluster = FakeCluster::new();
         for status in ["passing", "critical"].repeat(5) {
@@ -249,7 +248,10 @@ async fn lagging_server_cannot_deny_prefetched_service() {
     let agent = cluster.start_prefetching_agent(None, scope_with_limit(10)).await;
     cluster.set_servers_up(false);
     wait_for_updates().await;
-    cluster.servers.values().for_each(|server| server.publisher.publish_and_wake_all(before.clone()));
+    cluster
+        .servers
+        .values()
+        .for_each(|server| server.publisher.publish_and_wake_all(before.clone()));
     cluster.set_servers_up(true);
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
 }

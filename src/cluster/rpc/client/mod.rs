@@ -1,4 +1,4 @@
-//! Implements the RPC client, which keeps one connection per peer and lane.
+//! Implements the RPC client, which keeps one connection per peer and traffic class (`RpcLane`).
 //!
 //! A connection is opened by the first call and stays open. If it breaks, the calls that were
 //! already sent fail. Unsent calls wait for the next connection until they time out.
@@ -47,7 +47,7 @@ pub struct RpcClientOptions {
 struct RpcClientInner<D> {
     dialer: D,
     options: RpcClientOptions,
-    /// One queue for each peer and lane that has a connection, or calls waiting for one.
+    /// One queue for each peer and traffic class that has a connection, or calls waiting for one.
     queues: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallQueue>>>,
     /// Throttles the warning about a server's connection limit.
     limit_warning: LogThrottle,
@@ -71,7 +71,8 @@ impl<D: Dialer> RpcClient<D> {
         Self { shared, tasks: Mutex::default() }
     }
 
-    /// Queues a call, and spawns a connection task if there is none for this peer and lane.
+    /// Queues a call, and spawns a connection task if there is none for this peer and the call's
+    /// traffic class.
     fn enqueue(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
         let lane = call.method.lane();
         let mut queues = lock(&self.shared.queues);
@@ -127,7 +128,8 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
 }
 
 impl<D: Dialer> RpcClientInner<D> {
-    /// Runs the connection for one peer and lane, and reconnects as long as calls are queued.
+    /// Runs the connection for one peer and traffic class, and reconnects as long as calls are
+    /// queued.
     async fn maintain_connection(&self, to: SocketAddr, lane: RpcLane, queue: &Arc<CallQueue>) {
         loop {
             let hello = RpcHello::new(lane, self.options.local_addr);
@@ -158,8 +160,8 @@ async fn drive_connection<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // Count ticks instead of elapsed time, so that a process that was suspended does not consider
-    // its peers dead.
+    // Measure the peer's silence in timer ticks instead of elapsed time, so that a process that was
+    // suspended does not consider its peers dead.
     let mut ticks = interval(LIVENESS_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut silent_ticks = 0;
@@ -169,7 +171,7 @@ where
         }
         let has_pending = queue.write_frames(&mut framed);
         tokio::select! {
-            // Read any available data before counting a tick as silent.
+            // Read any available data before counting a timer tick toward `SILENT_TICKS_MAX`.
             biased;
             progress = framed.drive_io(true) => {
                 if progress?.has_read {
@@ -206,8 +208,8 @@ fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionEr
     Ok(())
 }
 
-/// Number of ticks without received data, while a call is pending, after which the connection is
-/// considered dead. A healthy server sends a frame every second tick.
+/// Number of `LIVENESS_TICK` intervals without received data, while a call is pending, after which
+/// the connection is considered dead. A healthy server sends a frame every second interval.
 const SILENT_TICKS_MAX: u32 = 4;
 
 /// Upper bound for call timeouts, so that adding one to an `Instant` cannot overflow.

@@ -1,4 +1,5 @@
-//! Queues the outgoing calls for one peer and lane, and matches responses to their callers.
+//! Queues the outgoing calls for one peer and traffic class, and matches responses to their
+//! callers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -221,7 +222,8 @@ mod tests {
     use super::*;
     use crate::rpc::fixture::{server_address, test_call};
 
-    /// This matters because the caller may retry an unsent call on another server.
+    /// A call that was reported as unsent must never be sent later, because the caller may retry it
+    /// on another server.
     #[tokio::test]
     async fn call_reported_as_unsent_is_never_sent() {
         let queue = Arc::new(CallQueue::new(server_address(1)));

@@ -66,7 +66,7 @@ impl RpcHello {
     }
 
     /// Reads a client's hello and replies to it. Refuses the client if it uses another protocol,
-    /// has no version in common, or `refusal` rejects its lane.
+    /// has no version in common, or `refusal` returns a reason for the requested traffic class.
     pub(in crate::rpc) async fn server_handshake(
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         refusal: impl FnOnce(RpcLane) -> Option<String>,
@@ -108,7 +108,8 @@ impl RpcHello {
         bytes
     }
 
-    /// Parses the bytes after the magic. Returns the lane number as the error if it is unknown.
+    /// Parses the bytes after the magic number. If the number of the traffic class is unknown,
+    /// returns that number as the error.
     fn parse(bytes: &[u8; HELLO_BYTES - MAGIC_BYTES]) -> Result<Self, u8> {
         let mut bytes = &bytes[..];
         let versions = (bytes.get_u8(), bytes.get_u8());
@@ -191,7 +192,7 @@ pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
 /// The version byte of a reply that refuses the connection.
 const REFUSED: u8 = 0;
 
-/// All lanes, indexed by their number in the hello.
+/// All RPC traffic classes, indexed by the number that identifies them in the handshake.
 pub(in crate::rpc) const LANES: [RpcLane; 5] =
     [RpcLane::Urgent, RpcLane::Log, RpcLane::State, RpcLane::Requests, RpcLane::Http];
 

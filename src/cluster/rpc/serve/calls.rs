@@ -39,7 +39,8 @@ struct CallHandle {
     abort: AbortHandle,
     /// When the caller's timeout expires.
     deadline: Instant,
-    /// The call's reservation from the lane's memory budget.
+    /// The memory that the call has reserved from the budget shared by all connections of its
+    /// traffic class.
     permit: OwnedSemaphorePermit,
 }
 

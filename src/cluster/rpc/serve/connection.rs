@@ -19,16 +19,18 @@ use crate::rpc::serve::calls::{ActiveCalls, refusal_frame};
 pub(super) struct RpcServerConnection<'a, S> {
     framed: FramedStream<S>,
     calls: ActiveCalls<'a>,
-    /// The memory budget in bytes, shared by all connections in this lane.
+    /// The memory budget in bytes, shared by all connections of the same RPC traffic class.
     lane_budget: PollSemaphore,
     /// The memory reserved from `lane_budget` for the next call.
     permit: Option<OwnedSemaphorePermit>,
     ticks: Interval,
-    /// Ticks since this side last wrote any data.
+    /// Number of `LIVENESS_TICK` intervals since the server last wrote any data.
     silent_ticks: u32,
-    /// Ticks since the peer last sent data while a frame is incomplete.
+    /// Number of `LIVENESS_TICK` intervals since the peer last sent data while a frame is
+    /// incomplete.
     read_stall_ticks: u32,
-    /// Ticks since the peer last accepted data while writes are pending.
+    /// Number of `LIVENESS_TICK` intervals since the peer last accepted data while writes are
+    /// pending.
     write_stall_ticks: u32,
     /// Whether data was received since this side last wrote any.
     owes_reply: bool,
@@ -144,7 +146,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
     /// Cancels expired calls, sends a keepalive if one is due, and fails if the peer has stalled in
     /// either direction. While `is_read_paused` is set, an incomplete frame does not count as a
     /// stall.
-    fn on_liveness_tick(&mut self, is_read_paused: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
+    fn on_liveness_tick(
+        &mut self,
+        is_read_paused: bool,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.calls.cancel_expired();
         self.silent_ticks += 1;
         if SILENT_TICKS_MAX <= self.silent_ticks && self.framed.is_flushed() {
@@ -161,8 +166,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
     }
 }
 
-/// Reserves `bytes` from the lane's memory budget. If cancelled and called again, it keeps its
-/// position in the queue.
+/// Reserves `bytes` from the memory budget of the connection's traffic class. If cancelled and
+/// called again, it keeps its position in the semaphore's queue.
 async fn reserve_call_memory(
     lane_budget: &mut PollSemaphore,
     bytes: usize,
@@ -171,9 +176,10 @@ async fn reserve_call_memory(
     poll_fn(|context| lane_budget.poll_acquire_many(context, bytes)).await
 }
 
-/// Number of ticks without a write after which a waiting client is sent an `Alive` frame.
+/// Number of `LIVENESS_TICK` intervals without a write after which a waiting client is sent an
+/// `Alive` frame.
 const SILENT_TICKS_MAX: u32 = 2;
 
-/// Number of ticks for which a peer may stall, in the middle of a frame or by not reading, before
-/// it is disconnected.
+/// Number of `LIVENESS_TICK` intervals for which a peer may stall, in the middle of a frame or by
+/// not reading, before it is disconnected.
 const STALLED_TICKS_MAX: u32 = 20;

@@ -60,7 +60,7 @@ pub trait HttpConnectionHandler: Send + Sync {
 struct RpcListenerContext {
     handler: Arc<dyn RpcHandler>,
     options: RpcServerOptions,
-    /// The memory budget in bytes for the calls in each lane, except the HTTP lane.
+    /// The memory budget in bytes for the calls of each RPC traffic class, except HTTP.
     lane_budgets: [Arc<Semaphore>; 4],
     refusal_warning: LogThrottle,
     stop: CancellationToken,

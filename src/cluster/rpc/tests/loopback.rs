@@ -47,8 +47,8 @@ async fn client_reconnects_after_server_restart() {
     }
 }
 
-/// Without a reset, the kernel would deliver an abandoned call once a dead link recovers, and
-/// overwrite newer writes.
+/// Closing a connection must send a TCP reset. Otherwise the kernel would deliver an abandoned call
+/// once a dead link recovers, and that call could overwrite newer writes.
 #[tokio::test]
 async fn dropped_client_resets_connection() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

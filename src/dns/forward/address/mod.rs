@@ -86,7 +86,10 @@ impl ResolverContext {
 
 /// Parses the name servers in a `resolv.conf` file, skipping all other or invalid lines.
 /// `interface_index` resolves the interface name in a scoped IPv6 address.
-pub fn parse_name_servers(text: &str, interface_index: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
+pub fn parse_name_servers(
+    text: &str,
+    interface_index: impl Fn(&str) -> Option<u32>,
+) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();

@@ -98,7 +98,8 @@ fn resolv_conf_is_parsed_like_libc() {
         ("\u{fffd}\0nameserver\nnameservers 192.0.2.1\n", &[]),
     ];
     for (text, expected) in cases {
-        let found: Vec<_> = parse_name_servers(text, scope).iter().map(ToString::to_string).collect();
+        let found: Vec<_> =
+            parse_name_servers(text, scope).iter().map(ToString::to_string).collect();
         assert_eq!(found, expected, "{text:?}");
     }
 }

@@ -19,10 +19,12 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 
-/// A size-bounded cache of answers, keyed by query. Entries that were requested twice are evicted
-/// only by other such entries (S3-FIFO), so a flood of random names cannot evict real ones.
+/// A size-bounded cache of answers, keyed by query. An entry that was requested at least twice can
+/// only be evicted by another such entry (S3-FIFO), so a flood of one-off queries for random names
+/// cannot evict it.
 pub(in crate::forward) struct ForwardCache {
-    /// Each shard has its own lock, held only for a single lookup or insertion.
+    /// The entries, in a sharded cache. Each shard has its own lock, held only for a single lookup
+    /// or insertion.
     entries: QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>,
     /// The last time that a failing recursor recovered. Failures cached before then are ignored.
     recovered_ms: AtomicU64,
@@ -39,7 +41,7 @@ pub(in crate::forward) enum CacheLookup {
     Stale(Arc<UpstreamAnswer>, FailureRecheck),
 }
 
-/// Whether to query the recursors again for a stale answer.
+/// Whether the recursors may be queried now to refresh an expired answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) enum FailureRecheck {
     Due,
@@ -50,7 +52,7 @@ pub(in crate::forward) enum FailureRecheck {
 #[derive(Clone, Debug)]
 enum CacheEntry {
     Answer(CachedAnswer),
-    /// The error and the time at which it occurred.
+    /// A cached failure: the error and the time at which it occurred.
     Failed(UpstreamError, Now),
 }
 
@@ -282,8 +284,8 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
 /// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;
 
-/// TTL of an answer that may soon be wrong. It is not zero, so that client retries do not each
-/// reach the recursors.
+/// TTL for a negative answer from a recursor other than the first configured one, which may know
+/// the name. It is not zero, so that client retries do not each reach the recursors.
 const SHORT_TTL_SECS: u32 = 1;
 
 /// How long to wait after a failed refresh before retrying a stale answer (RFC 8767 §5).

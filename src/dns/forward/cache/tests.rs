@@ -236,7 +236,7 @@ fn failure_is_cached_briefly_and_keeps_stale_answer() {
     for seconds in [12, 13, 42, 43] {
         log_lookup(seconds, &cache);
     }
-    // After the stale period, the failure replaces the old answer.
+    // Once the old answer is too old to be served stale, the failure replaces it.
     cache.insert_failure(a_query("a."), UpstreamError::Unreachable, Now(86_413_000));
     for seconds in [86_413, 86_415] {
         log_lookup(seconds, &cache);
@@ -298,7 +298,11 @@ fn random_names_do_not_evict_hot_entries() {
                 _ => cache.insert_failure(random, UpstreamError::Useless, Now(0)),
             }
         }
-        assert!(cache.entry_count_and_bytes().1 <= BYTES_MAX, "{:?}", cache.entry_count_and_bytes());
+        assert!(
+            cache.entry_count_and_bytes().1 <= BYTES_MAX,
+            "{:?}",
+            cache.entry_count_and_bytes()
+        );
     }
     // Expect one miss per name, plus a few while the cache warms up.
     assert!(misses <= 240, "{misses} of 40,000 lookups for 200 names missed the cache");

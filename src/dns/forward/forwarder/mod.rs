@@ -37,8 +37,8 @@ pub(in crate::forward) struct ForwarderInner {
     /// The current recursors and their in-flight queries. Replaced on reconfiguration.
     pub(in crate::forward) upstreams: ArcSwap<Upstreams>,
     pub(in crate::forward) probes: Mutex<LoopProbes>,
-    /// Requests a probe when a recursor fails or sends a query back, since it may recover soon or
-    /// be looping.
+    /// Wakes the task that probes the recursors. Notified when a recursor fails, to detect its
+    /// recovery, and when a recursor sends a query back to this agent, to detect a forwarding loop.
     pub(in crate::forward) probe_trigger: Notify,
     pub(in crate::forward) clock: MonotonicClock,
     pub(in crate::forward) rng: Mutex<fastrand::Rng>,
@@ -55,10 +55,10 @@ pub(in crate::forward) struct ForwarderOptions {
     /// How long a client waits for a fresh answer before it gets the stale one (the "client
     /// response timer" of RFC 8767 §5).
     pub(in crate::forward) stale_after: Duration,
-    /// Interval between routine loop probes.
+    /// Interval between the probes for forwarding loops while all recursors are healthy.
     pub(in crate::forward) probe_interval: Duration,
     pub(in crate::forward) resolv_conf: PathBuf,
-    /// Maximum number of concurrent fetches.
+    /// Maximum number of distinct queries that may be waiting for the recursors at once.
     pub(in crate::forward) in_flight_max: usize,
 }
 
@@ -238,7 +238,9 @@ impl Forwarder {
         let Some(recursor) = lock(&self.shared.probes).mark_returned(nonce, now) else {
             return false;
         };
-        if lock(&self.shared.upstreams.load().selector).set_forwarding_path(recursor, ForwardingPath::Loop) {
+        if lock(&self.shared.upstreams.load().selector)
+            .set_forwarding_path(recursor, ForwardingPath::Loop)
+        {
             tracing::warn!(
                 %recursor,
                 "the recursor forwards to this agent and is no longer queried; remove one of the two from the other's configuration"

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use hickory_proto::rr::Name;
 use lictor_base::model::time::Now;
 
-use super::{LoopProbes, PROBES_MAX, ProbeStatus, parse_nonce, build_probe_query};
+use super::{LoopProbes, PROBES_MAX, ProbeStatus, build_probe_query, parse_nonce};
 
 fn recursor(port: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], port))

@@ -28,8 +28,8 @@ struct RecursorState {
     failures: u32,
     /// The recursor is queried after the others until this time.
     lame_until: Now,
-    /// Whether the last probe was answered, or `None` if no probe ever was. Some recursors never
-    /// answer probe names.
+    /// Whether the recursor answered the latest loop probe. `None` until it has answered one,
+    /// because some recursors never answer queries for probe names.
     answers_probes: Option<bool>,
     path: ForwardingPath,
 }
@@ -57,8 +57,8 @@ pub(in crate::forward) struct RecursorCandidate {
     pub(in crate::forward) address: SocketAddr,
     /// The query format to try first.
     pub(in crate::forward) format: QueryFormat,
-    /// Whether this recursor substitutes for one configured before it, which may know names that
-    /// the others do not.
+    /// Whether the strategy is sequential and this is not the preferred (first usable) recursor.
+    /// The preferred one may know names that this one does not.
     pub(in crate::forward) is_fallback: bool,
 }
 
@@ -129,11 +129,12 @@ impl RecursorSelector {
         });
     }
 
-    /// Records a response to a probe sent in [`INITIAL_FORMAT`]. `is_understood` means that the
-    /// recursor fully supports that format.
+    /// Records a response to a loop probe, which was sent in `INITIAL_FORMAT`. `is_understood`
+    /// means that the recursor fully supports that format.
     ///
-    /// Returns `true` if the recursor was down and has recovered. A recursor that answers probes
-    /// but keeps failing queries stays last.
+    /// Returns `true` if the recursor has recovered: it had missed the previous probe and was
+    /// failing queries. A recursor that answers every probe but fails queries is still queried
+    /// last.
     pub(in crate::forward) fn record_probe_response(
         &mut self,
         address: SocketAddr,
@@ -218,7 +219,8 @@ impl RecursorSelector {
     }
 }
 
-/// The query format for a recursor whose capabilities are not known yet.
+/// The query format for a recursor that is not known to lack support for EDNS or case
+/// randomization.
 pub(in crate::forward) const INITIAL_FORMAT: QueryFormat = QueryFormat {
     transport: QueryTransport::Udp,
     case: QnameCase::Randomized,

@@ -64,7 +64,10 @@ fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     assert!(!selector.are_all_recursors_looping());
     assert!(selector.set_forwarding_path(address(2), ForwardingPath::Loop), "the path changed");
-    assert!(!selector.set_forwarding_path(address(2), ForwardingPath::Loop), "the path is unchanged");
+    assert!(
+        !selector.set_forwarding_path(address(2), ForwardingPath::Loop),
+        "the path is unchanged"
+    );
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
     selector.set_forwarding_path(address(1), ForwardingPath::Loop);
     selector.set_forwarding_path(address(3), ForwardingPath::Loop);
@@ -72,7 +75,10 @@ fn looping_recursor_is_excluded_until_loop_ends() {
     assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
     assert!(selector.set_forwarding_path(address(3), ForwardingPath::Onward));
     assert_eq!(ports_in_order(&selector, 0), [3]);
-    assert!(!selector.set_forwarding_path(address(9), ForwardingPath::Loop), "unknown recursors are ignored");
+    assert!(
+        !selector.set_forwarding_path(address(9), ForwardingPath::Loop),
+        "unknown recursors are ignored"
+    );
     assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).are_all_recursors_looping());
     assert_eq!(
         ports_in_order(&RecursorSelector::new(&[], RecursorStrategy::Random), 0),

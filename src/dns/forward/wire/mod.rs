@@ -198,8 +198,8 @@ pub(in crate::forward) fn classify_reply(
     }
 }
 
-/// A query for one of the cluster's servers. It needs no spoofing protection, because it is sent
-/// over the cluster's own connection.
+/// A DNS query that an agent forwards to one of the cluster's servers. It needs no spoofing
+/// protection, because it is sent over a cluster connection and not as a UDP datagram.
 #[derive(Clone, Debug)]
 pub struct ServerQuery(EncodedQuery);
 
@@ -310,8 +310,8 @@ fn is_meta_record(record: &Record) -> bool {
     }
 }
 
-/// Returns the format in which to retry the same recursor, or `None` if no retry can help.
-/// Fallbacks are never undone, so there are at most three attempts.
+/// Returns the format in which to retry the same recursor, or `None` if no retry can help. A retry
+/// only switches from UDP to TCP or turns EDNS off, so there are at most three attempts.
 pub(in crate::forward) fn retry_format(
     format: QueryFormat,
     verdict: &ReplyVerdict,

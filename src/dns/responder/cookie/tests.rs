@@ -9,7 +9,8 @@ fn hex(text: &str) -> Vec<u8> {
 
 fn check(client: &str, source: &str, seconds: u64, secret: &str, expected: &str) {
     let secret = CookieSecret(hex(secret).try_into().unwrap());
-    let cookie = generate_cookie(&hex(client), source.parse().unwrap(), Now(seconds * 1_000), secret);
+    let cookie =
+        generate_cookie(&hex(client), source.parse().unwrap(), Now(seconds * 1_000), secret);
     assert_eq!(cookie.to_vec(), hex(&format!("{}{expected}", &client[..16])));
 }
 

@@ -21,7 +21,7 @@ use crate::responder::text;
 /// An instance report whose verdict may still change once the response is serialized.
 pub(super) struct InstanceReportDraft {
     pub(super) report: InstanceReport,
-    /// The `data_key` of each answer record for this instance.
+    /// The RDATA of each answer record for this instance, formatted by `rdata_comparison_key`.
     pub(super) records: Vec<String>,
 }
 
@@ -110,8 +110,8 @@ pub(super) fn evaluate_instances_by_rule(
         };
         InstanceReportDraft { report, records }
     };
-    // Evaluate all instances before filtering by `viewer`, because `eligible` is consumed in
-    // catalog order.
+    // Evaluate all instances before hiding those that `viewer` may not read: each instance that
+    // passes the rule takes the next entry of `eligible`, so skipping one would misalign the rest.
     let drafts = service.instances.values().map(|instance| (instance, draft(instance)));
     drafts
         .filter(|(instance, _)| {
@@ -124,7 +124,7 @@ pub(super) fn evaluate_instances_by_rule(
 /// An instance that passed the filters, with the result of building its records.
 pub(super) struct EligibleInstance<'k> {
     instance: &'k Arc<Instance>,
-    /// The `data_key` of each answer record for this instance.
+    /// The RDATA of each answer record for this instance, formatted by `rdata_comparison_key`.
     records: Vec<String>,
     /// The verdict and reason if the instance, or one of its addresses, was dropped.
     dropped: Option<(InstanceVerdict, String)>,
@@ -210,7 +210,8 @@ pub(super) fn acl_denied_reason() -> String {
 }
 
 fn eligible_reason(instance: &Instance) -> String {
-    // Point out nodes that were restored or imported: no agent in this cluster runs their checks.
+    // Point out nodes that were restored from a snapshot or imported from Consul: no agent in this
+    // cluster runs their checks.
     let mut checks = instance.node_checks.iter();
     let caveat =
         checks.find(|check| check.is_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
@@ -285,7 +286,11 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
 }
 
 fn describe_instance(instance: &Instance) -> String {
-    format!("`{}` on `{}`", shorten_for_display(instance.service.id.as_str()), instance.node.name.as_str())
+    format!(
+        "`{}` on `{}`",
+        shorten_for_display(instance.service.id.as_str()),
+        instance.node.name.as_str()
+    )
 }
 
 /// Maximum number of characters shown of a tag or id. It exceeds the length of a DNS label.

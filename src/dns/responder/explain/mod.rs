@@ -98,7 +98,8 @@ impl LookupTrace {
                 PendingLookup::Recursor(upstream_query) => {
                     Some(format_upstream_query(upstream_query))
                 }
-                // These lookups are already described in the outcome of their name.
+                // Only recursor queries are listed here. The other pending lookups are already
+                // described in the report for the name that needs them.
                 PendingLookup::Excerpt(_)
                 | PendingLookup::Server(_)
                 | PendingLookup::Datacenter(..)
@@ -241,8 +242,8 @@ struct WrittenMessage<'a> {
 }
 
 impl WrittenMessage<'_> {
-    /// Returns the report for the response, and the `data_key` of each record in its answer
-    /// section.
+    /// Returns the report for the response, and the RDATA of each answer record, formatted by
+    /// `rdata_comparison_key`.
     fn build_report(&self) -> (MessageReport, BTreeSet<String>) {
         let parsed = Message::from_vec(self.out).unwrap_or_else(|_| Message::query());
         let budget = self.size_limits();

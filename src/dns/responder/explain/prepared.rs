@@ -13,7 +13,7 @@ use lictor_state::catalog::{Instance, View};
 use crate::responder::answer::AnswerContext;
 use crate::responder::eligibility::is_visible;
 use crate::responder::explain::instances::{
-    self, InstanceEvaluation, InstanceReportDraft, describe_check, describe_tags, acl_denied_reason,
+    self, InstanceEvaluation, InstanceReportDraft, acl_denied_reason, describe_check, describe_tags,
 };
 use crate::responder::prepared::{PreparedQueryMatch, query_authorizer};
 use crate::responder::resolve::LookupOutcome;
@@ -45,15 +45,20 @@ pub(super) fn evaluate_instances(
         _ => Vec::new(),
     };
     let service = filter.service.clone();
-    instances::evaluate_instances_by_rule(answer_context, eligible, (&service, viewer), |instance| {
-        if !is_visible(instance, &acl) {
-            return InstanceEvaluation {
-                verdict: InstanceVerdict::Hidden,
-                reason: acl_denied_reason(),
-            };
-        }
-        evaluate_instance(instance, &filter)
-    })
+    instances::evaluate_instances_by_rule(
+        answer_context,
+        eligible,
+        (&service, viewer),
+        |instance| {
+            if !is_visible(instance, &acl) {
+                return InstanceEvaluation {
+                    verdict: InstanceVerdict::Hidden,
+                    reason: acl_denied_reason(),
+                };
+            }
+            evaluate_instance(instance, &filter)
+        },
+    )
 }
 
 /// Returns the latest revision at which the prepared query table or the query's service changed.
@@ -68,7 +73,8 @@ pub(super) fn query_revision(view: &View, name: &str) -> Revision {
 /// Describes a prepared query, unless `viewer` may not read it.
 pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authorizer) -> String {
     let query = &executed.found.query;
-    // An unnamed query is looked up by its id, so the caller already knows the id.
+    // An unnamed query needs no ACL check: it can only be looked up by its id, so the caller
+    // already knows the id.
     let is_visible = query.acl_name().is_none_or(|name| viewer.can_read_query(name));
     if !is_visible {
         return "a query that your token may not read".to_owned();

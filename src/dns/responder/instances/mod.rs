@@ -47,7 +47,8 @@ pub(super) enum InstanceOutcome {
 #[derive(Clone, Copy)]
 pub(super) struct ServiceDnsSettings {
     pub(super) ttl: Ttl,
-    /// Number of addresses to choose by weight; 0 returns all addresses, unweighted.
+    /// Number of addresses per response, chosen at random by instance weight. 0 means all
+    /// addresses, ignoring weights.
     pub(super) answers: u16,
 }
 
@@ -86,7 +87,12 @@ impl AnswerContext<'_> {
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
     ) -> Answer {
-        self.instances_answer_with_observer(instances, dns_settings, MESSAGE_BYTES_MAX, &mut |_, _| {})
+        self.instances_answer_with_observer(
+            instances,
+            dns_settings,
+            MESSAGE_BYTES_MAX,
+            &mut |_, _| {},
+        )
     }
 
     /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
@@ -250,8 +256,11 @@ impl AnswerContext<'_> {
             // As in Consul, the TXT records are owned by the node name, even if the service has a
             // different address.
             if let Some(name) = node_name.filter(|_| has_txt) {
-                record.txt_glue =
-                    Some(glue_builder.add_txt_glue(node, name, matches!(key, SrvTargetKey::Node(_))));
+                record.txt_glue = Some(glue_builder.add_txt_glue(
+                    node,
+                    name,
+                    matches!(key, SrvTargetKey::Node(_)),
+                ));
             }
             record.address_glue = glue_builder.add_address_glue(resolved);
             records.push(record);
@@ -342,7 +351,12 @@ struct GlueBuilder<'i> {
 impl<'i> GlueBuilder<'i> {
     fn new(count: usize, ttl: Ttl) -> Self {
         let sets = Vec::with_capacity(count);
-        Self { ttl, sets, add_address_glue: SmallIndexMap::new(), add_txt_glue: SmallIndexMap::new() }
+        Self {
+            ttl,
+            sets,
+            add_address_glue: SmallIndexMap::new(),
+            add_txt_glue: SmallIndexMap::new(),
+        }
     }
 
     /// Adds the address records of an SRV target if necessary, and returns a link to them. Returns

@@ -66,8 +66,8 @@ fn large_service_is_resampled_every_second() {
             assert!(is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
             answers
         };
-        // A single response omits a few of the sampled records, so the counts below allow some
-        // slack.
+        // The cached answer holds a random subset of the instances, and each response omits a few
+        // of those, so the counts below allow some slack.
         let mut all = query_at(1_000);
         let sampled = all.len();
         all.extend(query_at(1_999));

@@ -65,7 +65,8 @@ pub(super) fn resolve_prepared_query<'k>(
     else {
         let reason = no_instances_reason(view, &found, &acl);
         if is_forwarded {
-            // The calling datacenter continues the failover with the next datacenter.
+            // Do not fail over from here: the datacenter that forwarded the query tries the next
+            // one on its failover list.
             return LookupOutcome::NxDomain(reason);
         }
         return resolve_failover(question, &found, client, context)
@@ -133,7 +134,8 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
     let name = &found.filter.service;
     let service = view.service(name).filter(|service| acl.can_read_service(&service.name));
     let Some(service) = service else {
-        let is_hidden = is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service);
+        let is_hidden =
+            is_denied_by_acl(acl, || ServiceName::new(name), Authorizer::can_read_service);
         return if is_hidden { NxDomainReason::Hidden } else { NxDomainReason::UnknownService };
     };
     let visible = service.instances.values().filter(|instance| is_visible(instance, acl));
@@ -164,12 +166,13 @@ impl PreparedQueryMatch<'_> {
 
     /// Returns the catalog data that the answer depends on, or `None` if it must not be cached.
     ///
-    /// An answer is not cached if it is ranked for each request, if an unbounded number of names
-    /// resolve to the query, or if the query has its own token.
+    /// An answer is not cached if its instances are sorted by proximity (`Near`) for each request,
+    /// if arbitrarily many names match the query template, or if the query has its own ACL token.
     pub(super) fn cache_dependency(&self, answer: &Answer, view: &View) -> Option<CacheDependency> {
         let query = &self.found.query;
-        // Ranking a large service takes milliseconds, so its order is cached for as long as a
-        // sample would be.
+        // Sorting by proximity is repeated for each request, except for a service that is too large
+        // for one message. That takes milliseconds, so unless the order depends on the client, it
+        // is cached for up to `DNS_SAMPLE_AGE_MAX`.
         let is_reranked =
             !query.service.near.is_empty() && (self.is_client_specific() || !answer.is_sampled);
         let is_uncacheable = is_reranked || !query.token.is_empty();

@@ -1,8 +1,8 @@
-//! Builds the command that seeds a dynamic zone from its zone file.
+//! Builds the command that imports a zone file as the initial records of a dynamic zone.
 //!
-//! The command is an ordinary [`ZoneUpdate`], so every released server applies it the same way. It
-//! takes effect only if the zone is still missing or reset, so any number of servers may propose it
-//! at any time.
+//! The command is an ordinary `ZoneUpdate`, so every released server version applies it the same
+//! way. It takes effect only if the zone does not exist yet or was emptied by a snapshot restore,
+//! so any number of servers may propose it at any time.
 
 use hickory_proto::rr::{Name, RData};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
@@ -17,7 +17,7 @@ use lictor_state::catalog::apply::is_newer_serial;
 use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::primary::update::UNSUPPORTED_TYPES;
-use crate::zone::{Rrset, StaticZone, lowercase_rdata_names, folded_name, type_mnemonic};
+use crate::zone::{Rrset, StaticZone, folded_name, lowercase_rdata_names, type_mnemonic};
 
 /// The records of a zone file, validated for import into a dynamic zone.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct ZoneImport {
     records: Vec<(String, ZoneRecord)>,
 }
 
-/// The reason why a zone file cannot seed a dynamic zone.
+/// The reason why a zone file cannot be imported into a dynamic zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ZoneImportError {
     #[error("`{owner}` has a record of type {}, which dynamic zones do not support", type_mnemonic(*kind))]
@@ -70,8 +70,9 @@ impl ZoneImport {
         Ok(Self { apex: zone.folded_apex(), records })
     }
 
-    /// Builds the command that seeds a missing or [reset](DynamicZone::is_reset) zone. Its outcome
-    /// is `Done`, or `SetAbsent` if another command changed the zone first.
+    /// Builds the command that imports the records. `reset` is the existing zone if a snapshot
+    /// restore emptied it, or `None` if the zone does not exist. The command's outcome is `Done`,
+    /// or `SetAbsent` if another command changed the zone first.
     #[must_use]
     pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
@@ -80,9 +81,13 @@ impl ZoneImport {
         }
     }
 
-    /// Builds an update that replaces the SOA and NS records of a reset zone, provided that its
-    /// serial is unchanged.
-    fn into_update_for_emptied_zone(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
+    /// Builds an update that imports the records into a zone that a snapshot restore emptied,
+    /// replacing its SOA and NS records. It applies only if the zone's serial is unchanged.
+    fn into_update_for_emptied_zone(
+        self,
+        reset: &DynamicZone,
+        receipt: UpdateReceipt,
+    ) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
         for old in reset.records_at(&apex) {
@@ -115,8 +120,9 @@ impl ZoneImport {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
-        // This marker record makes the update apply only to a new zone: the prerequisite requires
-        // it, and the catalog ignores the seed if the zone exists.
+        // Make the update fail if the zone already exists. The catalog uses `seed` only for a new
+        // zone, so add a dummy record to `seed`, require it as a prerequisite, and delete it in the
+        // first change.
         let marker =
             ZoneRecord { kind: MARKER_TYPE, ttl: 0, data: Vec::new().into(), spelling: None };
         let remove_marker = (apex.clone(), ZoneChange::DeleteSets(Some(MARKER_TYPE)));
@@ -144,7 +150,12 @@ fn to_zone_record(
     data.emit(&mut encoder).map_err(|_| ZoneImportError::NameTooLarge(owner.clone()))?;
     Ok((
         owner,
-        ZoneRecord::new(record_type, set.ttl().0, lowercase_rdata_names(record_type, &wire).into(), &wire),
+        ZoneRecord::new(
+            record_type,
+            set.ttl().0,
+            lowercase_rdata_names(record_type, &wire).into(),
+            &wire,
+        ),
     ))
 }
 
@@ -166,5 +177,6 @@ fn validate_owner_records(records: &[(String, ZoneRecord)]) -> Result<(), ZoneIm
     Ok(())
 }
 
-/// The qtype ANY, which no stored record can have.
+/// The type of the dummy record that detects a newly created zone: ANY, which no real record can
+/// have.
 const MARKER_TYPE: u16 = 255;

@@ -52,8 +52,8 @@ impl LiveZone<'_> {
     ) -> Option<&ServiceName> {
         let QueryContext { view, acl, config, .. } = self.context;
         self.visit_name_servers(visit);
-        // Map the alternative name forms with DNAME records. Listing them would triple the size of
-        // the zone.
+        // Use DNAME records for equivalent name forms, such as `service.DC.DOMAIN` for
+        // `service.DOMAIN`. Listing every name in each form would triple the size of the zone.
         let datacenter = config.datacenter.folded();
         let dnames: [(&[&str], &[&str]); _] = [
             (&["service", datacenter], &["service"]),
@@ -115,8 +115,8 @@ impl LiveZone<'_> {
         );
     }
 
-    /// Visits a node's records under both its short and its datacenter-qualified name. SRV and NS
-    /// records target the latter, so it must not be an alias.
+    /// Visits a node's records under both `NODE.node.DOMAIN` and `NODE.node.DC.DOMAIN`. SRV and NS
+    /// records target the second form, so it needs its own records instead of a DNAME.
     fn visit_node(&self, node: &Node, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
         let name_kind = NameKind::Node { name: node.name.folded().into() };
         let short: Vec<_> = node.name.folded().split('.').chain(["node"]).collect();

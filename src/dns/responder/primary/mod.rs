@@ -1,7 +1,7 @@
 //! Implements the functions of a primary name server: TSIG verification, zone transfers and dynamic
 //! updates.
 //!
-//! [`authorize_request`] checks a message and returns a [`ReplyBuilder`] with a [`PrimaryTask`] or an
+//! `authorize_request` checks a message and returns a `ReplyBuilder` with a `PrimaryTask` or an
 //! error. The caller performs the task, and uses the builder to produce the signed reply.
 //!
 //! # Invariants
@@ -40,7 +40,8 @@ pub use self::tsig::sign_request;
 pub use self::update::outcome_to_rcode;
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext, question};
 
-/// The work that the caller must perform for an admitted request.
+/// The work that the caller must perform for a request that passed authentication and
+/// authorization.
 pub enum PrimaryTask {
     /// Answer this query, from which the TSIG record has been removed.
     Query(Vec<u8>),
@@ -85,7 +86,9 @@ pub fn authorize_request(
             Some(signed) if !question.section.is_transfer() => {
                 Ok(PrimaryTask::Query(signed.message))
             }
-            _ => transfer::authorize_transfer(&question.section, signed.as_ref(), incoming, context),
+            _ => {
+                transfer::authorize_transfer(&question.section, signed.as_ref(), incoming, context)
+            }
         }
     };
     let task = check();
@@ -118,8 +121,8 @@ fn check_client_allowed(
     Err(PrimaryError::new(ResponseCode::Refused, cause))
 }
 
-/// Returns whether an identical earlier message could be a separate update rather than a
-/// retransmission or replay.
+/// Returns whether the agent must attach a nonce to a signed update, so that it is not discarded as
+/// a retransmission of an identical earlier one. This applies to encrypted messages with the id 0.
 ///
 /// DoH and DoQ clients use the message id 0 (RFC 8484 §4.1, RFC 9250 §4.2.1), so equal updates
 /// within one second have equal signatures. Encryption prevents third parties from capturing and

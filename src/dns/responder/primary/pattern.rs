@@ -1,4 +1,5 @@
-//! Matches the `names` patterns of an update key against owner names, label by label.
+//! Matches owner names, label by label, against the `names` patterns that restrict what a TSIG key
+//! may update.
 
 /// Returns whether `pattern` matches `name`. `zone` and `name` are absolute; all three are in
 /// lowercase zone file syntax.
@@ -133,7 +134,8 @@ mod tests {
         for (pattern, matching, others) in cases {
             for name in matching.iter().chain(*others) {
                 let owner = format!("{name}.example.dev.");
-                let found = matches_name_pattern(pattern, "example.dev.", owner.trim_start_matches('.'));
+                let found =
+                    matches_name_pattern(pattern, "example.dev.", owner.trim_start_matches('.'));
                 assert_eq!(found, matching.contains(name), "`{pattern}` and `{owner}`");
             }
         }

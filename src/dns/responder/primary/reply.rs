@@ -71,7 +71,12 @@ impl ReplyBuilder {
 
     /// Builds one message of a zone transfer. Every message repeats the question, because
     /// compression pointers refer to it.
-    pub(super) fn build_transfer_message(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
+    pub(super) fn build_transfer_message(
+        &mut self,
+        count: u16,
+        records: &[u8],
+        now: Now,
+    ) -> Vec<u8> {
         self.sign_answer(self.build_message(FLAG_AA, count, records), now)
     }
 

@@ -27,7 +27,8 @@ use crate::zone::{StaticZone, ZoneSet, parse_zone_name};
 pub struct ServedZones {
     /// The zones loaded from files, by lowercase apex.
     files: BTreeMap<String, Arc<StaticZone>>,
-    /// The served and the idle copy of each dynamic zone, by apex.
+    /// Two copies of each dynamic zone, by apex: the first answers queries, and the second receives
+    /// the next update before they are swapped.
     copies: BTreeMap<String, [ZoneCopy; 2]>,
     zones: ZoneSet,
     /// The inputs that `zones` was built from; `None` forces a rebuild.
@@ -97,7 +98,10 @@ impl ServedZones {
 
     /// Returns the zone files whose apex is also in `dns_zones`, by lowercase apex.
     #[must_use]
-    pub fn dynamic_zone_files(&self, config: &ResponderConfig) -> BTreeMap<String, Arc<StaticZone>> {
+    pub fn dynamic_zone_files(
+        &self,
+        config: &ResponderConfig,
+    ) -> BTreeMap<String, Arc<StaticZone>> {
         let files = self.files.iter().filter(|(apex, _)| is_dynamic_zone(apex, config));
         files.map(|(apex, zone)| (apex.clone(), Arc::clone(zone))).collect()
     }
@@ -111,7 +115,8 @@ impl ServedZones {
         self.zones = ZoneSet::new(files.map(|(_, zone)| Arc::clone(zone)).chain(dynamic));
     }
 
-    /// Returns the current version of a dynamic zone.
+    /// Applies any catalog changes to a dynamic zone and returns the version to serve, or `None` if
+    /// the catalog is not loaded yet.
     fn refresh_zone(
         &mut self,
         apex: &str,

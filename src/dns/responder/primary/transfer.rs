@@ -108,11 +108,11 @@ pub(super) fn authorize_transfer(
     }
 }
 
-/// Builds all messages of an admitted transfer up front, so that a slow client does not keep the
-/// `View` alive.
+/// Builds all messages of an authorized zone transfer up front, so that a slow client does not keep
+/// the `View` alive.
 ///
 /// # Errors
-/// Returns a [`PrimaryError`] if the zone no longer exists, or if a record does not fit into a
+/// Returns a `PrimaryError` if the zone no longer exists, or if a record does not fit into a
 /// message.
 pub fn build_transfer(
     context: &QueryContext<'_>,

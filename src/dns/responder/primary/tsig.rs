@@ -169,8 +169,9 @@ impl TsigSigner {
         }
         let previous_mac = std::mem::take(&mut record.mac);
         if let Some(key) = &self.key {
-            // A request has no previous MAC (RFC 8945 §4.3.1). Messages after the first digest only
-            // the timers (§5.3.1).
+            // When a request is signed, there is no previous MAC to include (RFC 8945 §4.3.1). For
+            // each message after the first, the MAC covers the TSIG timers instead of all TSIG
+            // variables (§5.3.1).
             let previous_mac =
                 if previous_mac.is_empty() { previous_mac } else { length_prefixed(&previous_mac) };
             let tail = if std::mem::take(&mut self.is_first) {

@@ -22,7 +22,8 @@ use crate::responder::primary::tsig::VerifiedMessage;
 use crate::responder::primary::{PrimaryError, PrimaryTask, pattern};
 use crate::responder::question::{CLASS_ANY, CLASS_IN, QuestionSection};
 use crate::zone::{
-    decode_rdata, decompress_rdata, lowercase_rdata_names, folded_name, is_valid_rdata, type_mnemonic,
+    decode_rdata, decompress_rdata, folded_name, is_valid_rdata, lowercase_rdata_names,
+    type_mnemonic,
 };
 
 /// A record from the prerequisite or update section. Its class selects the operation.
@@ -40,7 +41,9 @@ pub(super) fn authorize_update(
     context: &QueryContext<'_>,
 ) -> Result<PrimaryTask, PrimaryError> {
     if question.qtype != RecordType::SOA || question.class != CLASS_IN {
-        return Err(malformed_update_error("the zone of an update needs the type SOA and the class IN"));
+        return Err(malformed_update_error(
+            "the zone of an update needs the type SOA and the class IN",
+        ));
     }
     ZoneSource::for_apex(&question.name, context)?;
     let (apex, zone) = (question.name.to_name(), folded_name(&question.name.to_name()));
@@ -156,15 +159,23 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
         (cursor.read_name()?, cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?);
     let length = cursor.read_length_prefixed()?.len();
     let wire = decompress_rdata(kind, cursor.bytes, cursor.offset - length..cursor.offset)?;
-    Some((owner, class, ZoneRecord::new(kind, ttl, lowercase_rdata_names(kind, &wire).into(), &wire)))
+    Some((
+        owner,
+        class,
+        ZoneRecord::new(kind, ttl, lowercase_rdata_names(kind, &wire).into(), &wire),
+    ))
 }
 
-/// Rewrites records to the exact bytes of the stored records that they match case-insensitively.
+/// Replaces the RDATA of each update record with the exact bytes of the stored records that it
+/// matches case-insensitively.
 ///
-/// The catalog compares bytes, and so do older servers. Those lowercase names only in NS, CNAME,
-/// PTR, SOA, MX and SRV data, so they may have stored a NAPTR record, for example, with uppercase
-/// names, even in several case variants.
-fn use_stored_rdata_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> Vec<UpdateRecord> {
+/// This is needed because the catalog compares RDATA byte by byte. Older server versions lowercased
+/// names only in NS, CNAME, PTR, SOA, MX and SRV data, so a stored NAPTR record, for example, may
+/// have uppercase names or exist in several case variants.
+fn use_stored_rdata_case(
+    section: Vec<UpdateRecord>,
+    zone: Option<&DynamicZone>,
+) -> Vec<UpdateRecord> {
     let Some(zone) = zone else { return section };
     let mut unfolded_by_name = BTreeMap::new();
     let mut matched = Vec::with_capacity(section.len());
@@ -262,7 +273,9 @@ fn parse_change(
 /// Returns whether the key may change `name`.
 fn can_update_name(permission: &UpdatePermission, zone: &str, name: &str) -> bool {
     let patterns = permission.names.as_ref();
-    patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::matches_name_pattern(it, zone, name)))
+    patterns.is_none_or(|patterns| {
+        patterns.iter().any(|it| pattern::matches_name_pattern(it, zone, name))
+    })
 }
 
 /// Restricts a change to the record types that the key may update, or returns `None` if it is

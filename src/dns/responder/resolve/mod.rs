@@ -132,7 +132,8 @@ pub(super) fn resolve_target<'k>(
 ) -> LookupOutcome<'k> {
     let outcome = dispatch_by_zone_kind(question, target, client, context);
     match outcome {
-        // RFC 8020: NXDOMAIN would deny the zone below as well.
+        // A name above the apex of a served zone must exist, because NXDOMAIN would deny that zone
+        // as well (RFC 8020).
         LookupOutcome::NxDomain(_) if target::is_at_or_above_apex(&question.name, context) => {
             LookupOutcome::NoData
         }
@@ -147,8 +148,8 @@ fn dispatch_by_zone_kind<'k>(
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
     if context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some()) {
-        // A prepared query forwarded by another datacenter. Its name is only meaningful there, so
-        // it is ignored.
+        // Another datacenter forwarded a prepared query along with its definition. The name in the
+        // question is only meaningful there, so it is ignored.
         return resolve_prepared_query(question, "", client, context);
     }
     match target.zone {
@@ -215,8 +216,8 @@ fn is_local_reverse_zone(
     is_about_zone && has_visible_address_in(context, network)
 }
 
-/// Looks up a name in a zone, following CNAMEs only while they stay in that zone. A catalog domain
-/// or another zone may be nested in it.
+/// Looks up a name in `zone`. A CNAME chain ends where it leaves the zone, which includes targets
+/// in a catalog domain or another zone nested inside `zone`.
 fn resolve_in_zone<'k>(
     zone: &'k StaticZone,
     question: &QuestionSection<'_>,
@@ -238,7 +239,8 @@ fn resolve_in_zone<'k>(
         let next = QuestionSection { name: QName::parse(wire.bytes())?, ..*question };
         let is_same_zone = match target::classify_name(&next, context).zone {
             MatchedZone::Static(other) => other.apex() == zone.apex(),
-            // The zone lookup itself already reports targets outside the zone.
+            // No need to cut the chain here: `StaticZone::lookup` already returns `OutOfZone` for
+            // such a target.
             MatchedZone::Outside => true,
             MatchedZone::Unloaded(_)
             | MatchedZone::Domain(_)
@@ -278,7 +280,12 @@ fn resolve_in_catalog<'k>(
         NameKind::Node { name } => {
             match view.node(name).filter(|entry| acl.can_read_node(&entry.node.name)) {
                 Some(entry) => LookupOutcome::Node(&entry.node),
-                None if is_denied_by_acl(acl, || NodeName::new(name), Authorizer::can_read_node) => {
+                None if is_denied_by_acl(
+                    acl,
+                    || NodeName::new(name),
+                    Authorizer::can_read_node,
+                ) =>
+                {
                     LookupOutcome::NxDomain(NxDomainReason::Hidden)
                 }
                 None => LookupOutcome::NxDomain(NxDomainReason::UnknownNode),

@@ -141,7 +141,8 @@ pub(super) fn classify_name<'a>(
     Target { zone, kind, soa_labels }
 }
 
-/// Counts the labels between the zone and the owner of the SOA record.
+/// Returns how many labels the owner of the SOA record has in addition to the zone's apex, for
+/// example 1 for `service.consul` in `consul`.
 fn subzone_label_count(
     question: &QuestionSection<'_>,
     labels: Option<&[Cow<'_, str>]>,
@@ -220,14 +221,15 @@ pub(super) fn is_keyword(word: &str) -> bool {
     NameKeyword::from_label(word).is_some()
 }
 
-/// A label that selects the kind of lookup.
+/// A label that selects the kind of lookup, such as `service` or `node`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NameKeyword {
     Service,
     Node,
     Addr,
     Query,
-    /// `connect`, `ingress` or `virtual`.
+    /// `connect`, `ingress` or `virtual`: Consul's service mesh lookups, which lictor does not
+    /// support.
     Mesh,
 }
 
@@ -269,8 +271,8 @@ fn parse_datacenter_suffix<'a>(
     }
 }
 
-/// Classifies a name without a keyword: a bare datacenter, `_web._tcp` without `service`, or an
-/// invalid name.
+/// Classifies a name without a keyword such as `service` or `node`: a bare datacenter, `_web._tcp`,
+/// or an invalid name.
 fn classify_without_keyword<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     if let Some(at) = labels.iter().rposition(|word| word.starts_with('_')) {
         let (before, after) = labels.split_at(at + 1);

@@ -44,13 +44,14 @@ fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
         // Every datacenter answers for the `addr` names of all others.
         (Some(_), DatacenterSuffix::None | DatacenterSuffix::Local)
         | (Some(NameKeyword::Addr), DatacenterSuffix::Remote(_)) => true,
-        // A prepared query that fails over to this datacenter keeps its original name. Any other
-        // name with a remote datacenter is either answered there or does not exist.
+        // A suffix with a remote datacenter is a subzone only for a prepared query that failed over
+        // from there, since such a query keeps its original name. Any other such name is answered
+        // by that datacenter or does not exist.
         (Some(_), DatacenterSuffix::Remote(_)) => {
             context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some())
         }
     }
 }
 
-/// The longest subzone is `KEYWORD.DC.dc`.
+/// Maximum number of labels that a subzone adds to the domain, as in `KEYWORD.DC.dc`.
 const LABELS_MAX: usize = 3;

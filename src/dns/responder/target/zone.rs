@@ -38,7 +38,8 @@ impl<'c> MatchedZone<'c> {
         };
         match above {
             Self::Static(_) | Self::Unloaded(_) | Self::Domain(_) => above,
-            // The reverse trees are only served as a fallback, so they never act as a parent zone.
+            // `in-addr.arpa` and `ip6.arpa` are only served for names that no other zone covers, so
+            // they never answer a DS query as the parent zone.
             Self::Reverse4 | Self::Reverse6 | Self::Outside => {
                 Self::longest_match(&question.name, labels, context)
             }
@@ -64,7 +65,8 @@ impl<'c> MatchedZone<'c> {
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
         let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);
-        // On a tie, `max_by_key` returns the last zone in this list.
+        // If the apexes are equally long, the later zone in this list wins, because `max_by_key`
+        // returns the last maximum.
         let all = [unloaded, loaded, domain.or(tree)].into_iter().flatten();
         all.max_by_key(|zone| zone.label_count()).unwrap_or(Self::Outside)
     }
@@ -83,7 +85,10 @@ impl<'c> MatchedZone<'c> {
 
 /// Returns whether the apex of a served zone is at or below `name`. Such a name exists, whichever
 /// zone answers for it (RFC 8020).
-pub(in crate::responder) fn is_at_or_above_apex(name: &QName<'_>, context: &QueryContext<'_>) -> bool {
+pub(in crate::responder) fn is_at_or_above_apex(
+    name: &QName<'_>,
+    context: &QueryContext<'_>,
+) -> bool {
     let (zones, trees) = (context.zones, [REVERSE4, REVERSE6]);
     context.config.has_apex_below(name)
         || trees.iter().any(|tree| QName::parse(tree).is_some_and(|it| it.ends_with(name.folded())))

@@ -20,8 +20,12 @@ mod size;
 /// Parses a zone with the origin `example.test.` and a default TTL of one hour.
 fn parse_zone(text: &str) -> StaticZone {
     let text = format!("$TTL 1h\n{text}");
-    match parse_zone_file("zone", text.as_bytes(), parse_zone_name("example.test").as_ref(), &mut NoIncludes)
-    {
+    match parse_zone_file(
+        "zone",
+        text.as_bytes(),
+        parse_zone_name("example.test").as_ref(),
+        &mut NoIncludes,
+    ) {
         Ok(parsed) => parsed.zone,
         Err(error) => panic!("{}", format_parse_error(&error)),
     }

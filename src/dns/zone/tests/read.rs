@@ -16,7 +16,9 @@ use lictor_base::model::number::Ttl;
 use super::{format_parse_error, format_zone};
 use crate::zone::diagnostics::ZoneDiagnostics;
 use crate::zone::draft::{DraftRecord, ZoneDraft};
-use crate::zone::{IncludeResolver, IncludedFile, NoIncludes, parse_zone_file, parse_zone_name, source};
+use crate::zone::{
+    IncludeResolver, IncludedFile, NoIncludes, parse_zone_file, parse_zone_name, source,
+};
 
 struct MemoryFiles(BTreeMap<String, Vec<u8>>);
 
@@ -119,7 +121,8 @@ fn types_per_name_are_limited() {
 #[test]
 fn error_count_is_limited() {
     let text = "x y z\n".repeat(ERRORS_COLLECTED_MAX * 3);
-    let failure = parse_zone_file("zone", text.as_bytes(), parse_zone_name("test").as_ref(), &mut NoIncludes);
+    let failure =
+        parse_zone_file("zone", text.as_bytes(), parse_zone_name("test").as_ref(), &mut NoIncludes);
     let errors = failure.unwrap_err().errors;
     assert_eq!(errors.len(), ERRORS_COLLECTED_MAX);
     let last = errors.last().unwrap().location.clone().unwrap();
@@ -144,7 +147,8 @@ fn truncated_or_corrupt_files_never_panic() {
                     *byte = *random.choice(special_bytes).unwrap();
                 }
             }
-            match parse_zone_file("zone", &text, parse_zone_name("test").as_ref(), &mut NoIncludes) {
+            match parse_zone_file("zone", &text, parse_zone_name("test").as_ref(), &mut NoIncludes)
+            {
                 Ok(_) => good += 1,
                 Err(failure) => {
                     assert!(!failure.errors.is_empty());

@@ -77,8 +77,8 @@ impl DatacenterRouter {
         }))
     }
 
-    /// Forwards a local agent's subscription to the primary datacenter. Returns `None` if this
-    /// datacenter is the primary.
+    /// Forwards a subscription request from an agent of this datacenter to the primary datacenter.
+    /// Returns `None` if this datacenter is the primary.
     pub(in crate::server) async fn forward_to_primary(
         &self,
         body: Bytes,
@@ -87,7 +87,8 @@ impl DatacenterRouter {
         Some(route.forward_subscription(&*self.0.transport, body).await)
     }
 
-    /// Returns `None` if this datacenter is the primary.
+    /// Returns the route to the primary datacenter's servers, or `None` if this datacenter is the
+    /// primary.
     pub(in crate::server) fn route_to_primary(&self) -> Option<ServerRoute> {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }

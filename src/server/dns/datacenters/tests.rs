@@ -175,8 +175,8 @@ async fn failover_picks_first_datacenter_with_instances() {
         )
         .await;
     register(&second, "n2", 2);
-    // The same datacenter answers for every qtype, and the name may include the datacenter that
-    // stores the query.
+    // Failover picks the same datacenter for every qtype. The name may also include the datacenter
+    // that stores the prepared query.
     let questions = "best.query.consul A, best.query.consul AAAA, best.query.dc1.consul A";
     agent
         .check(

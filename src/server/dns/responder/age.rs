@@ -17,7 +17,7 @@ use crate::server::dns::responder::DnsResponder;
 /// The most recent sample of the catalog's age.
 pub(super) struct CatalogAge {
     age_ms: AtomicU64,
-    /// After this deadline, queries no longer wait for the catalog to be published.
+    /// After this deadline, queries no longer wait for the stored catalog to be loaded at startup.
     load_deadline: Instant,
 }
 

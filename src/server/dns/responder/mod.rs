@@ -124,7 +124,8 @@ impl DnsResponder {
         }
     }
 
-    /// Like `snapshot`, but uses the caller's delegated permissions if it has any.
+    /// Like `snapshot`, but a forwarded query gets the forwarding agent's permissions instead of
+    /// those of this agent's DNS token.
     pub(in crate::server::dns) fn snapshot_for_caller(
         &self,
         caller: Option<&DnsCaller>,
@@ -198,10 +199,11 @@ impl DnsResponder {
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
         let upstream = self.fetcher.upstream_source(FetchResults::NONE, Some(&caller));
         let incoming = IncomingQuery { bytes: &query, transport, source };
-        // Only updates may be forwarded, not zone transfers, because the agent could claim any
-        // client address.
+        // Accept forwarded dynamic updates but not zone transfer requests, because the forwarding
+        // agent could claim any client address.
         if responder::primary::is_signed_update(&incoming) {
-            let mut replies = self.start_primary_request_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
+            let mut replies =
+                self.start_primary_request_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
         let is_outdated = !self.reader.load().is_ready()

@@ -56,8 +56,8 @@ impl ServerResolver {
         self.cache.age()
     }
 
-    /// Subscribes to a catalog excerpt. Returns `None` once it is cached, or else the reason why it
-    /// is not.
+    /// Subscribes to the catalog data for `key`, such as one service or node. Returns `None` once
+    /// the data is cached, or else the reason why it is not.
     pub(in crate::server::dns) async fn subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
@@ -70,7 +70,8 @@ impl ServerResolver {
         }
     }
 
-    /// Brings a cached excerpt up to date, if a server is reachable.
+    /// Brings the cached data for `key`, such as one service or node, up to date if a server is
+    /// reachable.
     pub(in crate::server::dns) async fn refresh_cache_entry(&self, key: &ExcerptKey) {
         if let Err(error) = self.cache.refresh(key, Revision(0)).await {
             tracing::debug!(?key, error = %error, "cannot refresh the cache; explaining from cached data");

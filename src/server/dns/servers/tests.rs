@@ -200,8 +200,9 @@ impl TestAgent {
             QueryDisposition::Reply(_) => ("", reply),
             QueryDisposition::Fetch(lookups) => {
                 let responder = Arc::clone(&self.responder);
-                let reply =
-                    responder.resolve_pending_query(lookups, bytes.clone(), transport, source).await;
+                let reply = responder
+                    .resolve_pending_query(lookups, bytes.clone(), transport, source)
+                    .await;
                 (" asks a server", reply.unwrap())
             }
         }

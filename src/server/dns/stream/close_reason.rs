@@ -17,7 +17,7 @@ pub(super) enum CloseReason {
     Malformed,
     /// Waiting for the client timed out.
     Timeout(TimeoutKind),
-    /// The connection's slot was given to a new connection.
+    /// The connection was idle at the connection limit, and was closed to admit a new one.
     Evicted,
     /// The connection buffered many bytes while the total for all connections was over the limit.
     Overloaded,

@@ -75,8 +75,8 @@ impl DnsStreamService {
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
-            // Keep h2's buffer small, so that the rest of a reply stays in `exchange`, where the
-            // byte limit and the timeout apply.
+            // Keep h2's send buffer small, so that the unsent part of a reply counts toward this
+            // server's own buffer limit and write timeout.
             .max_send_buffer_size(DNS_TCP_BUFFER_EXEMPT_BYTES)
             .handshake(stream);
         let mut connection =

@@ -22,7 +22,8 @@ pub(super) trait MultiplexedConnection {
     fn accept(&mut self) -> impl Future<Output = Result<Self::Stream, CloseReason>> + Send;
 }
 
-/// Runs `exchange` for each incoming stream until the connection has to be closed.
+/// Calls `exchange`, which reads one query and writes its replies, for each incoming stream until
+/// the connection has to be closed.
 pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<(), CloseReason>>>(
     streams: &mut S,
     exchange: impl Fn(S::Stream) -> F,
@@ -93,7 +94,11 @@ impl StreamBufferGuard<'_> {
         let sum = self.total.sum.load(Ordering::Relaxed) - self.bytes + bytes;
         self.total.sum.store(sum, Ordering::Relaxed);
         self.bytes = bytes;
-        if self.total.slot.try_set_buffered_bytes(sum) { Ok(()) } else { Err(CloseReason::Overloaded) }
+        if self.total.slot.try_set_buffered_bytes(sum) {
+            Ok(())
+        } else {
+            Err(CloseReason::Overloaded)
+        }
     }
 }
 

@@ -47,7 +47,8 @@ impl DnsStreamService {
         Self { responder: Arc::clone(responder), state, slots, stop }
     }
 
-    /// Acquires a slot for a new connection, or returns `None` if none is available.
+    /// Reserves a slot under the connection limits for a new connection, or returns `None` if none
+    /// is available.
     pub(super) fn try_admit_connection(&self, client: SocketAddr) -> Option<ConnectionSlot> {
         metrics::counter!("lictor.dns.tcp.accepted").increment(1);
         self.slots.try_acquire(client.ip())

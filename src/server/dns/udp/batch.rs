@@ -84,7 +84,8 @@ impl QueryBatch {
             // Block for the first datagram only, then take any others that are already queued.
             let flags = MsgFlags::MSG_WAITFORONE;
             let fd = socket.as_raw_fd();
-            let received = recvmmsg(fd, &mut self.allocate_receive_headers, slices.iter_mut(), flags, None)?;
+            let received =
+                recvmmsg(fd, &mut self.allocate_receive_headers, slices.iter_mut(), flags, None)?;
             let mut datagrams = received.filter_map(|message| {
                 is_control_lost |= message.flags.contains(MsgFlags::MSG_CTRUNC);
                 parse_datagram(&message)
@@ -162,8 +163,8 @@ impl ReplyBatch {
         &mut self.draft
     }
 
-    /// Queues the draft for `destination`, to be sent from `local`. Flushes the batch if it is full
-    /// or the source address changes.
+    /// Queues the reply in the `draft` buffer for `destination`, to be sent from `local`. Flushes
+    /// the batch if it is full or the source address changes.
     pub(in crate::server::dns::udp) fn push(
         &mut self,
         destination: SocketAddr,

@@ -44,7 +44,7 @@ enum LogSubject {
     Node(NodeName),
     Service(NodeName, ServiceId),
     Check(NodeName, CheckId),
-    /// Locks lost by the sessions of this node.
+    /// The KV locks that were released when sessions of this node ended.
     Locks(NodeName),
 }
 

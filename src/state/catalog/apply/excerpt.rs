@@ -1,5 +1,5 @@
-//! Applies excerpts received from the servers to a client agent's catalog. Client agents do not
-//! apply commands.
+//! Updates a client agent's catalog cache with the node, service and token data ("excerpts")
+//! received from the servers. Client agents do not apply commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,11 +19,12 @@ use crate::catalog::excerpt::NodeExcerpt;
 use crate::catalog::reply::{Changes, Topic};
 use crate::catalog::state::Catalog;
 
-/// Replaces a cached node, including its services and checks, or removes it if `after` is `None`.
+/// Replaces a node in a client agent's cache, including its services and checks, or removes it if
+/// `after` is `None`.
 ///
-/// `revision` is local to the agent and must exceed all earlier ones, because two servers may each
-/// deliver part of the same change. Nodes, services and checks keep the revisions assigned by the
-/// servers.
+/// `revision` is the agent's own counter and must increase with every call. The servers' revision
+/// is unsuitable because one change can arrive in several responses, from different servers. Nodes,
+/// services and checks keep the revisions assigned by the servers.
 pub fn update_cached_node(
     catalog: &mut Catalog,
     revision: Revision,
@@ -128,7 +129,8 @@ fn upsert_node_attributes(
     record_service_changes(catalog, &node.name, None, changes);
 }
 
-/// Returns whether `node` has since been renamed. An outdated excerpt may still carry the old name.
+/// Returns whether the catalog has a newer entry for the same node ID under another name, which
+/// means that `node` comes from an outdated server response.
 fn has_outdated_name(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)

@@ -170,9 +170,9 @@ pub(super) fn delete_key(
 
 /// Deletes all keys with a given prefix.
 ///
-/// As in Consul, a single tombstone at the prefix covers all of them, so queries for a longer
-/// prefix return the index of the whole store. The empty prefix is not a valid key and needs no
-/// tombstone.
+/// As in Consul, only one tombstone is left, at the prefix itself. A query for a longer prefix
+/// finds no tombstone and therefore returns the index of the whole key/value store. Deleting the
+/// empty prefix leaves no tombstone, since it is not a valid key.
 pub(super) fn delete_tree(
     catalog: &mut Catalog,
     revision: Revision,

@@ -55,12 +55,12 @@ pub(super) use commands;
 
 #[derive(Clone, Copy)]
 pub struct CommandMetricNames {
-    /// Timer from proposing a command until it is committed and applied. Only set if Consul has an
-    /// endpoint for the command.
+    /// Name of the metric for the time from proposing the command until it is applied. `None` if
+    /// Consul has no RPC endpoint for the command.
     pub propose_timer: Option<&'static str>,
-    /// Timer for applying the command to the catalog.
+    /// Name of the metric for the time taken to apply the command to the catalog.
     pub apply_timer: &'static str,
-    /// Distinguishes commands that share a timer name.
+    /// The operation's name, which distinguishes commands that share a metric.
     pub operation: &'static str,
 }
 

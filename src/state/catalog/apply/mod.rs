@@ -57,8 +57,8 @@ use crate::catalog::state::Catalog;
 /// Applies one command. `revision` is derived from its log position, and `now` is the time at which
 /// it was proposed.
 ///
-/// A rejected or no-op command notifies no topic. It only changes the `Tables` row and the rows of
-/// expired lock delays.
+/// A rejected or no-op command wakes no blocking query. It still updates the catalog's last applied
+/// revision and clock, and removes expired lock delays.
 pub fn apply(
     catalog: &mut Catalog,
     revision: Revision,
@@ -76,8 +76,8 @@ pub fn apply(
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
     }
-    // A restored backup may be ahead of the log, in which case revisions continue from the
-    // backup's.
+    // A restore can raise the catalog's revision above the one derived from the log position, so
+    // never lower it.
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
@@ -93,8 +93,8 @@ commands! {
         metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
         description: it.describe(),
     }
-    /// Like `Register`, but leaves an existing node unchanged. For callers that know less about the
-    /// node than its agent does.
+    /// Like `Register`, but keeps the attributes of an existing node, so that the caller cannot
+    /// overwrite what the node's own agent registered.
     Welcome(Box<Registration>) {
         handler: registration::register_keeping_node(it),
         metrics: endpoint_metric_names("consul.catalog.register", "consul.fsm.register", ""),
@@ -169,19 +169,19 @@ commands! {
         metrics: fsm_metric_names("consul.fsm.autopilot", ""),
         description: "change the autopilot configuration",
     }
-    /// Stages one part of a backup for a later `Restore`.
+    /// Uploads one chunk of a backup. The catalog buffers the chunks until a `Restore` command.
     StagePart(StageRestorePart) {
         handler: restore::stage_part(it),
         metrics: None,
         description: "a part of a restore",
     }
-    /// Replaces the entire state with the staged backup.
+    /// Replaces the entire state with the backup that was uploaded with `StagePart` commands.
     Restore(CommitRestore) {
         handler: restore::restore(it),
         metrics: fsm_metric_names("consul.raft.fsm.restore", ""),
         description: "restore a snapshot",
     }
-    /// Discards the staged parts of an abandoned restore.
+    /// Aborts a restore and discards the backup chunks uploaded so far.
     DropStaged(AbortRestore) {
         handler: restore::drop_staged(it),
         metrics: None,

@@ -11,8 +11,8 @@ use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Stores a query under a new ID. If the ID already exists, the command is a duplicate and is not
-/// rejected.
+/// Stores a new prepared query. An existing ID means that the command was submitted twice, which is
+/// not an error.
 pub(super) fn create(
     catalog: &mut Catalog,
     revision: Revision,

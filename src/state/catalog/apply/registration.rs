@@ -259,8 +259,9 @@ fn register_check(
         } else {
             changes.history.push(HistoryEntry::for_check(&after));
         }
-        // Skip an unchanged check only if the node has an agent. Other nodes are monitored by
-        // programs such as consul-esm, which block until they see their own update.
+        // Skip an unchanged check only if its node runs an agent. Nodes without one are monitored
+        // by programs such as consul-esm, which wait for each of their updates to advance the
+        // index.
         if after == *before && serf_health_check(entry).is_some() {
             return;
         }
@@ -366,8 +367,14 @@ pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &m
     changes.topics.insert(Topic::Node(name));
 }
 
-/// Records a change to the services whose health depends on `check`.
-fn record_services_affected_by_check(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
+/// Adds the services whose health depends on `check` to `changes`, so that their watchers are
+/// woken.
+fn record_services_affected_by_check(
+    catalog: &Catalog,
+    node: &NodeName,
+    check: &Check,
+    changes: &mut Changes,
+) {
     record_service_changes(
         catalog,
         node,
@@ -376,7 +383,7 @@ fn record_services_affected_by_check(catalog: &Catalog, node: &NodeName, check: 
     );
 }
 
-/// Records a change to one service of a node, or to all of them if `id` is `None`.
+/// Adds one service of a node to `changes`, or all of the node's services if `id` is `None`.
 pub(super) fn record_service_changes(
     catalog: &Catalog,
     node: &NodeName,

@@ -60,8 +60,9 @@ impl DnsTables {
             || changes.rows.iter().any(is_visible)
     }
 
-    /// Returns an instance's status and service, or `None` if it is missing or critical. Warning is
-    /// distinct from passing because each agent's settings decide whether it is included.
+    /// Returns an instance's status and service, or `None` if it is missing or critical and
+    /// therefore not in DNS. The status matters because agents can be configured to exclude
+    /// instances in the warning state.
     fn dns_visible_instance(
         &self,
         node: &NodeName,

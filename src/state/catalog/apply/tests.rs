@@ -338,8 +338,8 @@ fn unknown_command_is_a_no_op() {
     assert_eq!((reply, changes.topics.len()), (Reply::Done(Revision(9)), 0));
 }
 
-/// Returns a random time within three maximum lock delays. Times are not monotonic, to simulate
-/// clock skew.
+/// Returns a random time in a range of three times the maximum lock delay. Successive times may
+/// decrease, to simulate clock skew.
 fn random_now(rng: &mut Rng) -> Now {
     Now(rng.u64(0..180_000))
 }
@@ -368,8 +368,8 @@ fn replicas_stay_byte_identical_under_random_commands() {
     }
 }
 
-/// The on-disk mirror only writes the rows listed in `Changes`, so every changed row must be
-/// listed.
+/// Only the rows listed in `Changes` are written to the on-disk copy of the catalog, so every
+/// changed row must be listed.
 #[test]
 fn changes_list_every_changed_row() {
     for seed in 100..140 {

@@ -30,9 +30,9 @@ pub(super) fn update_zone(
     if let Some(outcome) = catalog.previous_update_outcome(update.receipt) {
         return Reply::Updated(outcome);
     }
-    // Expire a receipt only if the leader's clock and the client's signing time both agree.
-    // Otherwise a leader with a fast clock would drop receipts for signatures that other servers
-    // still accept.
+    // A receipt prevents the replay of a signed update. Expire it only if it is outdated by both
+    // the leader's clock and this update's signing time. Otherwise a leader with a fast clock would
+    // drop receipts for signatures that other servers still accept.
     let now = catalog.tables.clock.min(update.receipt.earliest_signing_time());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
@@ -65,8 +65,8 @@ fn apply_update(
     {
         return unmet;
     }
-    // A message can change one name thousands of times, so each name is copied and sorted only
-    // once.
+    // An update can change one name thousands of times, so collect the edits per name, then copy
+    // and sort each name's records only once.
     let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
         let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
@@ -91,10 +91,11 @@ fn apply_update(
     if DYNAMIC_ZONE_RECORDS_MAX < after.record_count || DYNAMIC_ZONE_BYTES_MAX < after.rdata_bytes {
         return UpdateOutcome::ZoneFull;
     }
-    // Older servers ignore changes that only affect letter case, so those must neither create a
-    // zone nor advance its serial.
-    let is_changed =
-        names.iter().any(|name| !is_same_ignoring_case(before.records_at(name), after.records_at(name)));
+    // A change that only affects letter case must neither create a zone nor advance its serial,
+    // because older servers ignore such a change and replicas would diverge.
+    let is_changed = names
+        .iter()
+        .any(|name| !is_same_ignoring_case(before.records_at(name), after.records_at(name)));
     if is_changed || !names.is_empty() && catalog.zones.contains_key(apex) {
         // RFC 2136 §3.6: advance the serial unless the update already did.
         let old = soa_serial(before.records_at(apex));

@@ -197,7 +197,8 @@ impl SnapshotFiles {
             let text = format!("{META_FILE} does not describe {STATE_FILE}");
             return Err(ArchiveError::Content(text));
         }
-        // Consul's index also counts log entries that changed no table.
+        // Use the index from `meta.json`, which can exceed the one in `state.bin` because Consul
+        // also counts log entries that changed no table.
         catalog.tables.applied = Revision(meta.index);
         match catalog.audit().first() {
             None => Ok(Archive { meta, catalog, provenance }),

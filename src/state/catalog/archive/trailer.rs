@@ -67,8 +67,8 @@ impl<R: Read> TrailerReader<R> {
         Ok(rest == 0 && self.buffer == build_trailer(self.hash))
     }
 
-    /// Returns how many buffered bytes may be passed to the caller. At EOF, a tail that cannot be a
-    /// trailer is released too, so that the caller can parse it.
+    /// Returns how many buffered bytes may be passed to the caller: all but the last
+    /// `TRAILER_BYTES`. At EOF, those are included too if they cannot be a trailer.
     fn readable_len(&self) -> usize {
         let readable = self.buffer.len().saturating_sub(TRAILER_BYTES);
         let may_be_trailer =

@@ -25,7 +25,7 @@ pub fn write(
     now: Now,
     sink: impl Write,
 ) -> io::Result<()> {
-    // Staged parts belong to a restore in progress and must not be saved.
+    // Do not save the uploaded backup chunks of a restore in progress.
     let catalog = catalog.without_pending_restore();
     write_with_state_file(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
 }

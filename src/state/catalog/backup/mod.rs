@@ -36,20 +36,22 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
     bytes
 }
 
-/// Decodes an in-memory backup, including any staged restore in it.
+/// Decodes an in-memory backup. If it was taken during a restore, the chunks uploaded for that
+/// restore are decoded too.
 ///
 /// # Errors
-/// Returns [`BackupError`] if the backup is truncated, corrupt or followed by extra bytes.
+/// Returns `BackupError` if the backup is truncated, corrupt or followed by extra bytes.
 pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
     let mut decoder = BackupDecoder::with_pending_restore();
     decoder.push(bytes)?;
     decoder.finish()
 }
 
-/// Decodes a backup from `source`, skipping any staged restore in it.
+/// Decodes a backup from `source`. If it was taken during a restore, the chunks uploaded for that
+/// restore are skipped.
 ///
 /// # Errors
-/// Returns [`BackupError`] if reading fails, or if the backup is truncated, corrupt or followed by
+/// Returns `BackupError` if reading fails, or if the backup is truncated, corrupt or followed by
 /// extra bytes.
 pub fn read(mut source: impl Read) -> Result<Catalog, BackupError> {
     let mut decoder = BackupDecoder::default();
@@ -75,8 +77,9 @@ pub struct BackupDecoder {
     checksum: crc32fast::Hasher,
     bytes_read: u64,
     next_section: BackupSection,
-    /// Whether to decode a staged restore nested in this backup. Backups restored by users never
-    /// contain one, and unbounded nesting would overflow the stack.
+    /// Whether to decode the chunks of a restore in progress, which form a backup nested in this
+    /// one. Backups restored by users never contain them, and unbounded nesting would overflow the
+    /// stack.
     includes_staged: bool,
 }
 
@@ -92,7 +95,8 @@ enum BackupSection {
 }
 
 impl BackupDecoder {
-    /// Creates a decoder that also decodes a staged restore, for state transfers between servers.
+    /// Creates a decoder that also decodes the chunks of a restore in progress, for state transfers
+    /// between servers.
     #[must_use]
     pub fn with_pending_restore() -> Self {
         Self { includes_staged: true, ..Self::default() }

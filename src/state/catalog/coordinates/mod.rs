@@ -22,11 +22,11 @@ pub struct NodeCoordinates {
 }
 
 impl NodeCoordinates {
-    /// Estimates the round-trip time to another node. Returns `None` unless both have a coordinate
-    /// in the chosen segment.
+    /// Estimates the round-trip time to another node from both nodes' coordinates in one network
+    /// segment. Returns `None` if either has no coordinate there.
     ///
-    /// As in Consul, if either node is in exactly one segment, that segment is chosen. Otherwise
-    /// both are servers, and the default segment is chosen.
+    /// As in Consul, if either node is in exactly one segment, that segment is used. Otherwise both
+    /// are servers, and the default segment is used.
     #[must_use]
     pub fn estimate_rtt(&self, other: &Self) -> Option<Duration> {
         let only_segment =

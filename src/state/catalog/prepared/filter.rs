@@ -97,7 +97,7 @@ impl InstanceFilter {
         }
     }
 
-    /// Returns the worst status among the checks that are not ignored.
+    /// Returns the worst status among the instance's checks, except those that the query ignores.
     #[must_use]
     pub fn status(&self, instance: &Instance) -> HealthStatus {
         HealthStatus::worst(

@@ -169,7 +169,9 @@ impl InterpolationExpr {
         Ok(match self {
             Self::Number(number) => InterpolationValue::Number(*number),
             Self::Quoted(text) => InterpolationValue::Text(text.render(scope)?),
-            Self::Variable(variable) => InterpolationValue::Text(scope.variable_value(*variable).to_owned()),
+            Self::Variable(variable) => {
+                InterpolationValue::Text(scope.variable_value(*variable).to_owned())
+            }
             Self::Match(group) => {
                 // A missing capture group is empty, so that a name that does not match the regexp
                 // selects no instances.

@@ -60,23 +60,26 @@ pub struct ResolvedQuery {
 }
 
 impl ResolvedQuery {
-    /// Wraps a query forwarded by another datacenter that has no matching instances.
+    /// Wraps a prepared query that another datacenter forwarded here for failover, because it had
+    /// no matching instances of its own.
     #[must_use]
     pub fn from_remote_datacenter(query: PreparedQuery) -> Self {
         let filter = Arc::new(InstanceFilter::new(&query.service));
-        // The query's name is defined in the other datacenter, so treat it as unbounded.
+        // The other datacenter resolved the name, so assume that any number of names may produce
+        // this result.
         Self { query: Arc::new(query), filter, origin: QueryOrigin::Unbounded }
     }
 }
 
-/// Indicates whether a resolved query came from a template, and how many names can produce its
-/// result.
+/// Indicates whether a resolved query came from a template and, if so, whether unlimited numbers of
+/// requested names can produce the same result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryOrigin {
     /// A stored query that is not a template.
     Stored,
-    /// A template whose rendered service name contains the requested name's suffix. The number of
-    /// names with results is therefore bounded by the number of services.
+    /// A template whose rendered service name contains the variable part of the requested name
+    /// (`name.suffix`). The number of names that return instances is therefore bounded by the
+    /// existing services.
     Bounded,
     /// A template for which any number of names may produce the same result.
     Unbounded,

@@ -64,7 +64,7 @@ pub fn kv_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
     [KV_TABLE, TOMBSTONE_TABLE].map(|table| [&[table], prefix.as_bytes()].concat())
 }
 
-/// Returns whether a row key belongs to a staged part of a restore.
+/// Returns whether a row key belongs to a backup chunk that was uploaded for a restore in progress.
 #[must_use]
 pub fn is_restore_part_row(row: &[u8]) -> bool {
     row.first() == Some(&STAGED_TABLE)
@@ -76,5 +76,5 @@ pub(super) const KV_TABLE: u8 = b'V';
 /// Row key prefix of tombstones.
 pub(super) const TOMBSTONE_TABLE: u8 = b'W';
 
-/// Row key prefix of the staged parts of a restore.
+/// Row key prefix of the backup chunks uploaded for a restore in progress.
 pub(super) const STAGED_TABLE: u8 = b'Z';

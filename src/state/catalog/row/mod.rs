@@ -1,4 +1,4 @@
-//! Converts the catalog to and from a sorted list of key/value rows, for the on-disk mirror and for
+//! Converts the catalog to and from a sorted list of key/value rows, for its on-disk copy and for
 //! backups.
 //!
 //! A row's key is the table's prefix byte followed by case-folded names, separated by zero bytes.
@@ -43,7 +43,8 @@ macro_rules! tables {
         }
 
         impl Catalog {
-            /// Returns the keys of all rows in loading order. Some of them may have no row.
+            /// Returns the keys of all rows in loading order. It may include keys for which `row`
+            /// returns `None`, such as an unset autopilot configuration.
             pub(in crate::catalog) fn row_keys(&self) -> impl Iterator<Item = RowKey> + Send + '_ {
                 let $catalog = self;
                 let tables: [Box<dyn Iterator<Item = RowKey> + Send>; _] =

@@ -214,7 +214,7 @@ tables! {
         value: LockDelayRow { key: key.clone(), until: *catalog.lock_delays.get(key)? },
         load: |LockDelayRow { key, until }| catalog.set_lock_delay(&key, until),
     }
-    /// A staged part of a restore in progress.
+    /// One chunk of a backup that was uploaded for a restore in progress.
     Staged(number: u32) {
         prefix: STAGED_TABLE,
         label: None,
@@ -228,8 +228,8 @@ tables! {
     }
 }
 
-/// Returns the case-folded node name that rows store, so that changing the case of a node's name
-/// does not change them.
+/// Returns the case-folded node name. Rows store this form, so that they need no rewrite when only
+/// the letter case of the node's name changes.
 fn folded_node_name(node: &NodeName) -> Option<NodeName> {
     NodeName::new(node.folded()).ok()
 }
@@ -239,7 +239,8 @@ struct ZoneNameRow {
     zone: String,
     name: String,
     records: Vec<ZoneRecord>,
-    /// Copy of `DynamicZone::is_reset`. A reset zone has only one row, for its apex.
+    /// Whether the zone was emptied by restoring a snapshot that lacked it
+    /// (`DynamicZone::is_reset`). Such a zone has only one row, for its apex.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_reset: bool,
 }

@@ -23,8 +23,8 @@ struct WaiterRegistry {
     next_id: u64,
     /// Waiters by topic and ID. The map is ordered so that keys under the same prefix are adjacent.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Notify>>>,
-    /// Number of prefix waiters for each prefix length. A changed key is looked up only at these
-    /// lengths.
+    /// Number of waiters on key prefixes, by prefix length. When a key changes, only its prefixes
+    /// of these lengths need to be looked up.
     prefix_lengths: BTreeMap<usize, usize>,
     count: usize,
 }
@@ -98,8 +98,8 @@ impl TopicWaiters {
         for start in [keys, prefixes] {
             let mut next = Some(start);
             while let Some(start) = next {
-                // Release the lock between batches so that new waiters can register. They already
-                // see the new view.
+                // Release the lock between batches so that new waiters can register. They need no
+                // wakeup, because the new view is already published.
                 next = self.lock().wake_batch_under_prefix(prefix.as_bytes(), start);
             }
         }

@@ -1,5 +1,5 @@
-//! Compares the nodes of the old and the new cluster, and plans the writes that bring the copies up
-//! to date.
+//! Compares the nodes of the old and the new cluster, and plans the catalog writes that bring the
+//! imported nodes up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,11 +25,16 @@ pub(super) struct CopyPlan {
     pub(super) warnings: Vec<String>,
 }
 
-/// Plans the writes that update the copies in `target` from `source`.
+/// Plans the writes that make the imported nodes in `target` (the new cluster) match `source` (the
+/// old cluster).
 ///
 /// `members` are the agents of the new cluster. Their nodes are never changed, even if the old
 /// cluster still lists them.
-pub(super) fn plan_import_writes(source: &CatalogDump, target: &CatalogDump, members: &Value) -> CopyPlan {
+pub(super) fn plan_import_writes(
+    source: &CatalogDump,
+    target: &CatalogDump,
+    members: &Value,
+) -> CopyPlan {
     let members = members.as_array().into_iter().flatten();
     let members = members.filter(|member| member.get("Status") != Some(&MEMBER_LEFT.into()));
     let names = members.flat_map(|member| [member.get("Name"), member.pointer("/Tags/id")]);
@@ -43,7 +48,8 @@ pub(super) fn plan_import_writes(source: &CatalogDump, target: &CatalogDump, mem
     let mut plan = CopyPlan::default();
     for (key, node) in source.0.iter().filter(|(_, node)| !node.is_copy && !is_migrated(node)) {
         match target.0.get(key) {
-            // An identical node that was restored from a snapshot is adopted as a copy.
+            // Update a node that was imported earlier. A node with identical attributes, such as
+            // one restored from a snapshot, is treated as imported too.
             Some(existing) if existing.is_copy || existing.attributes == node.attributes => {
                 plan.plan_node_update(&to_imported_node(node), existing);
             }
@@ -62,8 +68,9 @@ pub(super) fn plan_import_writes(source: &CatalogDump, target: &CatalogDump, mem
     plan
 }
 
-/// Builds the copy of a node: removes the service `consul`, and replaces `serfHealth` with the
-/// import check.
+/// Converts a node of the old cluster to the form in which it is imported: removes the service
+/// `consul`, and replaces `serfHealth` with the check `IMPORTED_CHECK_ID`, which has the same
+/// status.
 fn to_imported_node(node: &DumpedNode) -> DumpedNode {
     let mut copy = node.clone();
     copy.services.remove(CONSUL_SERVICE);

@@ -290,8 +290,12 @@ async fn cached_answer_is_served_until_stale_limit() {
         let cached = forwarder.lookup_cached(&a_query("WWW.example."));
         let cached = cached.as_ref().map_or("asks".to_owned(), format_fetched);
         let fetched = format_fetched(&forwarder.fetch(a_query("www.example.")).await);
-        writeln!(text, "{seconds}: {cached}; {fetched}; {}", recursors[0].format_received_transports().len())
-            .unwrap();
+        writeln!(
+            text,
+            "{seconds}: {cached}; {fetched}; {}",
+            recursors[0].format_received_transports().len()
+        )
+        .unwrap();
     }
     expect![[r#"
         0: asks; NoError, www.example. 60 A; 3

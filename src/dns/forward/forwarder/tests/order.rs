@@ -193,7 +193,10 @@ async fn changing_recursors_clears_cache() {
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.fetch(a_query("www.example.")).await;
     assert_eq!(
-        (recursors[0].format_received_transports().as_str(), recursors[1].format_received_transports().as_str()),
+        (
+            recursors[0].format_received_transports().as_str(),
+            recursors[1].format_received_transports().as_str()
+        ),
         ("udp", "udp")
     );
     forwarder.reconfigure(&ForwardConfig::default()).await.unwrap();

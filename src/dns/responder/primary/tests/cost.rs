@@ -34,7 +34,8 @@ fn update_cost_is_independent_of_zone_count() {
         let mut primary = primary_with_zones(count);
         let mut update = |number| {
             primary.send_update(vec![], vec![addition_record(&format!("A 192.0.2.{number}"))]);
-            // Like a server, hold the published set while the next one is built.
+            // As a server does, keep a reference to the currently served zones while the next
+            // version is built.
             let _published = primary.served.zones().clone();
             let change =
                 primary.served.sync_with(&View::new(primary.catalog.clone()), &primary.config);
@@ -55,7 +56,8 @@ fn query_cost_is_independent_of_zone_count() {
         let view = View::new(primary.catalog.clone());
         primary.served.sync_with(&view, &primary.config);
         let zones = Arc::new(primary.served.zones().clone());
-        // Without loaded zones, as on a client agent, only the configuration's index is probed.
+        // Without loaded zones, as on a client agent, a lookup only searches the index of the zone
+        // names in `dns_zones`.
         let unloaded = query_context(&view, &primary.config);
         [QueryContext { zones: &zones, ..unloaded }, unloaded].map(|context| {
             ["z1.test", "none.z1.test", "web.service.consul"].map(|name| {

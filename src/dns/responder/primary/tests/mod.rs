@@ -67,7 +67,8 @@ impl TestPrimary {
         sign_request(bytes, "k", &self.config.primary.keys["k."], Now(1_000)).unwrap_or_default()
     }
 
-    /// Handles a message and, if it is admitted as an update, applies and returns the update.
+    /// Handles a message and, if it is a valid and authorized update, applies and returns the
+    /// update.
     fn handle_message(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
         let view = View::new(self.catalog.clone());
         self.served.sync_with(&view, &self.config);
@@ -122,7 +123,9 @@ impl TestPrimary {
 /// Parses a zone file for `z.` that consists of an SOA record, an NS record and `lines`.
 fn zone_file(lines: &str) -> StaticZone {
     let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
-    parse_zone_file("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes).unwrap().zone
+    parse_zone_file("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes)
+        .unwrap()
+        .zone
 }
 
 /// Builds an update record that adds `text` (type and RDATA) to `x.z.`.

@@ -6,7 +6,7 @@ use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
 use crate::responder::primary::served::initial_apex_records;
-use crate::zone::{lowercase_rdata_names, format_rdata};
+use crate::zone::{format_rdata, lowercase_rdata_names};
 
 /// One record for each RDATA layout that contains names. `NAME` is the placeholder for a name.
 const RECORDS: [&str; 24] = [
@@ -156,5 +156,9 @@ fn older_server_reaches_same_data_and_serials() {
         };
         assert_eq!(data(&primary), data(&older));
     }
-    assert!(primary.format_served_records().contains("SOA Ns.z. Host.z. 9 "), "{}", primary.format_served_records());
+    assert!(
+        primary.format_served_records().contains("SOA Ns.z. Host.z. 9 "),
+        "{}",
+        primary.format_served_records()
+    );
 }

@@ -98,7 +98,7 @@ enum ConnectionEvent<R> {
     /// The number of bytes read. 0 means that the client closed its side.
     Received(usize),
     Answered(R),
-    /// A new connection needs this connection's slot.
+    /// This connection must close, so that a new one fits under the connection limit.
     Evicted,
     Stop,
 }

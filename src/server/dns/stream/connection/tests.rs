@@ -23,7 +23,7 @@ enum ClientStep {
     Sleep(u64),
     Finish,
     Stop,
-    /// Opens another connection that needs this one's slot.
+    /// Opens another connection, which evicts this one because the connection limit is reached.
     Evict,
 }
 

@@ -33,7 +33,8 @@ pub(super) struct ConnectionSlots {
     max: usize,
     /// Maximum number of connections per client.
     per_client_max: usize,
-    /// How far either limit may be exceeded while evicted connections are still closing.
+    /// How many connections beyond `max` or `per_client_max` are allowed while evicted connections
+    /// are still closing.
     evicting_max: usize,
     /// The length of `table.slots`, readable without the lock.
     count: AtomicUsize,
@@ -63,7 +64,7 @@ struct SlotState {
     eviction: Notify,
 }
 
-/// One connection's slot, released on drop.
+/// One connection's permit under the connection limits, released on drop.
 pub(super) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     client: ClientNetwork,
@@ -133,7 +134,9 @@ impl ConnectionSlots {
         }
         let victim = match client_slots {
             Some(client_slots) if self.per_client_max <= client_count => {
-                find_longest_idle_connection(client_slots.iter().filter_map(|id| table.slots.get(id)))
+                find_longest_idle_connection(
+                    client_slots.iter().filter_map(|id| table.slots.get(id)),
+                )
             }
             _ if self.max <= count => find_longest_idle_connection(table.slots.values()),
             _ => return true,
@@ -152,7 +155,9 @@ impl ConnectionSlots {
 }
 
 /// Returns the longest-idle connection among the first `EVICTION_SCAN_MAX`.
-fn find_longest_idle_connection<'a>(slots: impl Iterator<Item = &'a Arc<SlotState>>) -> Option<&'a Arc<SlotState>> {
+fn find_longest_idle_connection<'a>(
+    slots: impl Iterator<Item = &'a Arc<SlotState>>,
+) -> Option<&'a Arc<SlotState>> {
     let idle_since = |state: &&Arc<SlotState>| state.idle_since.load(Ordering::Relaxed);
     slots.take(EVICTION_SCAN_MAX).filter(|state| idle_since(state) != 0).min_by_key(idle_since)
 }
@@ -179,8 +184,8 @@ impl ConnectionSlot {
     /// Records how many bytes of partial messages and unwritten replies the connection has
     /// buffered.
     ///
-    /// Returns `false` if the amount is too large to be exempt and the total for all connections
-    /// exceeds the limit.
+    /// Returns `false` if `bytes` exceeds `DNS_TCP_BUFFER_EXEMPT_BYTES` and the total for all
+    /// connections exceeds `DNS_TCP_BUFFERED_BYTES_MAX`.
     pub(super) fn try_set_buffered_bytes(&self, bytes: usize) -> bool {
         let after = if bytes <= DNS_TCP_BUFFER_EXEMPT_BYTES { 0 } else { bytes };
         let before = self.buffered_bytes.swap(after, Ordering::Relaxed);

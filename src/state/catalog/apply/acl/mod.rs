@@ -38,8 +38,8 @@ pub(super) fn put_token(
     Reply::Done(revision)
 }
 
-/// Stores the initial management token. Rejects a repeated bootstrap unless it names the revision
-/// of the previous one.
+/// Stores the initial management token. A repeated ACL bootstrap is rejected unless
+/// `bootstrap.after` equals the revision of the previous one.
 pub(super) fn bootstrap(
     catalog: &mut Catalog,
     revision: Revision,
@@ -161,7 +161,12 @@ fn unlink_from_tokens(
     }
 }
 
-fn record_acl_change(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
+fn record_acl_change(
+    catalog: &mut Catalog,
+    revision: Revision,
+    row: RowKey,
+    changes: &mut Changes,
+) {
     catalog.tables.acl = revision;
     changes.rows.insert(row);
     changes.topics.insert(Topic::Acl);

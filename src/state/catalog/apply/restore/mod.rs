@@ -1,7 +1,8 @@
 //! Restores the catalog from a backup.
 //!
-//! The backup's parts are staged one by one, and a final command swaps in the new state atomically.
-//! Each part is decoded on arrival, so that the final command has little work left.
+//! The backup is uploaded in chunks ("parts"), one per command, which the catalog buffers
+//! ("stages"). A final command swaps in the new state atomically. Each chunk is decoded on arrival,
+//! so that the final command has little work left.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
 
-/// Stages one part of a backup. Part 0 discards any previously staged parts.
+/// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
+/// discards the chunks of any earlier one.
 pub(super) fn stage_part(
     catalog: &mut Catalog,
     revision: Revision,
@@ -33,10 +35,10 @@ pub(super) fn stage_part(
     Reply::Done(revision)
 }
 
-/// Replaces the entire state with the staged backup.
+/// Replaces the entire state with the backup whose chunks have been uploaded.
 ///
-/// The restore's revision exceeds every earlier revision of both this catalog and the backup, so
-/// readers of either state see their index increase.
+/// The new revision exceeds the revisions of both the old catalog and the backup, so a blocking
+/// query sees its index increase whichever of the two it last read.
 pub(super) fn restore(
     catalog: &mut Catalog,
     revision: Revision,
@@ -66,7 +68,8 @@ pub(super) fn restore(
     let (last, now) = (restored.tables.applied, catalog.tables.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
     let acl_bootstrapped = restored.tables.acl_bootstrapped;
-    // Secondary DNS servers may have a copy of either state, so continue from the higher serial.
+    // Secondary DNS servers may have transferred the zone from the old catalog or from the backup's
+    // cluster, so continue from the higher SOA serial.
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
@@ -99,7 +102,7 @@ pub(super) fn restore(
     Reply::Done(revision)
 }
 
-/// Aborts a restore and discards its staged parts.
+/// Aborts a restore and discards the backup chunks uploaded for it.
 pub(super) fn drop_staged(
     catalog: &mut Catalog,
     revision: Revision,
@@ -118,9 +121,12 @@ fn discard_restore_parts(catalog: &mut Catalog, changes: &mut Changes) {
 }
 
 impl Catalog {
-    /// Appends a part to the staged restore. Returns `None` if it is out of sequence or belongs to
-    /// another restore.
-    pub(in crate::catalog) fn append_restore_part(&mut self, part: &StageRestorePart) -> Option<()> {
+    /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of
+    /// sequence or belongs to another restore.
+    pub(in crate::catalog) fn append_restore_part(
+        &mut self,
+        part: &StageRestorePart,
+    ) -> Option<()> {
         if part.number == 0 && self.staged.is_none() {
             let (restore, parts) = (part.restore.clone(), OrdMap::new());
             let decoded = Ok(BackupDecoder::default());
@@ -140,7 +146,8 @@ impl Catalog {
         Some(())
     }
 
-    /// Returns a copy without the staged restore, as saved in snapshot files.
+    /// Returns a clone of the catalog without the backup chunks of a restore in progress, which
+    /// snapshot files must not contain.
     #[must_use]
     pub fn without_pending_restore(&self) -> Self {
         Self { staged: None, ..self.clone() }
@@ -148,7 +155,7 @@ impl Catalog {
 }
 
 impl StagedRestore {
-    /// Returns the total size of the staged parts.
+    /// Returns the total size of the backup chunks uploaded so far.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         u64::try_from(self.parts.values().map(Bytes::len).sum::<usize>()).unwrap_or(u64::MAX)

@@ -126,8 +126,8 @@ fn corrupt_backup_is_rejected_and_unstaged() {
     assert_eq!(catalog.kv_pair("a").unwrap().value, "kept");
 }
 
-/// A server that receives the state in the middle of a restore completes it like the servers that
-/// saw every part.
+/// A server that installs a Raft snapshot in the middle of a restore finishes the restore like the
+/// servers that applied every chunk from the log.
 #[test]
 fn staged_parts_are_included_in_backups() {
     let bytes = encode(&catalog_at_revision(9));

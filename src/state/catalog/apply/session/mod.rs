@@ -79,7 +79,12 @@ pub(super) fn invalidate_for_check(
         .map(|(_, _, id)| *id)
         .collect();
     for id in session_ids {
-        invalidate_session(catalog, revision, (id, InvalidationCause::CheckFailed(check.clone())), changes);
+        invalidate_session(
+            catalog,
+            revision,
+            (id, InvalidationCause::CheckFailed(check.clone())),
+            changes,
+        );
     }
 }
 

@@ -179,8 +179,9 @@ fn register(
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
     let stale = || TxnConflict::SetStale(subject.clone());
     // A missing object has revision 0, so a check-and-set with 0 means "must not exist".
-    let modified =
-        find_node_service_or_check(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
+    let modified = find_node_service_or_check(catalog, subject)
+        .map(|found| found.modify_revision())
+        .unwrap_or_default();
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
@@ -196,7 +197,8 @@ fn deregister(
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
     // Unlike for keys, a check-and-set delete fails if the object does not exist.
-    let modified = find_node_service_or_check(catalog, subject).map(|found| found.modify_revision());
+    let modified =
+        find_node_service_or_check(catalog, subject).map(|found| found.modify_revision());
     if cas.is_some() && cas != modified {
         return Err(TxnConflict::DeleteStale(subject.clone()));
     }
@@ -221,14 +223,15 @@ fn get_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
-/// Returns a key's entry without its value, which the writer already knows.
+/// Returns a key/value pair as an operation result, with the value omitted. Only get operations
+/// return values.
 fn outcome_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
     let pair = get_pair(catalog, key);
     pair.map(|pair| TxnOutcome::Key(KvPair { value: Bytes::new(), ..pair })).into_iter().collect()
 }
 
-/// Converts the reply of a write that returns no data. `stale` builds the error for a check-and-set
-/// mismatch.
+/// Converts the reply of a write command to the result of a transaction operation. `stale` builds
+/// the error for a check-and-set mismatch.
 fn reply_to_result(
     reply: Reply,
     stale: impl FnOnce() -> TxnConflict,
@@ -243,7 +246,7 @@ fn reply_to_result(
     }
 }
 
-/// Converts the reply of a lock or unlock operation.
+/// Converts the reply of a lock or unlock command to the result of a transaction operation.
 fn lock_reply_to_result(
     reply: Reply,
     catalog: &Catalog,

@@ -17,12 +17,17 @@ use crate::catalog::archive::records::packed::{ConsulCodec, field, map, map_entr
 
 /// Packs `value` into a single-entry map. The key is `name` if Consul accepts the value, and
 /// `Lictor{name}` otherwise.
-pub(super) fn pack_hiding_if_rejected(name: &str, value: &impl ConsulCodec, is_accepted: bool) -> Value {
+pub(super) fn pack_hiding_if_rejected(
+    name: &str,
+    value: &impl ConsulCodec,
+    is_accepted: bool,
+) -> Value {
     let prefix = if is_accepted { "" } else { "Lictor" };
     map([(&format!("{prefix}{name}"), value.pack())])
 }
 
-/// Unpacks a value written by [`pack_hiding_if_rejected`].
+/// Unpacks the map entry `Lictor{name}`, which holds a value that Consul would reject, or else the
+/// entry `name`.
 pub(super) fn unpack_possibly_hidden<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
     let lictor_name = format!("Lictor{name}");
     field(map, if map_entry(map, &lictor_name).is_nil() { name } else { &lictor_name })
@@ -36,8 +41,8 @@ pub(super) fn accepts_service_meta(meta: &Meta) -> bool {
     meta::parse(meta.clone()).is_ok()
 }
 
-/// Returns whether every `Config` in a proxy's settings is an object. The other keys were
-/// type-checked at registration.
+/// Returns whether Consul can restore a proxy's settings, which requires every `Config` in them to
+/// be a JSON object. The other keys were type-checked at registration.
 pub(super) fn accepts_proxy(settings: &Json) -> bool {
     let mut upstreams = settings.get("Upstreams").and_then(Json::as_array).into_iter().flatten();
     settings.get("Config").is_none_or(Json::is_object) && upstreams.all(accepts_proxy)

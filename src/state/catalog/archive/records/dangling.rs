@@ -10,8 +10,8 @@ use crate::acl::stored::{AclRole, AclToken};
 use crate::catalog::archive::records::ArchiveProvenance;
 use crate::catalog::state::Catalog;
 
-/// Removes sessions whose node or checks were skipped or are critical, releases their locks, and
-/// deletes their prepared queries.
+/// Removes the sessions whose node or checks could not be loaded from the snapshot, or whose checks
+/// are critical. Also releases their locks and deletes their prepared queries.
 pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let nodes = catalog.nodes.clone();
     let is_alive = |session: &Session| {

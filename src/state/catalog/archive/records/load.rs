@@ -102,7 +102,9 @@ impl RecordLoader {
             ));
         }
         let name = || field::<String>(subject, name_field).unwrap_or_default();
-        if let Some((reason, tenant)) = find_foreign_tenant(record).or_else(|| find_foreign_tenant(subject)) {
+        if let Some((reason, tenant)) =
+            find_foreign_tenant(record).or_else(|| find_foreign_tenant(subject))
+        {
             self.provenance.is_enterprise |= reason == REASON_ENTERPRISE;
             self.provenance.record_skipped(
                 label,
@@ -115,8 +117,8 @@ impl RecordLoader {
         if !self.provenance.is_from_consul {
             return Err(format!("`{}` of the {label}: {error}", name()));
         }
-        // These records cannot be skipped: dropping a policy with a deny rule could give a token
-        // more access.
+        // Fail instead of skipping an invalid policy, role or index record, since that could widen
+        // access, for example by dropping a deny rule.
         if matches!(kind, record_type::POLICY | record_type::ROLE | record_type::INDEX) {
             return Err(format!(
                 "`{}` of the {label}: {error}; correct it in Consul, and save again",
@@ -209,7 +211,8 @@ impl RecordLoader {
             );
             provenance.datacenter = provenance.datacenter.take().or(field(record, "Datacenter")?);
         }
-        // lictor's snapshots store each service's exact revision in a separate row.
+        // Consul's snapshots have no per-service revision, so use the snapshot's index. In lictor's
+        // snapshots, a separate row sets that revision, and 0 leaves it unchanged.
         let revision = if provenance.is_from_consul { last_index } else { Revision(0) };
         if let Some(mut service) = field::<Option<Service>>(record, "Service")? {
             if provenance.is_from_consul && service.id.folded() == CONSUL_SERVICE {
@@ -307,8 +310,9 @@ fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static s
     })
 }
 
-/// Returns a skip reason and the tenant's name if a record belongs to a peer or to a non-default
-/// partition or namespace. Loading it would overwrite a local object with the same name.
+/// If a record belongs to a peered cluster or to a non-default partition or namespace, returns the
+/// reason for skipping it and the name of that peer, partition or namespace. Loading the record
+/// could overwrite a local object with the same name.
 fn find_foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
     let non_empty = |name| map_entry(map, name).as_str().filter(|text| !text.is_empty());
     let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(non_empty);
@@ -319,8 +323,8 @@ fn find_foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
 /// The only byte that cannot start a MessagePack value.
 const MSGPACK_RESERVED_BYTE: u8 = 0xc1;
 
-/// Recursion limit for `rmpv`, which uses two levels for each of a JSON document's at most 128
-/// levels.
+/// Recursion limit for the `rmpv` decoder. Embedded JSON can be nested 128 levels deep, and `rmpv`
+/// counts each level twice.
 const DEPTH_MAX: usize = 300;
 
 const NAME_CHARS_MAX: usize = 60;

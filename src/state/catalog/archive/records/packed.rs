@@ -1,6 +1,7 @@
 //! Converts lictor's types to and from MessagePack values as Go encodes them.
 //!
-//! One field list per type drives both directions.
+//! Each type lists its fields once, and a macro generates both the encoder and the decoder from
+//! that list.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,7 +9,9 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use rmpv::Value;
 use serde_json::Value as Json;
 
-use crate::catalog::archive::records::consul_compat::{self, pack_hiding_if_rejected, unpack_possibly_hidden};
+use crate::catalog::archive::records::consul_compat::{
+    self, pack_hiding_if_rejected, unpack_possibly_hidden,
+};
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 
 record!(Node {

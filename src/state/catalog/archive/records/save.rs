@@ -38,7 +38,11 @@ pub(in crate::catalog::archive) fn state_reader(
 }
 
 /// Converts a row to a Consul record, or returns `None` if Consul has no equivalent.
-fn to_consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
+fn to_consul_record(
+    catalog: &Catalog,
+    datacenter: &Datacenter,
+    key: &RowKey,
+) -> Option<(u8, Value)> {
     let on_node = |node: &NodeName, part: (&str, Value)| {
         let node = catalog.nodes.get(node)?.node.pack();
         Some((
@@ -102,8 +106,8 @@ fn to_consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) ->
     })
 }
 
-/// Wraps a row, encoded as in the data directory, in an index record. Consul reads it as the index
-/// of a table named `lictor` and otherwise ignores it.
+/// Wraps a catalog row that Consul has no record type for in a table-index record. Consul reads
+/// that as the index of a table named `lictor` and ignores the embedded row.
 fn to_lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
