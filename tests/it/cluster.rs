@@ -117,7 +117,10 @@ fn client_agent_without_servers_serves_persisted_cache() {
     let cached = dig(client, "web.service.consul");
     assert!(cached.contains(found), "{cached}");
     let unknown = dig(client, "db.service.consul");
-    assert!(unknown.contains("SERVFAIL") && unknown.contains("no server has answered"), "{unknown}");
+    assert!(
+        unknown.contains("SERVFAIL") && unknown.contains("no server has answered"),
+        "{unknown}"
+    );
     cluster.run_dev(&["start", &server.name]);
     register("db");
     wait_until("the client agent resolves the new service", || {

@@ -183,7 +183,7 @@ fn encode_field(
 ) -> Result<(), ZoneSyntaxError> {
     match field {
         RdataField::Name => {
-            wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?)
+            wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?);
         }
         RdataField::Ipv4 => {
             let address: Ipv4Addr =
@@ -196,7 +196,7 @@ fn encode_field(
             wire.extend(address.octets());
         }
         RdataField::U8(field_name) => {
-            encode_u8(tokens.next_required(field_name)?, field_name, wire)?
+            encode_u8(tokens.next_required(field_name)?, field_name, wire)?;
         }
         RdataField::U16(field_name) => {
             let number = token::parse_number(
@@ -263,15 +263,15 @@ fn encode_field(
         RdataField::AplPrefixes => rare_fields::encode_apl_prefixes(tokens, wire)?,
         RdataField::IpsecGateway => rare_fields::encode_ipsec_gateway(tokens, origin, wire)?,
         RdataField::Locator => {
-            rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?
+            rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?;
         }
         RdataField::Nsap => {
-            rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?
+            rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?;
         }
         RdataField::WksServices => rare_fields::encode_wks_services(tokens, wire)?,
         RdataField::NxtBitmap => rare_fields::encode_nxt_bitmap(tokens, wire)?,
         RdataField::Type => {
-            dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?
+            dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?;
         }
         RdataField::Timestamp => {
             dnssec_fields::encode_timestamp(tokens.next_required("a timestamp")?, wire)?;

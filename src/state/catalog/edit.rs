@@ -117,7 +117,7 @@ impl Catalog {
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
         {
             self.edit_check_list(&before, revision, |checks| {
-                remove_check_by_id(checks, &before.id)
+                remove_check_by_id(checks, &before.id);
             });
         }
         self.edit_check_list(check, revision, |checks| upsert_check(checks, check));
@@ -156,7 +156,7 @@ impl Catalog {
         change(Arc::make_mut(&mut entry.node_checks));
         let checks = Arc::clone(&entry.node_checks);
         self.edit_node_instances(node, revision, |instance| {
-            instance.node_checks = Arc::clone(&checks)
+            instance.node_checks = Arc::clone(&checks);
         });
     }
 

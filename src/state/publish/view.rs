@@ -53,9 +53,9 @@ impl ViewPublisher {
         }
         self.shared.history.extend(changes.history.iter().cloned());
         if changes.is_full_reset {
-            self.publish_and_wake_all(view)
+            self.publish_and_wake_all(view);
         } else {
-            self.publish(view, &changes.topics)
+            self.publish(view, &changes.topics);
         }
     }
 

@@ -50,7 +50,10 @@ fn broken_zone_file_keeps_last_good_version() {
     write_zone(dir.path(), "www A 192.0.2.2\nnew A 192.0.2.999\n");
     agent.signal(Signal::SIGHUP);
     let line = agent.wait_for_line("192.0.2.999");
-    assert!(line.contains("example.test.zone:6:7: `192.0.2.999` is not a valid IPv4 address"), "{line}");
+    assert!(
+        line.contains("example.test.zone:6:7: `192.0.2.999` is not a valid IPv4 address"),
+        "{line}"
+    );
     agent.wait_for_line("example.test.zone was rejected");
     assert!(dig(&agent, "www.example.test").contains("192.0.2.1"));
     write_zone(dir.path(), "www A 192.0.2.3\n");
