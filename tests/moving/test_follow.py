@@ -38,7 +38,7 @@ class Follow(Site):
                 for server in servers:
                     server.ready()
             second = self.follow(old)
-            until(lambda: "another `lictor import -follow` runs" in second.said(), "the second copier")
+            until(lambda: "another `lictor import -follow` is running" in second.said(), "the second copier")
             self.assertIn("another", self.new.run("import", "--remove", code=1))
             copier.kill()
             until(lambda: "not updated since" in self.new.run("dig", "-explain", "web.service.consul"), "the age")

@@ -144,7 +144,7 @@ class Snapshots(Site):
         reader = self.file(self.old.put("acl/token", {"Policies": [{"Name": "reader"}]})["SecretID"].encode())
         self.assertIn('acl = "write"', self.new.run("import", "--from", self.old.http, "--token-file", reader, code=1))
         self.assertIn("may not read", self.compare("-old-token-file", reader, code=1))
-        self.assertIn("is no lictor", self.new.run("import", "-from", self.new.http, "-http-addr", self.old.http, code=1))
+        self.assertIn("is not a lictor agent", self.new.run("import", "-from", self.new.http, "-http-addr", self.old.http, code=1))
         self.assertIn("the same cluster", self.new.run("import", "-from", self.new.http, code=1))
         self.assertEqual(sample.answers(self.new), before)
         abroad = self.server(LICTOR, 3, 'datacenter = "dc2"')

@@ -89,7 +89,7 @@ class Encrypted(Place):
 
     def test_without_a_certificate_questions_are_still_hidden(self):
         server = with_own_service(self.server(LICTOR, 1, "ports { dns_tls = 853 dns_quic = 853 }"))
-        until(lambda: "no client can verify" in server.log(), "the warning")
+        until(lambda: "clients cannot verify" in server.log(), "the warning")
         for transport in "+tls", "+quic":
             self.assertEqual(self.sh(server, f"kdig @{FIRST} {transport} +short consul.service.consul").strip(), FIRST)
 
