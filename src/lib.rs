@@ -19,9 +19,9 @@
 //!       ▼              └────── reads ───────── state/publish  a new View for each batch,
 //!   response                                                  which wakes blocking queries
 //! ```
-//! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only
-//! [`lictor_state::publish::ViewReader::load`] exposes it to readers, and only
-//! [`lictor_dns::responder::respond`] builds DNS answers.
+//! Only [`lictor_state::catalog::apply`] changes the catalog, only
+//! [`lictor_state::publish::ViewReader`] exposes it to readers, and only
+//! [`lictor_dns::responder`] builds DNS responses.
 //!
 //! # Where to read
 //! Paths are relative to `src`. For a directory, start at its `mod.rs`.
