@@ -81,7 +81,7 @@ class Versions:
             value, index = seen(each)
             write = self.writes.get(value)
             if write is None or write.key != each.key:
-                self.contradictions.append(f"a read returned a value that was never written: {each}")
+                self.contradictions.append(f"nobody wrote what was read: {each}")
             elif write.result == "refused":
                 self.contradictions.append(f"a refused write took place: {write}; {each}")
             elif each.end < write.start:
@@ -148,7 +148,7 @@ def steps_back(history):
         reads = newest[each.server, each.key]
         before = bisect.bisect_left(reads, each.start, key=lambda read: read.end)
         if before and seen(each)[1] < seen(reads[before - 1])[1]:
-            yield f"a server's index decreased: {reads[before - 1]}; {each}"
+            yield f"a server went back: {reads[before - 1]}; {each}"
         # In the order of their ends, each the newest so far.
         reads.append(each if not reads or seen(reads[-1])[1] <= seen(each)[1] else reads[-1]._replace(end=each.end))
 
@@ -179,7 +179,7 @@ def contradictions_of_once(story):
             state = 2 if state else 0
         elif each.name == "find":
             if put is None or put.argument != each.result:
-                yield f"a read returned a value that was never written: {each}"
+                yield f"nobody wrote what was read: {each}"
             elif state == 2:
                 yield f"a deleted key came back: {witness}; {each}"
                 continue
