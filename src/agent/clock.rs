@@ -34,7 +34,7 @@ impl AgentClock {
     }
 
     /// Sleeps until `deadline`, or forever if it is `None`.
-    pub(crate) async fn wait_until(self, deadline: Option<Now>) {
+    pub(crate) async fn sleep_until_deadline(self, deadline: Option<Now>) {
         match deadline {
             // Sleep one extra millisecond: `now()` rounds down, and must not be before the deadline
             // on wake-up.

@@ -17,7 +17,7 @@ pub(crate) struct FlapDamper {
 impl FlapDamper {
     /// Records a result, and returns `true` if the check must stay critical despite a non-critical
     /// result. Failures always take effect immediately.
-    pub(crate) fn record_and_should_hold(
+    pub(crate) fn record_and_detect_flapping(
         &mut self,
         status: HealthStatus,
         hold: Duration,
@@ -51,7 +51,7 @@ mod tests {
             } else {
                 (HealthStatus::Passing, '.')
             };
-            if damper.record_and_should_hold(status, hold, Now(step * 300_000)) {
+            if damper.record_and_detect_flapping(status, hold, Now(step * 300_000)) {
                 'h'
             } else {
                 letter

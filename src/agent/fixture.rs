@@ -162,7 +162,7 @@ impl FakeCluster {
     pub(crate) fn apply(&self, command: Command) -> Reply {
         let mut state = self.state.lock().unwrap();
         let (catalog, publisher) = &mut *state;
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply::apply(catalog, revision, Now(0), &command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         self.applied.lock().unwrap().push(command);
@@ -199,7 +199,7 @@ impl Proposer for FakeCluster {
         Box::pin(async { Ok(()) })
     }
 
-    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
+    fn change_raft_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
         let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
     }

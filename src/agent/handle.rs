@@ -108,7 +108,7 @@ impl Agent {
             stop.clone(),
             tasks.clone(),
         );
-        let mut task = AgentTask::restore(
+        let mut task = AgentTask::from_persisted_state(
             prober,
             Arc::clone(&options),
             files,
@@ -177,7 +177,7 @@ impl Agent {
     /// After startup, this ensures that clients can find the configured and persisted services. The
     /// wait continues while there is no leader or the catalog rejects a write, so callers should
     /// apply a timeout. Returns immediately if the agent has stopped or left.
-    pub async fn wait_until_synced(&self) {
+    pub async fn wait_for_catalog_sync(&self) {
         let generation = *self.generation.borrow();
         let mut progress = self.progress.clone();
         // An error means that the sync task has exited, so there is nothing to wait for.
@@ -198,7 +198,7 @@ impl Agent {
     ) -> Result<(), AgentError> {
         let existing_checks =
             if replace_checks { ExistingChecks::Drop } else { ExistingChecks::Keep };
-        self.send_action(AgentAction::RegisterService(Box::new(definition), existing_checks)).await
+        self.execute_and_await_sync(AgentAction::RegisterService(Box::new(definition), existing_checks)).await
     }
 
     /// Deregisters a service and its checks.
@@ -206,7 +206,7 @@ impl Agent {
     /// # Errors
     /// Returns [`AgentError::UnknownService`] or [`AgentError::Storage`].
     pub async fn deregister_service(&self, id: &ServiceId) -> Result<(), AgentError> {
-        self.send_action(AgentAction::DeregisterService(id.clone())).await
+        self.execute_and_await_sync(AgentAction::DeregisterService(id.clone())).await
     }
 
     /// Registers a check. On return it is persisted and, if there is a leader, in the catalog.
@@ -215,7 +215,7 @@ impl Agent {
     /// Returns [`AgentError::ServiceMissing`], [`AgentError::RemoteScriptsDisabled`] or
     /// [`AgentError::Storage`].
     pub async fn register_check(&self, definition: CheckDefinition) -> Result<(), AgentError> {
-        self.send_action(AgentAction::RegisterCheck(Box::new(definition))).await
+        self.execute_and_await_sync(AgentAction::RegisterCheck(Box::new(definition))).await
     }
 
     /// Deregisters a check.
@@ -223,7 +223,7 @@ impl Agent {
     /// # Errors
     /// Returns [`AgentError::UnknownCheck`] or [`AgentError::Storage`].
     pub async fn deregister_check(&self, id: &CheckId) -> Result<(), AgentError> {
-        self.send_action(AgentAction::DeregisterCheck(id.clone())).await
+        self.execute_and_await_sync(AgentAction::DeregisterCheck(id.clone())).await
     }
 
     /// Sets the status and output of a TTL check, and restarts its TTL.
@@ -236,7 +236,7 @@ impl Agent {
         status: HealthStatus,
         output: String,
     ) -> Result<(), AgentError> {
-        self.send_action(AgentAction::UpdateTtl { id: id.clone(), status, output }).await
+        self.execute_and_await_sync(AgentAction::UpdateTtl { id: id.clone(), status, output }).await
     }
 
     /// Enables maintenance mode for a service if `reason` is `Some`, and disables it otherwise. An
@@ -249,7 +249,7 @@ impl Agent {
         id: &ServiceId,
         reason: Option<String>,
     ) -> Result<(), AgentError> {
-        self.send_action(AgentAction::ServiceMaintenance(id.clone(), reason)).await
+        self.execute_and_await_sync(AgentAction::ServiceMaintenance(id.clone(), reason)).await
     }
 
     /// Enables maintenance mode for the node if `reason` is `Some`, and disables it otherwise. An
@@ -258,14 +258,14 @@ impl Agent {
     /// # Errors
     /// Returns [`AgentError::Storage`] if the change cannot be persisted.
     pub async fn set_node_maintenance(&self, reason: Option<String>) -> Result<(), AgentError> {
-        self.send_action(AgentAction::NodeMaintenance(reason)).await
+        self.execute_and_await_sync(AgentAction::NodeMaintenance(reason)).await
     }
 
     /// Handles a local or remote user event. If its filters match this agent, stores the event or
     /// starts the remote job that it announces. Must be called on a Tokio runtime.
-    pub fn handle_event(&self, event: UserEvent) {
-        if let EventOutcome::RemoteJob(event) = self.events.receive(event, &self.local()) {
-            self.remote_jobs.start(&event);
+    pub fn handle_user_event(&self, event: UserEvent) {
+        if let EventOutcome::RemoteJob(event) = self.events.store_event_and_notify(event, &self.local()) {
+            self.remote_jobs.spawn_announced_job(&event);
         }
     }
 
@@ -294,7 +294,7 @@ impl Agent {
     /// # Errors
     /// Returns an error, and applies nothing, if any definition is rejected.
     pub async fn reload(&self, files: FileDefinitions) -> Result<(), AgentError> {
-        self.send_action(AgentAction::Reload(Box::new(files))).await
+        self.execute_and_await_sync(AgentAction::Reload(Box::new(files))).await
     }
 
     /// Deregisters this node with its services and checks from the catalog, and stops syncing.
@@ -320,7 +320,7 @@ impl Agent {
 
     /// Sends an action to the agent task, then waits up to `CATALOG_WAIT_MAX` for an attempt to
     /// sync it to the catalog.
-    async fn send_action(&self, action: AgentAction) -> Result<(), AgentError> {
+    async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
         self.requests
             .send(ActionRequest { action, done })

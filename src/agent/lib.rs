@@ -169,7 +169,7 @@ pub struct LocalService {
 impl PartialEq for LocalService {
     fn eq(&self, other: &Self) -> bool {
         let is_same = Arc::ptr_eq(&self.definition, &other.definition)
-            || self.definition.is_identical(&other.definition);
+            || self.definition.eq_case_sensitive(&other.definition);
         self.origin == other.origin && is_same
     }
 }

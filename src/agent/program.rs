@@ -55,7 +55,7 @@ impl RunningProgram {
     }
 
     /// Waits until the program writes output or exits. This method is cancel safe.
-    pub(crate) async fn next_event(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
+    pub(crate) async fn wait_for_output_or_exit(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
         let status = loop {
             if let Some(status) = self.status {
                 break status;
@@ -89,14 +89,14 @@ impl RunningProgram {
 
     /// Kills the process group, and waits for the child to exit.
     pub(crate) async fn kill(&mut self) {
-        self.kill_group();
+        self.kill_process_group();
         // SIGKILL cannot be ignored, so this wait only reaps the child.
         if self.child.wait().await.is_ok() {
             self.group = None;
         }
     }
 
-    fn kill_group(&self) {
+    fn kill_process_group(&self) {
         if let Some(group) = self.group {
             // `killpg` fails only if the whole group has already exited.
             let _ = killpg(group, Signal::SIGKILL);
@@ -106,7 +106,7 @@ impl RunningProgram {
 
 impl Drop for RunningProgram {
     fn drop(&mut self) {
-        self.kill_group();
+        self.kill_process_group();
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns the services with a check that has been critical for at least its `deregister_after`.
 /// `critical_since` returns the time at which a check became critical.
-pub(crate) fn services_to_reap(
+pub(crate) fn find_services_critical_too_long(
     local: &LocalView,
     critical_since: impl Fn(&CheckId) -> Option<Now>,
     now: Now,

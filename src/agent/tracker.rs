@@ -56,28 +56,28 @@ impl CheckTracker {
 
     /// Updates the tracker to match `local`. Schedules new and redefined checks, and drops removed
     /// checks and cancels their runs.
-    pub(crate) fn reconcile(&mut self, local: &LocalView, now: Now) {
+    pub(crate) fn reconcile_with_local_view(&mut self, local: &LocalView, now: Now) {
         let before = std::mem::replace(&mut self.tracked, local.checks.clone());
         for difference in before.diff(&local.checks) {
             match difference {
                 DiffItem::Add(id, check) | DiffItem::Update { new: (id, check), .. } => {
-                    self.track(id, check, now);
+                    self.start_tracking_check(id, check, now);
                 }
                 DiffItem::Remove(id, _) => {
                     self.schedule.remove(id);
-                    self.untrack(id);
+                    self.stop_tracking_check(id);
                 }
             }
         }
     }
 
-    fn track(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
+    fn start_tracking_check(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
         if let Some(run) = self.checks.get_mut(id)
             && Arc::ptr_eq(&run.definition, &check.definition)
         {
             return run.record_status(check.status, now);
         }
-        self.untrack(id);
+        self.stop_tracking_check(id);
         match check.definition.probe.timing() {
             Some(timing) => {
                 let lane = ProbeLane::from_probe(&check.definition.probe);
@@ -100,7 +100,7 @@ impl CheckTracker {
     }
 
     /// Cancels a check's run in progress, and drops its state.
-    fn untrack(&mut self, id: &CheckId) {
+    fn stop_tracking_check(&mut self, id: &CheckId) {
         let Some(mut run) = self.checks.remove(id) else { return };
         run.cancel_run();
         if let Some(deadline) = run.ttl_deadline {
@@ -120,7 +120,7 @@ impl CheckTracker {
         stop: &CancellationToken,
     ) -> Vec<(DueRun, Arc<CheckDefinition>, CancellationToken)> {
         let mut runs = Vec::new();
-        for due in self.schedule.poll(now) {
+        for due in self.schedule.start_due_runs(now) {
             let Some(run) = self.checks.get_mut(&due.id) else {
                 self.schedule.finish_run(&due);
                 continue;
@@ -165,7 +165,7 @@ impl CheckTracker {
 
     /// Resumes a TTL check after a restart. Its last status stays valid for `remaining`, but at
     /// most for a full TTL. `None` means that the check had already expired.
-    pub(crate) fn resume_ttl(&mut self, id: &CheckId, remaining: Option<Duration>, now: Now) {
+    pub(crate) fn resume_ttl_after_restart(&mut self, id: &CheckId, remaining: Option<Duration>, now: Now) {
         let Some(full_deadline) = self.checks.get(id).and_then(|run| run.ttl_deadline) else {
             return;
         };
@@ -203,7 +203,7 @@ impl CheckTracker {
 
     /// Records a result, and returns `true` if the check is flapping and must stay critical despite
     /// a non-critical result.
-    pub(crate) fn record_and_should_hold(
+    pub(crate) fn record_and_detect_flapping(
         &mut self,
         id: &CheckId,
         status: HealthStatus,
@@ -211,7 +211,7 @@ impl CheckTracker {
         now: Now,
     ) -> bool {
         let Some(run) = self.checks.get_mut(id) else { return false };
-        let is_held = run.damper.record_and_should_hold(status, hold, now);
+        let is_held = run.damper.record_and_detect_flapping(status, hold, now);
         if is_held {
             // The check passes and is only kept critical because it flaps, so restart the
             // `deregister_critical_service_after` timer.
@@ -221,7 +221,7 @@ impl CheckTracker {
     }
 
     /// Records a failure, and returns whether it is the check's first since it was defined.
-    pub(crate) fn record_failure(&mut self, id: &CheckId) -> bool {
+    pub(crate) fn record_first_failure(&mut self, id: &CheckId) -> bool {
         let run = self.checks.get_mut(id);
         run.is_some_and(|run| !std::mem::replace(&mut run.has_failed, true))
     }

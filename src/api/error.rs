@@ -88,7 +88,7 @@ pub(crate) enum ApiError {
 
 impl ApiError {
     /// Builds Consul's error for an unparsable check-and-set index or flags value.
-    pub(crate) fn invalid_number(text: &str) -> Self {
+    pub(crate) fn invalid_number_error(text: &str) -> Self {
         let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let reason = if is_number { "value out of range" } else { "invalid syntax" };
         Self::Refused(format!("strconv.ParseUint: parsing {text:?}: {reason}"))

@@ -57,7 +57,7 @@ impl FakeProposer {
     fn apply(&self, command: &Command) -> Reply {
         let mut state = self.state.lock().unwrap();
         let (catalog, publisher) = &mut *state;
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply(catalog, revision, Now(0), command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         reply
@@ -97,7 +97,7 @@ impl Proposer for FakeProposer {
         Box::pin(async move { result })
     }
 
-    fn change_peers<'a>(
+    fn change_raft_peers<'a>(
         &'a self,
         principal: &'a Principal,
         change: PeerChange,
@@ -126,13 +126,13 @@ struct StubBackend {
 }
 
 impl AgentBackend for StubBackend {
-    fn reload(&self) -> BackendFuture<'_> {
+    fn reload_config(&self) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
-    fn config_outline(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
+    fn summarize_config(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(async { Ok(ConfigOutline::default()) })
     }
-    fn leave(&self) -> BackendFuture<'_> {
+    fn leave_cluster(&self) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
     fn members(&self) -> Vec<Member> {
@@ -149,7 +149,7 @@ impl AgentBackend for StubBackend {
             vec![MemberKeyringReport { node: NodeName::new("n1").unwrap(), report }]
         })
     }
-    fn join(&self, address: String, _: bool) -> BackendFuture<'_> {
+    fn join_gossip_pool(&self, address: String, _: bool) -> BackendFuture<'_> {
         Box::pin(async move {
             if address == "10.0.0.2" { Ok(()) } else { Err("no response".to_owned()) }
         })
@@ -161,7 +161,7 @@ impl AgentBackend for StubBackend {
         Box::pin(async { Err("this server is not waiting for an earlier cluster".to_owned()) })
     }
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_> {
-        self.agent.handle_event(event);
+        self.agent.handle_user_event(event);
         Box::pin(async { Ok(()) })
     }
     fn debug_config(&self) -> serde_json::Value {
@@ -184,7 +184,7 @@ impl AgentBackend for StubBackend {
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
     }
-    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog> {
+    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
         let entries =
             [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
         Box::pin(async { (HistoryLog { since: Now(0), entries }, Vec::new()) })
@@ -226,11 +226,11 @@ pub fn test_api_with_acls(
     members: &[&str],
 ) -> TestApi {
     let cluster = ClusterStatus { leader, is_leader: leader.is_some(), ..ClusterStatus::default() };
-    test_api_in_cluster(&cluster, tokens, members, |options| options.pretty = pretty)
+    test_api_with_cluster_status(&cluster, tokens, members, |options| options.pretty = pretty)
 }
 
 /// Builds a server with the given cluster status and customized options.
-pub fn test_api_in_cluster(
+pub fn test_api_with_cluster_status(
     cluster: &ClusterStatus,
     tokens: Arc<dyn TokenResolver>,
     members: &[&str],
@@ -240,7 +240,7 @@ pub fn test_api_in_cluster(
 }
 
 /// Builds a client agent that forwards requests through `relay`.
-pub fn relaying_test_api(
+pub fn client_agent_test_api(
     relay: Arc<dyn Relay>,
     configure: impl FnOnce(&mut ApiOptions),
 ) -> TestApi {
@@ -259,7 +259,7 @@ fn build_test_api(
     (relay, configure): (Option<Arc<dyn Relay>>, impl FnOnce(&mut ApiOptions)),
 ) -> TestApi {
     let (publisher, reader) = view_channel();
-    publisher.publish(View::new(Catalog::default()), []);
+    publisher.publish_and_wake_topics(View::new(Catalog::default()), []);
     let address = SocketAddr::from(([127, 0, 0, 1], 8300));
     let node = NodeName::new("n1").unwrap();
     let peers = vec![RaftPeer { id: 1, node: node.clone(), address, is_voter: true }];

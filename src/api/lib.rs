@@ -119,11 +119,11 @@ pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> +
 /// The operations that the API needs from the running agent.
 pub trait AgentBackend: Send + Sync + 'static {
     /// Reloads the configuration.
-    fn reload(&self) -> BackendFuture<'_>;
+    fn reload_config(&self) -> BackendFuture<'_>;
     /// Returns a summary of the running or on-disk configuration, without secrets.
-    fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
+    fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
-    fn leave(&self) -> BackendFuture<'_>;
+    fn leave_cluster(&self) -> BackendFuture<'_>;
     /// Returns the members of the LAN gossip pool, always including this node.
     fn members(&self) -> Vec<Member>;
     /// Returns the servers of all datacenters, under their WAN pool names.
@@ -132,7 +132,7 @@ pub trait AgentBackend: Send + Sync + 'static {
     fn run_keyring_operation(&self, is_wan: bool, operation: KeyringOperation)
     -> KeyringFuture<'_>;
     /// Joins the LAN or WAN pool through the agent at `address` (`host` or `host:port`).
-    fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
+    fn join_gossip_pool(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
     /// Marks a failed member as left. If `is_pruned`, also removes it from the member list.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
     /// Makes this new server stop waiting for the servers of an earlier cluster to return, so that
@@ -160,7 +160,7 @@ pub trait AgentBackend: Send + Sync + 'static {
     /// Returns the current `dns_config` settings.
     fn dns_settings(&self) -> DnsSettings;
     /// Returns the recent changes to checks, services, nodes and members.
-    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog>;
+    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog>;
     /// Collects from this agent and the servers the ACL rules that tokens needed but did not have.
     /// `client` is the API caller, whose permissions each server checks before it responds.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
@@ -318,7 +318,7 @@ impl Api {
     /// Returns all datacenters: the local one first, then by distance. Without a WAN pool, returns
     /// only the local datacenter with its Raft peers.
     fn datacenters(&self) -> Vec<DatacenterServers> {
-        let directory = self.services.datacenters.as_ref().map(|directory| directory.list());
+        let directory = self.services.datacenters.as_ref().map(|directory| directory.list_datacenters());
         directory
             .filter(|datacenters| {
                 datacenters.iter().any(|datacenter| !datacenter.servers.is_empty())

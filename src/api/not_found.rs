@@ -18,11 +18,11 @@ pub(crate) async fn handle_unknown_path(request: Request) -> Response {
     let is_read = request.method() == Method::GET;
     let status =
         if is_read { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
-    redirect(request, status, collapsed).await
+    redirect_keeping_query(request, status, collapsed).await
 }
 
 /// Redirects to `path`, preserving the query string.
-pub(crate) async fn redirect(request: Request, status: StatusCode, path: String) -> Response {
+pub(crate) async fn redirect_keeping_query(request: Request, status: StatusCode, path: String) -> Response {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = [(header::LOCATION, path + &query)];
     drain_body_and_respond(request, (status, location).into_response()).await
@@ -30,7 +30,7 @@ pub(crate) async fn redirect(request: Request, status: StatusCode, path: String)
 
 async fn drain_body_and_respond(request: Request, mut response: Response) -> Response {
     let (head, body) = request.into_parts();
-    let (body, unread) = unread_body::make_reclaimable(&head.headers, body);
+    let (body, unread) = unread_body::wrap_body_for_draining(&head.headers, body);
     drop(body);
     if let Some(unread) = unread {
         unread_body::drain_unread_body(unread, &mut response).await;

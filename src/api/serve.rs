@@ -20,13 +20,13 @@ use lictor_state::cluster::ReadConsistency;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::relay::{
-    Relay, RelayingAgent, build_relay_head, local_relaying_agent, relay_for_datacenter,
+    Relay, RelayingAgent, build_forwarded_request_head, describe_agent_for_forwarding, prepare_cross_datacenter_forward,
     relay_request,
 };
-use crate::request::call::{ApiCall, check_datacenter};
+use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::cross_site;
-use crate::request::params::{QueryParams, decode_lossy};
-use crate::request::principal::{is_token_exempt, principal_from_head};
+use crate::request::params::{QueryParams, decode_percent_lossy};
+use crate::request::principal::{path_ignores_invalid_token, principal_from_head};
 use crate::request::unread_body;
 use crate::response::budget;
 use crate::response::gzip;
@@ -64,13 +64,13 @@ impl Default for HttpRules {
 }
 
 impl HttpRules {
-    pub(crate) fn is_blocked(&self, path: &str) -> bool {
+    pub(crate) fn is_endpoint_blocked(&self, path: &str) -> bool {
         if self.blocked_prefixes.is_empty() {
             return false;
         }
         // Normalize the path, so that neither percent-encoding nor a repeated slash bypasses
         // `blocked_prefixes`.
-        let path = collapse_slashes(&decode_lossy(path));
+        let path = collapse_slashes(&decode_percent_lossy(path));
         self.blocked_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
@@ -86,13 +86,13 @@ pub(crate) fn serve_request(
     caller: HttpCaller,
 ) -> impl Future<Output = Response> + use<> {
     let (head, body) = request.into_parts();
-    let rules = caller.rules(api);
+    let rules = caller.effective_http_rules(api);
     let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
     let client = caller.client.to_canonical();
-    let (body, unread) = unread_body::make_reclaimable(&head.headers, body);
+    let (body, unread) = unread_body::wrap_body_for_draining(&head.headers, body);
     let is_relayed = relay_to_servers_if_needed(api, route, &head).is_some();
     let rejection = check_access_restrictions(&rules, client, &head)
-        .or_else(|| reject_relayed_local_request(route, &caller))
+        .or_else(|| reject_forwarded_agent_request(route, &caller))
         .or_else(|| reject_cross_site_write(&rules, &head).filter(|_| caller.agent.is_none()));
     let preflight = (head.method == Method::OPTIONS).then(|| head.clone());
     let future = match rejection {
@@ -101,7 +101,7 @@ pub(crate) fn serve_request(
             // Leave a forwarded request out of the metrics, because the forwarding agent has
             // already counted it.
             let is_counted = caller.agent.is_none();
-            let timer = is_counted.then(|| route.timers.start(&head.method, route.path));
+            let timer = is_counted.then(|| route.timers.start_request_timer(&head.method, route.path));
             let counter =
                 is_counted.then(|| CatalogRequestCounter::start(&api.options.node, route.path));
             let start_handler = || forward_or_call_handler(api, route, &head, caller, body);
@@ -109,7 +109,7 @@ pub(crate) fn serve_request(
             Either::Right(future.inspect(move |response| {
                 drop(timer);
                 if let Some(counter) = counter.flatten() {
-                    counter.finish(response.status());
+                    counter.count_outcome(response.status());
                 }
             }))
         }
@@ -134,7 +134,7 @@ pub(crate) fn serve_request(
         }
         budget::reserve_response_memory(
             client,
-            if accepts_gzip { gzip::compress(response).await } else { response },
+            if accepts_gzip { gzip::compress_response(response).await } else { response },
         )
     }
 }
@@ -153,14 +153,14 @@ fn forward_or_call_handler(
         return immediate(route.methods.allowed_methods_response(&head.method));
     };
     if let Some(servers) = relay_to_servers_if_needed(api, route, head) {
-        let agent = local_relaying_agent(api, caller.rules(api));
-        let head = build_relay_head(&agent, caller.client, head);
+        let agent = describe_agent_for_forwarding(api, caller.effective_http_rules(api));
+        let head = build_forwarded_request_head(&agent, caller.client, head);
         let relayed = relay_request(Arc::clone(servers), head, body);
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
     if let Some((datacenter_relay, agent)) = remote_datacenter_relay(api, route, head, &caller) {
         let relayed =
-            relay_request(datacenter_relay, build_relay_head(&agent, caller.client, head), body);
+            relay_request(datacenter_relay, build_forwarded_request_head(&agent, caller.client, head), body);
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
     let (route, tokens) = (route.path, &api.services.tokens);
@@ -186,7 +186,7 @@ fn forward_or_call_handler(
         Err(ApiError::Token(TokenError::Unknown)) => {
             let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
             Box::pin(async move {
-                match parse_call_after_barrier(&api, route, &head, caller).await {
+                match catch_up_and_parse_call(&api, route, &head, caller).await {
                     Ok(call) => handler(api.clone(), call, body).await,
                     Err(error) => error.into_response(),
                 }
@@ -198,7 +198,7 @@ fn forward_or_call_handler(
 
 /// Catches up with the leader (read barrier), then parses the request and resolves its token again.
 /// Used if the token is unknown, since another server may have just created it.
-async fn parse_call_after_barrier(
+async fn catch_up_and_parse_call(
     api: &Api,
     route: &'static str,
     head: &Parts,
@@ -217,13 +217,13 @@ async fn resolve_token_and_parse_call(
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
-    if !is_token_exempt(head.uri.path())
+    if !path_ignores_invalid_token(head.uri.path())
         && let Some(lookup) = api.services.tokens.fetch_token(&principal_from_head(head))
     {
         match lookup.await {
             // On a server, a new token may not have been replicated yet.
             Err(TokenError::Unknown) if api.options.is_server => {
-                let caught_up = parse_call_after_barrier(api, route, head, caller).await;
+                let caught_up = catch_up_and_parse_call(api, route, head, caller).await;
                 return caught_up.map_err(|_| TokenError::Unknown.into());
             }
             lookup_result => lookup_result?,
@@ -231,7 +231,7 @@ async fn resolve_token_and_parse_call(
     }
     match ApiCall::new(api, route, head, caller.clone()) {
         Err(ApiError::Token(TokenError::Unknown)) => {
-            parse_call_after_barrier(api, route, head, caller).await
+            catch_up_and_parse_call(api, route, head, caller).await
         }
         result => result,
     }
@@ -258,7 +258,7 @@ async fn serve_blocking_query(
         call.acl_changed_at = acl_changed_at;
         let (principal, before) = (call.principal.clone(), call.acl.clone());
         let is_unchanged =
-            || tokens.authorizer(&principal).is_ok_and(|now| now.is_same_instance(&before));
+            || tokens.authorizer(&principal).is_ok_and(|now| now.is_clone_of(&before));
         let changed = async {
             loop {
                 match &mut remote_change {
@@ -293,9 +293,9 @@ fn relay_to_servers_if_needed<'a>(
     let servers = api.services.relay.as_ref()?;
     let is_remote_dc = || {
         requested_datacenter(route, head)
-            .is_some_and(|name| check_datacenter(&name, &api.options).is_err())
+            .is_some_and(|name| require_local_datacenter(&name, &api.options).is_err())
     };
-    (!route.is_agent_local() || is_remote_dc()).then_some(servers)
+    (!route.is_served_by_every_agent() || is_remote_dc()).then_some(servers)
 }
 
 /// Returns the value of `?dc`, if the route supports it.
@@ -314,13 +314,13 @@ fn remote_datacenter_relay(
     caller: &HttpCaller,
 ) -> Option<(Arc<dyn Relay>, RelayingAgent)> {
     let name = requested_datacenter(route, head)?;
-    relay_for_datacenter(api, caller.agent.as_deref(), caller.rules(api), &name)
+    prepare_cross_datacenter_forward(api, caller.agent.as_deref(), caller.effective_http_rules(api), &name)
 }
 
 impl HttpCaller {
     /// Returns the HTTP settings for this request: this agent's own, or for a forwarded request,
     /// those that the forwarding agent sent with it.
-    pub(crate) fn rules(&self, api: &Api) -> Arc<HttpRules> {
+    pub(crate) fn effective_http_rules(&self, api: &Api) -> Arc<HttpRules> {
         match &self.agent {
             Some(agent) => Arc::clone(&agent.rules),
             None => api.services.rules.load_full(),
@@ -329,9 +329,9 @@ impl HttpCaller {
 }
 
 /// Rejects a forwarded request for an endpoint that only concerns the local agent.
-fn reject_relayed_local_request(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
+fn reject_forwarded_agent_request(route: &Route, caller: &HttpCaller) -> Option<ApiError> {
     // Event and DNS endpoints are exempt, because they also serve other datacenters.
-    let is_local_only = route.is_agent_local() && !route.accepts_dc_param();
+    let is_local_only = route.is_served_by_every_agent() && !route.accepts_dc_param();
     let is_forbidden = caller.agent.is_some() && is_local_only;
     is_forbidden.then_some(ApiError::Forbidden("Each agent answers this endpoint itself"))
 }
@@ -342,7 +342,7 @@ pub(crate) fn check_access_restrictions(
     client: IpAddr,
     head: &Parts,
 ) -> Option<ApiError> {
-    if rules.is_blocked(head.uri.path()) {
+    if rules.is_endpoint_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
     }
     if is_read_method(head) || rules.write_networks.is_empty() {

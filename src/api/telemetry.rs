@@ -31,7 +31,7 @@ pub(crate) struct RequestTimer {
 
 impl RouteTimers {
     /// Starts timing a request. Returns `None` if its method is not recorded.
-    pub(crate) fn start(&self, method: &Method, path: &str) -> Option<RequestTimer> {
+    pub(crate) fn start_request_timer(&self, method: &Method, path: &str) -> Option<RequestTimer> {
         let (histogram, _) = self.0.iter().zip(&TIMED_METHODS).find(|(_, seen)| *seen == method)?;
         // Cache the handle, because the `metrics` facade would build and hash the name on every
         // request.
@@ -48,19 +48,19 @@ impl Drop for RequestTimer {
 }
 
 /// Records the milliseconds since `started` in the histogram `name`.
-pub(crate) fn record_elapsed(name: &'static str, started: Instant) {
+pub(crate) fn record_elapsed_ms(name: &'static str, started: Instant) {
     metrics::histogram!(name).record(to_millis(started.elapsed()));
 }
 
-pub(crate) fn count_read() {
+pub(crate) fn count_read_request() {
     metrics::counter!("consul.client.rpc").increment(1);
     metrics::counter!("consul.rpc.query").increment(1);
 }
 
 /// Counts a user event, both in total and by name.
-pub(crate) fn count_event(name: &str) {
+pub(crate) fn count_user_event(name: &str) {
     metrics::counter!("consul.serf.events").increment(1);
-    metrics::counter!(format!("consul.serf.events.consul:event:{}", bounded_label(name)))
+    metrics::counter!(format!("consul.serf.events.consul:event:{}", limit_label_cardinality(name)))
         .increment(1);
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn count_service_lookup(
     counter: &ApiCall,
 ) {
     let label =
-        service.map_or_else(|| bounded_label(name), |service| service.name.as_str().to_owned());
+        service.map_or_else(|| limit_label_cardinality(name), |service| service.name.as_str().to_owned());
     let label = Label::new("service", label);
     let count = |suffix: &str, labels: Vec<Label>| {
         metrics::counter!(format!("consul.{table}.service.{suffix}"), labels).increment(1);
@@ -81,11 +81,11 @@ pub(crate) fn count_service_lookup(
     count("query", vec![label.clone()]);
     // Of several `tag` parameters, record the one that sorts last, which is the only one that
     // Consul's metrics output shows.
-    if let Some(tag) = counter.params.all("tag").max() {
+    if let Some(tag) = counter.params.all_values("tag").max() {
         count("query-tag", vec![label.clone()]);
         // Also limit the number of distinct (service, tag) label pairs, because even a few names
         // and tags make many combinations.
-        let is_tracked = bounded_label(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
+        let is_tracked = limit_label_cardinality(&format!("{}\n{tag}", label.value())) != OVERFLOW_LABEL;
         let tag = if is_tracked { tag } else { OVERFLOW_LABEL };
         count("query-tags", vec![label.clone(), Label::new("tag", redact(tag).into_owned())]);
     }
@@ -121,7 +121,7 @@ impl CatalogRequestCounter {
     }
 
     /// Counts the request as a success or an error.
-    pub(crate) fn finish(self, status: StatusCode) {
+    pub(crate) fn count_outcome(self, status: StatusCode) {
         self.increment(if status.is_success() { "api.success" } else { "rpc.error" });
     }
 
@@ -133,7 +133,7 @@ impl CatalogRequestCounter {
 
 /// Returns a client-supplied string for use in a metric, or `OVERFLOW_LABEL` if it is too long or
 /// too many distinct values have been seen.
-fn bounded_label(text: &str) -> String {
+fn limit_label_cardinality(text: &str) -> String {
     static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if NAME_BYTES_MAX < text.len() {
         return OVERFLOW_LABEL.to_owned();

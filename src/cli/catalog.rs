@@ -99,7 +99,7 @@ fn list_nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), CliError> {
         None => "/v1/catalog/nodes".to_owned(),
     };
     let mut request =
-        with_node_meta(ApiRequest::get("Error listing nodes", path), &flags.node_meta);
+        with_node_meta_filters(ApiRequest::get("Error listing nodes", path), &flags.node_meta);
     if flags.near.is_some() {
         request = request.with_param("near", flags.near.clone());
     }
@@ -121,7 +121,7 @@ fn list_services(flags: &ServiceFlags, output: &mut Output) -> Result<(), CliErr
         Some(node) => fetch_node_services(&client, node, &flags.node_meta)?,
         None => {
             let request = ApiRequest::get("Error listing services", "/v1/catalog/services");
-            client.fetch_json(&with_node_meta(request, &flags.node_meta))?
+            client.fetch_json(&with_node_meta_filters(request, &flags.node_meta))?
         }
     };
     let found = ListResult { label: "services", list: &services, is_empty: services.is_empty() };
@@ -151,7 +151,7 @@ fn fetch_node_services(
 ) -> Result<BTreeMap<String, Vec<String>>, CliError> {
     let path = format!("/v1/catalog/node/{}", endpoint::percent_encode(node));
     let request =
-        with_node_meta(ApiRequest::get("Error listing services for node", path), node_meta);
+        with_node_meta_filters(ApiRequest::get("Error listing services for node", path), node_meta);
     let found: Option<NodeServices> = client.fetch_json(&request)?;
     let services = found.and_then(|found| found.services).unwrap_or_default();
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -174,19 +174,19 @@ fn format_nodes(nodes: &[CatalogNode]) -> String {
 
 fn format_nodes_detailed(nodes: &[CatalogNode]) -> String {
     let rows = nodes.iter().map(|node| {
-        let addresses = format_pairs(node.tagged_addresses.as_ref());
-        let meta = format_pairs(node.meta.as_ref());
+        let addresses = format_key_value_pairs(node.tagged_addresses.as_ref());
+        let meta = format_key_value_pairs(node.meta.as_ref());
         row(&[&node.name, &node.id, &node.address, &node.datacenter, &addresses, &meta])
     });
     render_with_header(&["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"], rows)
 }
 
-fn format_pairs(map: Option<&BTreeMap<String, String>>) -> String {
+fn format_key_value_pairs(map: Option<&BTreeMap<String, String>>) -> String {
     let pairs = map.into_iter().flatten().map(|(key, value)| format!("{key}={value}"));
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-fn with_node_meta<'a>(mut request: ApiRequest<'a>, node_meta: &[String]) -> ApiRequest<'a> {
+fn with_node_meta_filters<'a>(mut request: ApiRequest<'a>, node_meta: &[String]) -> ApiRequest<'a> {
     for pair in node_meta {
         // The flag has the form `key=value`, but the API expects `key:value`.
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

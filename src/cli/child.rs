@@ -78,12 +78,12 @@ impl ChildProcess {
     /// Its descendants keep running, unless a signal killed the child: then they are terminated,
     /// because no process tracks them any more.
     pub(super) async fn wait(&mut self) -> Result<ExitStatus, CliError> {
-        let status = self.child.wait().await.map_err(wait_error)?;
+        let status = self.child.wait().await.map_err(child_wait_error)?;
         if status.signal().is_some() {
             self.tree.terminate(None).await;
         }
         if let Some(guard) = self.guard.take() {
-            guard.dismiss();
+            guard.stop_guarding();
         }
         Ok(status)
     }
@@ -119,14 +119,14 @@ impl ChildProcess {
         };
         let (status, ()) = tokio::join!(exited, tree.terminate(signaled));
         if let Some(guard) = self.guard.take() {
-            guard.dismiss();
+            guard.stop_guarding();
         }
-        status.map_err(wait_error)
+        status.map_err(child_wait_error)
     }
 }
 
 /// Describes an exit status in the wording of Consul's CLI. Returns `None` on success.
-pub(super) fn describe_failure(status: ExitStatus) -> Option<String> {
+pub(super) fn describe_failed_exit(status: ExitStatus) -> Option<String> {
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
         (Some(code), _) => Some(format!("exit status {code}")),
@@ -139,6 +139,6 @@ pub(super) fn describe_failure(status: ExitStatus) -> Option<String> {
     }
 }
 
-fn wait_error(source: std::io::Error) -> CliError {
+fn child_wait_error(source: std::io::Error) -> CliError {
     CliError::System { context: "wait for the program", source }
 }

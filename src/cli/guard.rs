@@ -52,7 +52,7 @@ impl ProcessGuard {
     }
 
     /// Notifies the guard that the program has finished, so that it exits without killing anything.
-    pub(super) fn dismiss(mut self) {
+    pub(super) fn stop_guarding(mut self) {
         if let Some(mut stdin) = self.0.stdin.take() {
             // Ignore the error: the guard may already have exited.
             let _ = stdin.write_all(b".");

@@ -74,16 +74,16 @@ pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError>
     let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
     let token: Value = client
         .fetch_json(&request)
-        .map_err(|error| add_forbidden_hint(error, LOGIN_DENIED_HINT))?;
+        .map_err(|error| replace_hint_on_403(error, LOGIN_DENIED_HINT))?;
     let secret = token.get("SecretID").and_then(Value::as_str).unwrap_or_default();
-    write_token_sink(sink, secret).map_err(CliError::File)
+    write_token_to_file(sink, secret).map_err(CliError::File)
 }
 
 /// Writes the secret atomically to a file that only its owner can read, so that concurrent logins
 /// do not interfere.
 ///
 /// A sink that is not a regular file, such as a pipe, is written directly.
-fn write_token_sink(sink: &Path, secret: &str) -> io::Result<()> {
+fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
     let sink = fs::canonicalize(sink).unwrap_or_else(|_| sink.to_owned());
     if fs::metadata(&sink).is_ok_and(|metadata| !metadata.is_file()) {
         return fs::write(&sink, secret);
@@ -97,7 +97,7 @@ fn write_token_sink(sink: &Path, secret: &str) -> io::Result<()> {
 
 /// Replaces the hint of a 403 error, because the usual advice to use another token does not apply
 /// here.
-fn add_forbidden_hint(error: CliError, hint: &str) -> CliError {
+fn replace_hint_on_403(error: CliError, hint: &str) -> CliError {
     match error {
         CliError::HttpStatus { code: 403, .. } => {
             CliError::WithHint { message: error.to_string(), hint: hint.to_owned() }
@@ -110,7 +110,7 @@ pub(super) fn log_out(flags: &LogoutFlags, output: &mut Output) -> Result<(), Cl
     let client = AgentClient::new(&flags.client, output)?;
     let response =
         client.fetch(&post_request("Error destroying token", "/v1/acl/logout", Vec::new()));
-    response.map(|_| ()).map_err(|error| add_forbidden_hint(error, LOGOUT_DENIED_HINT))
+    response.map(|_| ()).map_err(|error| replace_hint_on_403(error, LOGOUT_DENIED_HINT))
 }
 
 fn post_request<'a>(context: &'a str, path: &'a str, body: Vec<u8>) -> ApiRequest<'a> {

@@ -303,7 +303,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
                 .map(|()| EXIT_SUCCESS);
         }
         CommandLine::Help(path) => {
-            let help = arguments::find_command(&tree, &path).map(help::render).unwrap_or_default();
+            let help = arguments::find_command(&tree, &path).map(help::render_command_help).unwrap_or_default();
             return output.print_text(help.trim_end()).map(|()| EXIT_SUCCESS);
         }
     };
@@ -316,7 +316,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, C
         TopCommand::Catalog(command) => catalog::run(&command, output)?,
         TopCommand::Compare(flags) => migration::compare::run(&flags, output)?,
         TopCommand::Complete(flags) => completion::run(&flags, &tree, output)?,
-        TopCommand::Completion(flags) => completion::print_script(&flags, output)?,
+        TopCommand::Completion(flags) => completion::print_completion_script(&flags, output)?,
         TopCommand::Debug(flags) => debug::run(&flags, output)?,
         TopCommand::Dev(flags) => dev::run(&flags, output)?,
         TopCommand::Dig(flags) => dig::run(&flags, output)?,

@@ -90,7 +90,7 @@ impl Output {
     }
 
     /// Prompts the user, and returns whether the answer is `y` or `yes`.
-    pub(super) fn confirm(&mut self, question: &str) -> Result<bool, CliError> {
+    pub(super) fn prompt_for_confirmation(&mut self, question: &str) -> Result<bool, CliError> {
         self.print_line(question)?;
         let mut answer = String::new();
         std::io::stdin().read_line(&mut answer).map_err(CliError::File)?;

@@ -26,7 +26,7 @@ impl ProcessTree {
 
     /// Sends a signal to every process in the tree.
     pub(super) fn send_signal(&self, signal: Signal) {
-        for pid in self.pids() {
+        for pid in self.find_running_pids() {
             // Ignore the error: the process may already have exited.
             let _ = kill(pid, signal);
         }
@@ -46,7 +46,7 @@ impl ProcessTree {
         // Require several consecutive scans that find no process, because a process briefly has no
         // environment during `exec`.
         while empty_polls < EMPTY_POLLS_MIN {
-            let pids = self.pids();
+            let pids = self.find_running_pids();
             empty_polls = if pids.is_empty() { empty_polls + 1 } else { 0 };
             for pid in pids.into_iter().filter(|pid| signaled.insert(*pid)) {
                 // Ignore the error: the process may already have exited.
@@ -58,7 +58,7 @@ impl ProcessTree {
 
     /// Returns the PIDs of the running processes in the tree. The list is empty if `/proc` is
     /// unavailable.
-    fn pids(&self) -> Vec<Pid> {
+    fn find_running_pids(&self) -> Vec<Pid> {
         let variable = format!("{MARKER_ENV_VAR}={}", self.marker);
         let processes = fs_err::read_dir("/proc").into_iter().flatten().flatten();
         let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());

@@ -28,7 +28,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = AgentClient::new(&flags.client, output)?;
     if flags.dry_run {
         let next = client.fetch_json(&config_summary_request().with_param("next", None))?;
-        return print_changes(&client.fetch_json(&config_summary_request())?, &next, output);
+        return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
     }
     client.fetch(&ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]))?;
     output.print_text("Configuration reload triggered")
@@ -40,7 +40,7 @@ pub(super) fn config_summary_request() -> ApiRequest<'static> {
     ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }
 
-pub(super) fn print_changes(
+pub(super) fn print_config_changes(
     running: &ConfigOutline,
     next: &ConfigOutline,
     output: &mut Output,

@@ -36,7 +36,7 @@ impl SignalListener {
     }
 
     /// Waits for the next signal whose default action terminates the process.
-    pub(super) async fn recv_terminating(&mut self) -> Signal {
+    pub(super) async fn wait_for_terminating_signal(&mut self) -> Signal {
         loop {
             let signal = self.recv().await;
             if !matches!(signal, Signal::SIGCONT | Signal::SIGTSTP | Signal::SIGWINCH) {

@@ -71,7 +71,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
                 diagnostics
                     .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
                 let certificates =
-                    tls::expiry_warnings(&loaded.config).map_err(tls::tls_to_cli_error)?;
+                    tls::certificate_expiry_warnings(&loaded.config).map_err(tls::tls_to_cli_error)?;
                 diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
@@ -105,7 +105,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let mut running: ConfigOutline = AgentClient::new(&flags.client, output)?
             .fetch_json(&reload::config_summary_request())?;
         running.retain_comparable_items(!sources.paths.is_empty(), zones_dir.is_some());
-        reload::print_changes(&running, &outline, output)?;
+        reload::print_config_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
 }

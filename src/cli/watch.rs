@@ -59,7 +59,7 @@ pub(super) struct Flags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let query = query_from_flags(flags)?;
+    let query = watch_query_from_flags(flags)?;
     let client = AgentClient::for_blocking_queries(&flags.client, output)?;
     client.block_on(watch_loop(&client, &query, flags, output))
 }
@@ -86,8 +86,8 @@ async fn watch_loop(
         let answer = tokio::select! {
             // A signal takes priority over the pending query.
             biased;
-            _ = signals.recv_terminating() => return Ok(()),
-            answer = fetch_once(client, &request) => answer,
+            _ = signals.wait_for_terminating_signal() => return Ok(()),
+            answer = fetch_watched_data(client, &request) => answer,
         };
         let (next, value) = match answer {
             Ok(answer) => answer,
@@ -102,7 +102,7 @@ async fn watch_loop(
                 tokio::select! {
                     // A signal takes priority over the retry delay.
                     biased;
-                    _ = signals.recv_terminating() => return Ok(()),
+                    _ = signals.wait_for_terminating_signal() => return Ok(()),
                     () = tokio::time::sleep(wait) => continue,
                 }
             }
@@ -115,14 +115,14 @@ async fn watch_loop(
         let Some(status) = run_handler(&data, next, flags, &mut signals).await? else {
             return Ok(());
         };
-        if let Some(failure) = child::describe_failure(status) {
+        if let Some(failure) = child::describe_failed_exit(status) {
             return Err(CliError::Message(format!("Error executing handler: {failure}")));
         }
     }
 }
 
 /// Sends one query, and returns the index and the JSON body of the response.
-async fn fetch_once(
+async fn fetch_watched_data(
     client: &AgentClient,
     request: &ApiRequest<'_>,
 ) -> Result<(u64, Value), CliError> {
@@ -168,7 +168,7 @@ async fn run_handler(
     }
 }
 
-fn query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
+fn watch_query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
     if flags.kind.is_empty() {
         return Err(missing_type_error());
     }

@@ -20,7 +20,7 @@ pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result
     let bound = bound.filter(|ip| !ip.is_unspecified() && ip.is_ipv4() == to.is_ipv4());
     match bound {
         Some(source) if default_source_ip(to).await.ok() != Some(source) => {
-            race_with_fallback(connect_from(source, to), TcpStream::connect(to)).await
+            race_connection_attempts(connect_from(source, to), TcpStream::connect(to)).await
         }
         Some(_) | None => TcpStream::connect(to).await,
     }
@@ -42,7 +42,7 @@ async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
 
 /// Returns the result of whichever connection attempt succeeds first. `fallback` starts when
 /// `preferred` fails, or after `HEAD_START` (as in RFC 8305 §5).
-async fn race_with_fallback<T>(
+async fn race_connection_attempts<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
@@ -111,7 +111,7 @@ mod tests {
             ((never, bound), (10, Err(ConnectionRefused)), (110, Err(ConnectionRefused))),
         ] {
             let started = Instant::now();
-            let result = race_with_fallback(attempt(preferred), attempt(fallback)).await;
+            let result = race_connection_attempts(attempt(preferred), attempt(fallback)).await;
             let ms = u64::try_from(started.elapsed().as_millis()).unwrap();
             assert_eq!((ms, result.map_err(|error| error.kind())), expected);
         }

@@ -7,7 +7,7 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::principal::TokenSecret;
 use lictor_state::acl::DefaultPolicy;
 
-use crate::build::{report_at_key, set_if_some};
+use crate::build::{report_error_at_key, set_if_some};
 use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
@@ -112,7 +112,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
         read_token(root, key, token);
     }
     if let Some(acl) = root.get("acl") {
-        read_acl_stanza(diagnostics, acl, &mut config);
+        read_acl_block(diagnostics, acl, &mut config);
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
         // `run_without_protection` is for clusters set up before lictor supported ACLs, whose
@@ -124,7 +124,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
     config
 }
 
-fn read_acl_stanza(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mut AclConfig) {
+fn read_acl_block(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mut AclConfig) {
     set_if_some(&mut config.enabled, read::get_bool(acl, "enabled"));
     read_default_and_down_policy(diagnostics, acl, ["default_policy", "down_policy"], config);
     set_if_some(&mut config.token_ttl, read::get_duration(acl, "token_ttl"));
@@ -162,7 +162,7 @@ fn read_default_and_down_policy(
         "deny" => config.default_policy = DefaultPolicy::Deny,
         other => {
             let text = format!("`{default_key}` cannot be `{other}`; write `allow` or `deny`");
-            report_at_key(diagnostics, object, default_key, &text);
+            report_error_at_key(diagnostics, object, default_key, &text);
         }
     }
     match read::get_str(object, down_key).to_ascii_lowercase().as_str() {
@@ -174,7 +174,7 @@ fn read_default_and_down_policy(
             let text = format!(
                 "`{down_key}` cannot be `{other}`; write `allow`, `deny`, `extend-cache` or `async-cache`"
             );
-            report_at_key(diagnostics, object, down_key, &text);
+            report_error_at_key(diagnostics, object, down_key, &text);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lictor_state::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 
 use crate::hcl;
-use crate::unicode::repair_unicode;
+use crate::unicode::replace_invalid_unicode;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Parses the rules of a policy.
@@ -20,7 +20,7 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     for field in object_fields(&parse_document(text)?) {
         let key = field.key.to_ascii_lowercase();
         if let Ok(global) = key.parse::<ClusterResource>() {
-            let access = parse_access(&key, as_str(&field.value), &field.value)?;
+            let access = parse_access_level(&key, as_str(&field.value), &field.value)?;
             if access == AccessLevel::List {
                 return Err(format!("Invalid {key} policy: only keys can be listed"));
             }
@@ -41,7 +41,7 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
             ));
         }
         for (name, block) in labeled_blocks(field) {
-            let access = parse_access(resource, block_attribute(block, "policy"), block)?;
+            let access = parse_access_level(resource, block_attribute(block, "policy"), block)?;
             if access == AccessLevel::List && kind != NamedResource::Key {
                 return Err(format!(
                     "Invalid {resource} policy: only keys can be listed, not {name:?}"
@@ -50,7 +50,7 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
             if let Some(configured) =
                 block_attribute(block, "intentions").filter(|_| kind == NamedResource::Service)
             {
-                parse_access("intentions", Some(configured), block)?;
+                parse_access_level("intentions", Some(configured), block)?;
             }
             let subject = if is_prefix {
                 RuleSubject::Prefix(kind, name.to_owned())
@@ -80,7 +80,7 @@ pub fn parse_legacy_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
 pub(super) fn parse_document(text: &str) -> Result<ConfigValue, String> {
     let source: Arc<str> = Arc::from("rules");
     let parse_error = |error| format!("Failed to parse ACL rules: {error}");
-    hcl::parse_hcl(&source, &repair_unicode(text.as_bytes())).map_err(parse_error)
+    hcl::parse_hcl(&source, &replace_invalid_unicode(text.as_bytes())).map_err(parse_error)
 }
 
 pub(super) fn object_fields(value: &ConfigValue) -> &[ConfigField] {
@@ -124,7 +124,7 @@ pub(super) fn as_str(value: &ConfigValue) -> Option<&str> {
     }
 }
 
-fn parse_access(
+fn parse_access_level(
     resource: &str,
     configured: Option<&str>,
     value: &ConfigValue,

@@ -12,7 +12,7 @@ use crate::acl_rules::{
 };
 use crate::error::SourceLocation;
 use crate::lexer::{HclComment, extract_comments};
-use crate::unicode::repair_unicode;
+use crate::unicode::replace_invalid_unicode;
 
 /// Translates legacy rules (before Consul 1.4) to the current syntax.
 ///
@@ -22,7 +22,7 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
     parse_acl_rules(text)?;
     // JSON input may fail to tokenize as HCL, but it has no comments to preserve.
     let comments =
-        extract_comments(&Arc::from("rules"), &repair_unicode(text.as_bytes())).unwrap_or_default();
+        extract_comments(&Arc::from("rules"), &replace_invalid_unicode(text.as_bytes())).unwrap_or_default();
     let mut writer = RuleWriter { text: String::new(), comments: comments.into_iter().peekable() };
     let parsed = parse_document(text)?;
     let fields = object_fields(&parsed);
@@ -32,7 +32,7 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
         let is_named = folded.parse::<NamedResource>().is_ok();
         let key = if is_named { format!("{folded}_prefix") } else { format_hcl_key(&field.key) };
         writer.write_blank_line();
-        writer.write_comments(Some(&field.location), "", |_| true);
+        writer.copy_comments_before(Some(&field.location), "", |_| true);
         if let Some(text) = as_str(&field.value) {
             let _ = writeln!(writer.text, "{key} = {}", quote_hcl_string(text));
         }
@@ -42,19 +42,19 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
             }
             let _ = writeln!(writer.text, "{key} {} {{", quote_hcl_string(name));
             for setting in block_attributes(block) {
-                writer.write_comments(Some(&setting.location), "  ", |_| true);
+                writer.copy_comments_before(Some(&setting.location), "  ", |_| true);
                 if let Some(text) = as_str(&setting.value) {
                     let key = format_hcl_key(&setting.key);
                     let _ = writeln!(writer.text, "  {key} = {}", quote_hcl_string(text));
                 }
             }
-            writer.write_comments(next, "  ", |comment| comment.is_in_block);
+            writer.copy_comments_before(next, "  ", |comment| comment.is_in_block);
             writer.text.push_str("}\n");
         }
-        writer.write_comments(next, "", |comment| comment.is_trailing);
+        writer.copy_comments_before(next, "", |comment| comment.is_trailing);
     }
     writer.write_blank_line();
-    writer.write_comments(None, "", |_| true);
+    writer.copy_comments_before(None, "", |_| true);
     writer.text.truncate(writer.text.trim_end().len());
     Ok(writer.text)
 }
@@ -74,7 +74,7 @@ impl RuleWriter {
 
     /// Writes the pending comments located before `end`, stopping at the first that `should_write`
     /// rejects.
-    fn write_comments(
+    fn copy_comments_before(
         &mut self,
         end: Option<&SourceLocation>,
         indent: &str,

@@ -20,7 +20,7 @@ use crate::read::Diagnostics;
 use crate::schema::{self, InputOrigin, Schema, SchemaError, SchemaErrorKind};
 use crate::service;
 use crate::service::SERVICE_SCHEMA;
-use crate::unicode::repair_unicode;
+use crate::unicode::replace_invalid_unicode;
 use crate::value::{ConfigValue, ValueKind};
 
 /// An invalid request body. Holds the message that Consul returns with status 400.
@@ -36,7 +36,7 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, BodyDecodeErr
     let value = decode_body(body, &SERVICE_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
     let definition = service::read_service(&mut diagnostics, &value);
-    definition_or_error(diagnostics, definition, "Missing service name")
+    definition_or_first_error(diagnostics, definition, "Missing service name")
 }
 
 /// Decodes the body of `/v1/agent/check/register`.
@@ -47,10 +47,10 @@ pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, BodyDecodeError> 
     let value = decode_body(body, &CHECK_SCHEMA)?;
     let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
     let definition = check::read_check(&mut diagnostics, &value, &CheckContext::Standalone);
-    definition_or_error(diagnostics, definition, "Missing check name")
+    definition_or_first_error(diagnostics, definition, "Missing check name")
 }
 
-fn definition_or_error<T>(
+fn definition_or_first_error<T>(
     diagnostics: Diagnostics,
     definition: Option<T>,
     missing_message: &str,
@@ -64,11 +64,11 @@ fn definition_or_error<T>(
 /// Parses a JSON body and validates it against `schema`.
 fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeError> {
     let decode_error = |text: String| BodyDecodeError(format!("Request decode failed: {text}"));
-    let body = repair_unicode(body);
+    let body = replace_invalid_unicode(body);
     let mut stream = serde_json::Deserializer::from_str(&body).into_iter::<serde_json::Value>();
     match stream.next() {
         None => return Err(decode_error("EOF".to_owned())),
-        Some(Err(error)) => return Err(decode_error(go_syntax_message(body.as_bytes(), &error))),
+        Some(Err(error)) => return Err(decode_error(go_syntax_error_message(body.as_bytes(), &error))),
         Some(Ok(_)) => {}
     }
     let first = body.get(..stream.byte_offset()).unwrap_or_default();
@@ -82,13 +82,13 @@ fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeEr
     }
     let (value, validator) = schema::validate_document(InputOrigin::ApiClient, document, schema);
     match validator.errors.first() {
-        Some(violation) => Err(decode_error(go_violation_message(violation))),
+        Some(violation) => Err(decode_error(go_schema_error_message(violation))),
         None => Ok(value),
     }
 }
 
 /// Returns the message that Go's JSON decoder gives for this syntax error.
-fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
+fn go_syntax_error_message(body: &[u8], error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "unexpected EOF".to_owned();
     }
@@ -117,7 +117,7 @@ fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// Returns the message that Go's JSON decoder gives for this schema violation.
-fn go_violation_message(violation: &SchemaError) -> String {
+fn go_schema_error_message(violation: &SchemaError) -> String {
     let last = violation.path.last().map_or("", String::as_str);
     let last: String = last.chars().take(KEY_PRINTED_CHARS_MAX).collect();
     match &violation.kind {

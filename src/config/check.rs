@@ -63,9 +63,9 @@ pub(crate) fn read_check(
         service_id,
         initial_status,
         probe: probe?,
-        success_before_passing: read_threshold(value, "success_before_passing"),
+        success_before_passing: read_consecutive_result_threshold(value, "success_before_passing"),
         failures_before_warning: read_failures_before_warning(value),
-        failures_before_critical: read_threshold(value, "failures_before_critical"),
+        failures_before_critical: read_consecutive_result_threshold(value, "failures_before_critical"),
         output_bytes_max: output_bytes_max.and_then(|bytes| usize::try_from(bytes).ok()),
         deregister_after: read_deregister_after(diagnostics, value),
         token: read::get_str(value, "token").to_owned(),
@@ -87,7 +87,7 @@ fn read_name_and_service(
         CheckContext::Standalone => {
             // In a configuration file, the name defaults to the ID.
             let name = match diagnostics.origin {
-                InputOrigin::Operator if configured.is_empty() => configured_id(value),
+                InputOrigin::Operator if configured.is_empty() => configured_check_id(value),
                 InputOrigin::Operator | InputOrigin::ApiClient => configured,
             };
             if name.is_empty() {
@@ -114,7 +114,7 @@ fn read_name_and_service(
 }
 
 /// Returns the value of `check_id` or `id`, or an empty string if neither is set.
-fn configured_id(value: &ConfigValue) -> &str {
+fn configured_check_id(value: &ConfigValue) -> &str {
     let ids = ["check_id", "id"].map(|key| read::get_str(value, key));
     ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default()
 }
@@ -161,7 +161,7 @@ fn read_check_id(
         CheckContext::Service { generated_id, .. } => generated_id,
         CheckContext::Standalone => name,
     };
-    let configured = configured_id(value);
+    let configured = configured_check_id(value);
     let id = if configured.is_empty() { generated } else { configured };
     match CheckId::new(id) {
         Ok(id) => Some(id),
@@ -175,7 +175,7 @@ fn read_check_id(
 }
 
 /// Reads a success or failure threshold. As in Consul, a negative value behaves like 0.
-fn read_threshold(value: &ConfigValue, key: &str) -> u32 {
+fn read_consecutive_result_threshold(value: &ConfigValue, key: &str) -> u32 {
     let configured = read::get_integer(value, key).unwrap_or(0).clamp(0, i64::from(u32::MAX));
     u32::try_from(configured).unwrap_or(0)
 }
@@ -184,7 +184,7 @@ fn read_threshold(value: &ConfigValue, key: &str) -> u32 {
 fn read_failures_before_warning(value: &ConfigValue) -> u32 {
     let keys = ["failures_before_warning", "failures_before_critical"];
     let configured = keys.into_iter().find(|key| value.get(key).is_some());
-    configured.map_or(0, |key| read_threshold(value, key))
+    configured.map_or(0, |key| read_consecutive_result_threshold(value, key))
 }
 
 fn read_deregister_after(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Duration> {

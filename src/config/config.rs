@@ -267,7 +267,7 @@ impl Config {
 
     /// Returns the primary datacenter if ACLs are enabled and it is not the local datacenter.
     #[must_use]
-    pub fn primary_datacenter(&self) -> Option<&Datacenter> {
+    pub fn remote_primary_datacenter(&self) -> Option<&Datacenter> {
         self.acl
             .primary_datacenter
             .as_ref()

@@ -66,21 +66,21 @@ fn read_json_files<T>(
 
 /// Parses a persisted service of the form `{Token, Service}`.
 fn parse_service_file(file: &Value) -> Result<ServiceDefinition, String> {
-    let mut body = retain_known_keys(json_at(file, "/Service"), &SERVICE_SCHEMA);
-    body.insert("Name".to_owned(), json_at(file, "/Service/Service").clone());
-    body.insert("Token".to_owned(), json_at(file, "/Token").clone());
+    let mut body = retain_known_keys(json_at_pointer(file, "/Service"), &SERVICE_SCHEMA);
+    body.insert("Name".to_owned(), json_at_pointer(file, "/Service/Service").clone());
+    body.insert("Token".to_owned(), json_at_pointer(file, "/Token").clone());
     service_from_json(Value::Object(body).to_string().as_bytes()).map_err(|error| error.0)
 }
 
 /// Parses a persisted check of the form `{Token, Check, ChkType}`. `ChkType` describes the probe,
 /// and is null for maintenance checks.
 fn parse_check_file(file: &Value) -> Result<CheckDefinition, String> {
-    let is_maintenance = json_at(file, "/ChkType").is_null();
-    let mut body = retain_known_keys(json_at(file, "/ChkType"), &CHECK_SCHEMA);
+    let is_maintenance = json_at_pointer(file, "/ChkType").is_null();
+    let mut body = retain_known_keys(json_at_pointer(file, "/ChkType"), &CHECK_SCHEMA);
     for key in ["CheckID", "Name", "Notes", "ServiceID"] {
-        body.insert(key.to_owned(), json_at(file, &format!("/Check/{key}")).clone());
+        body.insert(key.to_owned(), json_at_pointer(file, &format!("/Check/{key}")).clone());
     }
-    body.insert("Token".to_owned(), json_at(file, "/Token").clone());
+    body.insert("Token".to_owned(), json_at_pointer(file, "/Token").clone());
     // A request body cannot define a maintenance check, so parse it as a TTL check and replace the
     // probe.
     body.extend(is_maintenance.then(|| ("TTL".to_owned(), "1s".into())));
@@ -90,12 +90,12 @@ fn parse_check_file(file: &Value) -> Result<CheckDefinition, String> {
 
 /// Parses persisted TTL state of the form `{CheckID, Status, Output, Expires}`.
 fn parse_ttl_state_file(file: &Value) -> Result<TtlReport, String> {
-    let text = |path| json_at(file, path).as_str().unwrap_or_default();
+    let text = |path| json_at_pointer(file, path).as_str().unwrap_or_default();
     Ok(TtlReport {
         check: CheckId::new(text("/CheckID")).map_err(|error| error.to_string())?,
         status: HealthStatus::parse(text("/Status")).ok_or("it has no status")?,
         output: text("/Output").to_owned(),
-        expires_at: Now(json_at(file, "/Expires").as_u64().unwrap_or(0).saturating_mul(1_000)),
+        expires_at: Now(json_at_pointer(file, "/Expires").as_u64().unwrap_or(0).saturating_mul(1_000)),
     })
 }
 
@@ -107,6 +107,6 @@ fn retain_known_keys(object: &Value, schema: &Schema) -> Map<String, Value> {
     entries
 }
 
-fn json_at<'a>(file: &'a Value, path: &str) -> &'a Value {
+fn json_at_pointer<'a>(file: &'a Value, path: &str) -> &'a Value {
     file.pointer(path).unwrap_or(&Value::Null)
 }

@@ -34,7 +34,7 @@ impl Config {
                 all.extend(part);
             }
         }
-        let warnings = self.exposure_warnings();
+        let warnings = self.unprotected_listener_warnings();
         if !warnings.is_empty() {
             all.insert("Warnings".to_owned(), json!(warnings));
         }
@@ -66,18 +66,18 @@ impl Config {
             "DataDir": format_path(self.data_dir.as_ref()),
             "Datacenter": self.datacenter.as_str(),
             "DevMode": self.dev,
-            "GRPCPort": port_or_disabled(self.ports.grpc),
+            "GRPCPort": port_or_minus_one(self.ports.grpc),
             "HTTPAddrs": self.http_listen_urls(),
-            "HTTPPort": port_or_disabled(self.ports.http),
-            "HTTPSPort": port_or_disabled(self.ports.https),
+            "HTTPPort": port_or_minus_one(self.ports.http),
+            "HTTPSPort": port_or_minus_one(self.ports.https),
             "NodeID": self.node_id,
             "NodeMeta": self.node_meta,
             "NodeName": self.node_name.as_ref().map(NodeName::as_str),
             "NonVotingServer": self.read_replica,
-            "SerfPortLAN": port_or_disabled(self.ports.serf_lan),
-            "SerfPortWAN": port_or_disabled(self.ports.serf_wan),
+            "SerfPortLAN": port_or_minus_one(self.ports.serf_lan),
+            "SerfPortWAN": port_or_minus_one(self.ports.serf_wan),
             "ServerMode": self.server,
-            "ServerPort": port_or_disabled(self.ports.server),
+            "ServerPort": port_or_minus_one(self.ports.server),
             "TaggedAddresses": self.tagged_addresses,
         })
     }
@@ -145,9 +145,9 @@ impl Config {
             "DNSNodeTTL": format!("{}s", self.dns.node_ttl.0),
             "DNSOnlyPassing": self.dns.only_passing,
             "DNSOverHTTPS": self.tls.https_has_dns,
-            "DNSPort": port_or_disabled(self.ports.dns),
-            "DNSQUICPort": port_or_disabled(self.ports.dns_quic),
-            "DNSTLSPort": port_or_disabled(self.ports.dns_tls),
+            "DNSPort": port_or_minus_one(self.ports.dns),
+            "DNSQUICPort": port_or_minus_one(self.ports.dns_quic),
+            "DNSTLSPort": port_or_minus_one(self.ports.dns_tls),
             "DNSRecursorStrategy": self.forward.strategy.as_str(),
             "DNSRecursorTimeout": format_duration(self.forward.timeout),
             "DNSRecursors": to_strings(&self.forward.recursors),
@@ -200,9 +200,9 @@ impl Config {
             "SessionTTLMin": format_duration(self.session_ttl_min),
             "SkipLeaveOnInt": self.skip_leave_on_interrupt,
             "Telemetry": self.telemetry_json(),
-            "UnixSocketGroup": format_number(self.unix_sockets.group, 10),
-            "UnixSocketMode": format_number(self.unix_sockets.mode, 8),
-            "UnixSocketUser": format_number(self.unix_sockets.user, 10),
+            "UnixSocketGroup": format_octal_or_decimal(self.unix_sockets.group, 10),
+            "UnixSocketMode": format_octal_or_decimal(self.unix_sockets.mode, 8),
+            "UnixSocketUser": format_octal_or_decimal(self.unix_sockets.user, 10),
         })
     }
 
@@ -252,12 +252,12 @@ impl Config {
     }
 }
 
-fn port_or_disabled(port: Option<u16>) -> i64 {
+fn port_or_minus_one(port: Option<u16>) -> i64 {
     port.map_or(-1, i64::from)
 }
 
 /// Formats a number in octal or decimal, as in a configuration file. `None` yields an empty string.
-fn format_number(number: Option<u32>, base: u32) -> String {
+fn format_octal_or_decimal(number: Option<u32>, base: u32) -> String {
     match (number, base) {
         (None, _) => String::new(),
         (Some(number), 8) => format!("{number:04o}"),

@@ -17,7 +17,7 @@ use crate::read::{self, Diagnostics};
 use crate::schema::{KeyMatching, Schema, SchemaType};
 use crate::value::{ConfigField, ConfigValue};
 
-pub(crate) fn read_primary_config(
+pub(crate) fn read_dns_primary_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     config: &Config,
@@ -33,7 +33,7 @@ pub(crate) fn read_primary_config(
     }
     for ConfigField { key, location, value } in labeled_blocks(root, "dns_secondaries") {
         let secondary = parse_socket_addr(key, location)
-            .and_then(|address| Ok((address, parse_list(value, "transfer", parse_domain_name)?)));
+            .and_then(|address| Ok((address, parse_string_list(value, "transfer", parse_domain_name)?)));
         report(secondary.map(|secondary| primary.secondaries.extend([secondary])));
     }
     for ConfigField { key, location, .. } in labeled_blocks(root, "dns_keys") {
@@ -121,8 +121,8 @@ fn parse_tsig_key(
             .with_hint("`lictor keygen` prints one")
         })?;
     let (transfer, notify) = (
-        parse_list(value, "transfer", parse_domain_name)?,
-        parse_list(value, "notify", parse_socket_addr)?,
+        parse_string_list(value, "transfer", parse_domain_name)?,
+        parse_string_list(value, "notify", parse_socket_addr)?,
     );
     let update = labeled_blocks(value, "update")
         .iter()
@@ -142,8 +142,8 @@ fn parse_update_permission(
             .ok_or_else(|| ConfigError::at(location, format!("`{word}` is not a record type")))
     };
     let names =
-        value.get("names").map(|_| parse_list(value, "names", |name, _| Ok(name.to_lowercase())));
-    let types = value.get("types").map(|_| parse_list(value, "types", parse_type));
+        value.get("names").map(|_| parse_string_list(value, "names", |name, _| Ok(name.to_lowercase())));
+    let types = value.get("types").map(|_| parse_string_list(value, "types", parse_type));
     Ok((
         parse_domain_name(key, location)?,
         UpdatePermission { names: names.transpose()?, types: types.transpose()? },
@@ -155,7 +155,7 @@ fn labeled_blocks<'v>(object: &'v ConfigValue, key: &str) -> &'v [ConfigField] {
 }
 
 /// Parses each string of a list with `read`, skipping empty strings.
-fn parse_list<T, L: FromIterator<T>>(
+fn parse_string_list<T, L: FromIterator<T>>(
     object: &ConfigValue,
     key: &str,
     read: impl Fn(&str, &SourceLocation) -> Result<T, ConfigError>,

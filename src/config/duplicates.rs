@@ -59,7 +59,7 @@ pub(crate) fn merge_duplicate_keys(
             }
         }
         ValueKind::Object(entries) => {
-            *entries = dedup_fields(std::mem::take(entries), format, duplicates);
+            *entries = merge_duplicate_fields(std::mem::take(entries), format, duplicates);
             for entry in entries {
                 merge_duplicate_keys(&mut entry.value, format, duplicates);
             }
@@ -69,7 +69,7 @@ pub(crate) fn merge_duplicate_keys(
 }
 
 /// Merges the duplicate keys of a single object, without recursing.
-pub(crate) fn dedup_fields(
+pub(crate) fn merge_duplicate_fields(
     entries: Vec<ConfigField>,
     format: ConfigFormat,
     duplicates: &mut Vec<DuplicateKey>,

@@ -2,7 +2,7 @@
 
 use lictor_base::model::gossip_key::GossipKey;
 
-use crate::build::{report_at_key, set_if_some};
+use crate::build::{report_error_at_key, set_if_some};
 use crate::keys::UNPROTECTED_KEY;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
@@ -42,7 +42,7 @@ pub(crate) fn read_encryption(
     let key = match GossipKey::new(text) {
         Ok(key) => key,
         Err(error) => {
-            report_at_key(diagnostics, root, "encrypt", &error.to_string());
+            report_error_at_key(diagnostics, root, "encrypt", &error.to_string());
             return None;
         }
     };

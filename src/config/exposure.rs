@@ -16,7 +16,7 @@ use crate::value::{ConfigValue, ValueKind};
 
 impl Config {
     /// Returns one warning for each unprotected network interface (HTTP API, gossip).
-    pub(crate) fn exposure_warnings(&self) -> Vec<String> {
+    pub(crate) fn unprotected_listener_warnings(&self) -> Vec<String> {
         [self.unprotected_api_warning(), self.unprotected_gossip_warning()]
             .into_iter()
             .flatten()
@@ -53,7 +53,7 @@ impl Config {
     fn unprotected_gossip_warning(&self) -> Option<String> {
         let is_full_config = self.server && self.data_dir.is_some();
         let is_standalone =
-            self.bootstrap_expect <= 1 && self.join.has_no_seeds() && self.join_wan.has_no_seeds();
+            self.bootstrap_expect <= 1 && self.join.has_no_join_addresses() && self.join_wan.has_no_join_addresses();
         let has_address = !self.bind_addr.is_unspecified() || self.advertise_addr.is_some();
         let is_open = is_full_config && is_standalone && !has_address && self.encryption.is_none();
         let ports = [self.ports.server, self.ports.serf_lan].into_iter().flatten();
@@ -68,15 +68,15 @@ impl Config {
     }
 
     /// Returns a warning for each world-readable TLS private key.
-    pub(crate) fn readable_key_warnings(&self) -> impl Iterator<Item = String> {
-        let keys: BTreeSet<&PathBuf> = self.tls.files().flat_map(|it| &it.key_file).collect();
+    pub(crate) fn world_readable_key_warnings(&self) -> impl Iterator<Item = String> {
+        let keys: BTreeSet<&PathBuf> = self.tls.settings_per_protocol().flat_map(|it| &it.key_file).collect();
         let readable = keys.into_iter().filter(|path| is_world_readable(path));
         readable.map(|path| format_permission_warning(path, "a private key"))
     }
 }
 
 /// Returns a warning if the document contains secrets and its file is world-readable.
-pub(crate) fn readable_secrets_warning(path: &Path, document: &ConfigValue) -> Option<String> {
+pub(crate) fn world_readable_secrets_warning(path: &Path, document: &ConfigValue) -> Option<String> {
     let secrets = find_secret_keys(document);
     let is_exposed = !secrets.is_empty() && is_world_readable(path);
     is_exposed

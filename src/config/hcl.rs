@@ -11,7 +11,7 @@ use lictor_base::model::limits::DOCUMENT_DEPTH_MAX;
 
 use crate::error::{ConfigError, SourceLocation};
 use crate::json;
-use crate::lexer::{HclToken, quote_if_short, tokenize};
+use crate::lexer::{HclToken, quote_unless_possibly_secret, tokenize};
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Parses an HCL document. Duplicate keys are preserved.
@@ -76,7 +76,7 @@ impl HclParser {
             HclToken::Assign => self.parse_value(),
             HclToken::OpenBrace => self.parse_object(location),
             HclToken::Identifier(label) | HclToken::Text(label) => {
-                self.enter_nested(&location)?;
+                self.increase_nesting_depth(&location)?;
                 let value = self.parse_after_label()?;
                 self.depth -= 1;
                 let entry = ConfigField { key: label, location: location.clone(), value };
@@ -112,7 +112,7 @@ impl HclParser {
             HclToken::OpenBrace => return self.parse_object(location),
             HclToken::OpenBracket => return self.parse_list(location),
             HclToken::Identifier(word) => {
-                let text = format!("{} is not a valid value", quote_if_short(&word, "this word"));
+                let text = format!("{} is not a valid value", quote_unless_possibly_secret(&word, "this word"));
                 return Err(ConfigError::at(&location, text).with_hint(
                     "enclose strings in `\"`, and write booleans as `true` or `false`",
                 ));
@@ -134,14 +134,14 @@ impl HclParser {
     }
 
     fn parse_object(&mut self, location: SourceLocation) -> Result<ConfigValue, ConfigError> {
-        self.enter_nested(&location)?;
+        self.increase_nesting_depth(&location)?;
         let entries = self.parse_fields(&HclToken::CloseBrace)?;
         self.depth -= 1;
         Ok(ConfigValue { kind: ValueKind::Object(entries), location })
     }
 
     fn parse_list(&mut self, location: SourceLocation) -> Result<ConfigValue, ConfigError> {
-        self.enter_nested(&location)?;
+        self.increase_nesting_depth(&location)?;
         let mut items = Vec::new();
         let mut needs_comma = false;
         loop {
@@ -169,7 +169,7 @@ impl HclParser {
     }
 
     /// Increments the nesting depth, and fails if it exceeds the limit.
-    fn enter_nested(&mut self, location: &SourceLocation) -> Result<(), ConfigError> {
+    fn increase_nesting_depth(&mut self, location: &SourceLocation) -> Result<(), ConfigError> {
         self.depth += 1;
         if DOCUMENT_DEPTH_MAX < self.depth {
             let text = format!("nested deeper than {DOCUMENT_DEPTH_MAX} levels");

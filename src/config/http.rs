@@ -12,7 +12,7 @@ use lictor_base::model::limits::{
 };
 use nix::unistd::{Group, User};
 
-use crate::build::{report_at_key, set_if_some};
+use crate::build::{report_error_at_key, set_if_some};
 use crate::config::Config;
 use crate::error::ConfigError;
 use crate::network;
@@ -139,11 +139,11 @@ fn read_blocked_endpoints(diagnostics: &mut Diagnostics, http: &ConfigValue) -> 
     if HTTP_BLOCKED_ENDPOINTS_MAX < blocked.len() {
         let text =
             format!("`block_endpoints` has more than {HTTP_BLOCKED_ENDPOINTS_MAX} path prefixes");
-        report_at_key(diagnostics, http, "block_endpoints", &text);
+        report_error_at_key(diagnostics, http, "block_endpoints", &text);
     }
     for prefix in blocked.iter().filter(|prefix| !prefix.starts_with('/')) {
         let text = format!("`block_endpoints`: `{prefix}` must start with `/`");
-        report_at_key(diagnostics, http, "block_endpoints", &text);
+        report_error_at_key(diagnostics, http, "block_endpoints", &text);
     }
     blocked
 }
@@ -160,15 +160,15 @@ fn read_headers(
             |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if name.is_empty() || !name.bytes().all(is_token) {
             let text = format!("`{key}`: `{name}` is not a valid header name");
-            report_at_key(diagnostics, object, key, &text);
+            report_error_at_key(diagnostics, object, key, &text);
         }
         if value.chars().any(|ch| ch.is_control() && ch != '\t') {
             let text = format!("`{key}`: the value of `{name}` contains control characters");
-            report_at_key(diagnostics, object, key, &text);
+            report_error_at_key(diagnostics, object, key, &text);
         }
         if RESERVED_HEADERS.iter().any(|reserved| name.eq_ignore_ascii_case(reserved)) {
             let text = format!("`{key}`: `{name}` controls response framing and cannot be set");
-            report_at_key(diagnostics, object, key, &text);
+            report_error_at_key(diagnostics, object, key, &text);
         }
     }
     headers
@@ -179,7 +179,7 @@ fn read_write_networks(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec
     if HTTP_WRITE_NETWORKS_MAX < texts.len() {
         let text =
             format!("`allow_write_http_from` has more than {HTTP_WRITE_NETWORKS_MAX} networks");
-        report_at_key(diagnostics, http, "allow_write_http_from", &text);
+        report_error_at_key(diagnostics, http, "allow_write_http_from", &text);
     }
     let mut networks = Vec::new();
     for text in texts {
@@ -210,7 +210,7 @@ fn read_owner_id(
     }
     let found = text.parse().ok().or_else(|| lookup(text));
     if found.is_none() {
-        report_at_key(
+        report_error_at_key(
             diagnostics,
             sockets,
             key,
@@ -228,7 +228,7 @@ fn read_socket_mode(diagnostics: &mut Diagnostics, sockets: &ConfigValue) -> Opt
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
     if mode.is_none() {
         let text = format!("`unix_sockets.mode`: `{text}` is not an octal number from 0 to 0777");
-        report_at_key(diagnostics, sockets, "mode", &text);
+        report_error_at_key(diagnostics, sockets, "mode", &text);
     }
     mode
 }

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use crate::build::set_if_some;
 use crate::error::ConfigError;
-use crate::network::render_or_report;
+use crate::network::render_template_or_report_error;
 use crate::read::{self, Diagnostics};
 use crate::template;
 use crate::value::ConfigValue;
@@ -34,7 +34,7 @@ pub struct JoinSettings {
 
 impl JoinSettings {
     #[must_use]
-    pub fn has_no_seeds(&self) -> bool {
+    pub fn has_no_join_addresses(&self) -> bool {
         self.start_join.is_empty() && self.retry_join.is_empty()
     }
 }
@@ -124,18 +124,18 @@ impl SeedAddress {
 }
 
 /// Reads the LAN join settings. With `is_lenient`, invalid addresses are only warnings.
-pub(crate) fn read_lan_settings(
+pub(crate) fn read_lan_join_settings(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     is_lenient: bool,
 ) -> JoinSettings {
-    read_pool_settings(diagnostics, root, &LAN_KEYS, is_lenient)
+    read_pool_join_settings(diagnostics, root, &LAN_KEYS, is_lenient)
 }
 
 /// Reads the WAN join settings. Invalid addresses are only warnings, because the local datacenter
 /// works without the others.
-pub(crate) fn read_wan_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> JoinSettings {
-    read_pool_settings(diagnostics, root, &WAN_KEYS, true)
+pub(crate) fn read_wan_join_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> JoinSettings {
+    read_pool_join_settings(diagnostics, root, &WAN_KEYS, true)
 }
 
 /// Reads the networks that members may join from. An empty list allows all networks.
@@ -164,15 +164,15 @@ struct JoinKeyNames {
     reconnect: &'static str,
 }
 
-fn read_pool_settings(
+fn read_pool_join_settings(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     keys: &JoinKeyNames,
     is_lenient: bool,
 ) -> JoinSettings {
     let mut join = JoinSettings {
-        start_join: read_seeds(diagnostics, root, keys.start, is_lenient),
-        retry_join: read_seeds(diagnostics, root, keys.retry, is_lenient),
+        start_join: read_join_addresses(diagnostics, root, keys.start, is_lenient),
+        retry_join: read_join_addresses(diagnostics, root, keys.retry, is_lenient),
         allowed_cidrs: read_allowed_cidrs(diagnostics, root, keys.allowed),
         ..JoinSettings::default()
     };
@@ -204,7 +204,7 @@ fn read_pool_settings(
 ///
 /// An invalid address is an error, or only a warning if `is_lenient` (the agent can work without
 /// joining).
-fn read_seeds(
+fn read_join_addresses(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     key: &str,
@@ -224,7 +224,7 @@ fn read_seeds(
             );
             continue;
         }
-        let Some(text) = render_or_report(diagnostics, &item.location, key, text) else { continue };
+        let Some(text) = render_template_or_report_error(diagnostics, &item.location, key, text) else { continue };
         // A string may contain several addresses, for example from a template.
         let is_discovery = text.contains("provider=");
         let words = if is_discovery { vec![&*text] } else { text.split_whitespace().collect() };

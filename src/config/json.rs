@@ -11,7 +11,7 @@ use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, CommentCollectionStrategy, ParseOptions};
 
 use crate::error::{ConfigError, SourceLocation};
-use crate::unicode::hint_for_char;
+use crate::unicode::hint_for_stray_char;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Parses a JSON document. Duplicate keys are preserved.
@@ -46,7 +46,7 @@ fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> Con
     let location = lines.locate(source, at);
     let hint = text.get(at..).and_then(|rest| match rest.chars().next()? {
         '#' | '/' => Some("JSON does not allow comments: remove them"),
-        ch => hint_for_char(ch),
+        ch => hint_for_stray_char(ch),
     });
     // Strip the position from serde_json's message, since `ConfigError` already prints it.
     let full = error.to_string();

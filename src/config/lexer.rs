@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::error::{ConfigError, SourceLocation};
 use crate::json::LineIndex;
-use crate::unicode::hint_for_char;
+use crate::unicode::hint_for_stray_char;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HclToken {
@@ -34,7 +34,7 @@ impl HclToken {
     /// Describes the token for an error message.
     pub(crate) fn describe(&self) -> String {
         match self {
-            Self::Identifier(word) => quote_if_short(word, "a word"),
+            Self::Identifier(word) => quote_unless_possibly_secret(word, "a word"),
             Self::Text(_) => "a string".to_owned(),
             Self::Number(_) => "a number".to_owned(),
             Self::Assign => "`=`".to_owned(),
@@ -50,7 +50,7 @@ impl HclToken {
 
 /// Quotes a short word for an error message. A longer word may be an unquoted secret, so
 /// `description` is returned instead.
-pub(crate) fn quote_if_short(word: &str, description: &str) -> String {
+pub(crate) fn quote_unless_possibly_secret(word: &str, description: &str) -> String {
     if word.len() <= "false".len() { format!("`{word}`") } else { description.to_owned() }
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn tokenize(
     let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), offset: 0 };
     let mut tokens = Vec::new();
     loop {
-        lexer.skip_trivia()?;
+        lexer.skip_whitespace_and_comments()?;
         let location = lexer.locate(lexer.offset);
         let token = lexer.scan_token()?;
         let is_end = token == HclToken::End;
@@ -151,7 +151,7 @@ impl<'a> HclLexer<'a> {
     }
 
     /// Skips whitespace and comments.
-    fn skip_trivia(&mut self) -> Result<(), ConfigError> {
+    fn skip_whitespace_and_comments(&mut self) -> Result<(), ConfigError> {
         while self.scan_comment()?.is_some() {}
         Ok(())
     }
@@ -206,7 +206,7 @@ impl<'a> HclLexer<'a> {
             other => {
                 let error =
                     self.error_at(start, format!("illegal character `{}`", other.escape_debug()));
-                Err(ConfigError { hint: hint_for_char(other).map(str::to_owned), ..error })
+                Err(ConfigError { hint: hint_for_stray_char(other).map(str::to_owned), ..error })
             }
         }
     }
@@ -229,7 +229,7 @@ impl<'a> HclLexer<'a> {
         match normalize_number(raw) {
             Some(number) => Ok(HclToken::Number(number)),
             None => Err(self
-                .error_at(start, format!("{} is not a number", quote_if_short(raw, "this word")))),
+                .error_at(start, format!("{} is not a number", quote_unless_possibly_secret(raw, "this word")))),
         }
     }
 
@@ -331,7 +331,7 @@ impl<'a> HclLexer<'a> {
             let indent = bare.get(..indent).unwrap_or_default();
             // The terminator may be indented in both `<<` and `<<-` heredocs.
             if bare.trim_end().get(indent.len()..) == Some(anchor) {
-                return Ok(HclToken::Text(unindent(&lines, if is_indented { indent } else { "" })));
+                return Ok(HclToken::Text(join_heredoc_lines(&lines, if is_indented { indent } else { "" })));
             }
             lines.push(bare);
             self.next_char();
@@ -343,7 +343,7 @@ impl<'a> HclLexer<'a> {
 }
 
 /// Joins a heredoc's lines, removing `indent` only if every line starts with it.
-fn unindent(lines: &[&str], indent: &str) -> String {
+fn join_heredoc_lines(lines: &[&str], indent: &str) -> String {
     let is_indented = lines.iter().all(|line| line.starts_with(indent));
     let mut out = String::new();
     for line in lines {

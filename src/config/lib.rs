@@ -116,14 +116,14 @@ pub use self::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::join::{JoinSettings, SeedAddress};
 pub use self::keys::is_supported_key;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
-pub use self::mesh::{MeshError, parse_mesh};
+pub use self::mesh::{MeshError, parse_service_mesh_config};
 pub use self::network::private_ips;
 pub use self::outline::{ConfigChange, ConfigOutline};
 pub use self::probe::probe_to_json;
 pub use self::settings::Settings;
 pub use self::sources::{ConfigFormat, ConfigSources, FlagSetting};
 pub use self::telemetry::StatsdSettings;
-pub use self::unicode::repair_unicode;
+pub use self::unicode::replace_invalid_unicode;
 pub use self::web_ui::UiSettings;
 pub use self::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
 
@@ -245,9 +245,9 @@ fn load_and_collect_errors(
 ) -> ConfigAnalysis {
     let merged = sources::read_and_merge(sources);
     let config = build::build_config(&mut diagnostics, sources.dev, &merged.root);
-    let exposure_warnings = config.exposure_warnings();
+    let exposure_warnings = config.unprotected_listener_warnings();
     let permission_warnings =
-        merged.permission_warnings.into_iter().chain(config.readable_key_warnings()).collect();
+        merged.permission_warnings.into_iter().chain(config.world_readable_key_warnings()).collect();
     let mut errors = merged.errors;
     let is_complete = errors.is_empty();
     // Suppress errors about missing keys if a source failed to load, since it may set them.

@@ -143,7 +143,7 @@ pub(crate) fn read_log_settings(
 ) {
     let file = read::get_str(root, "log_file");
     log.file = (!file.is_empty()).then(|| LogPath::new(file));
-    log.rotation = read_rotation(root, log.file.as_ref());
+    log.rotation = read_log_rotation(root, log.file.as_ref());
     set_if_some(&mut log.json, read::get_bool(root, "log_json"));
     set_if_some(&mut log.enable_syslog, read::get_bool(root, "enable_syslog"));
     let facility = read::get_str(root, "syslog_facility");
@@ -175,7 +175,7 @@ pub(crate) fn read_log_settings(
 ///
 /// A log file without any rotation key is left to tools such as logrotate. Any rotation key, or a
 /// log directory, enables Consul's defaults: rotate daily and keep all files.
-fn read_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
+fn read_log_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
     let keys = ["log_rotate_bytes", "log_rotate_duration", "log_rotate_max_files"];
     let is_set = keys.iter().any(|key| root.get(key).is_some());
     if !is_set && file.is_none_or(|file| file.active_file.is_some()) {

@@ -24,16 +24,16 @@ pub enum MeshError {
 ///
 /// # Errors
 /// Returns an error if the settings are too large or a key has the wrong type.
-pub fn parse_mesh(
+pub fn parse_service_mesh_config(
     kind: &str,
     proxy: Option<Json>,
     connect: Option<Json>,
 ) -> Result<Option<Box<MeshConfig>>, MeshError> {
-    let connect = connect.map(canonicalize).transpose()?;
+    let connect = connect.map(canonicalize_mesh_keys).transpose()?;
     let native = connect.and_then(|connect| connect.get("Native")?.as_bool());
-    let proxy = match proxy.map(canonicalize).transpose()? {
+    let proxy = match proxy.map(canonicalize_mesh_keys).transpose()? {
         Some(Json::Object(proxy)) if !is_empty_proxy(&proxy) => {
-            with_default_objects(proxy).to_string()
+            with_default_proxy_fields(proxy).to_string()
         }
         Some(_) | None => String::new(),
     };
@@ -63,13 +63,13 @@ pub(crate) fn to_json(value: &ConfigValue) -> Json {
     }
 }
 
-fn canonicalize(value: Json) -> Result<Json, MeshError> {
+fn canonicalize_mesh_keys(value: Json) -> Result<Json, MeshError> {
     match value {
         Json::Object(fields) => {
             let non_null = fields.into_iter().filter(|(_, value)| !value.is_null());
             non_null.map(|(key, value)| canonicalize_field(&key, value)).collect()
         }
-        Json::Array(items) => items.into_iter().map(canonicalize).collect(),
+        Json::Array(items) => items.into_iter().map(canonicalize_mesh_keys).collect(),
         other => Ok(other),
     }
 }
@@ -86,12 +86,12 @@ fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshErro
     let value = match value_type {
         MeshKeyType::Any => value,
         // A single HCL block represents a list of one object.
-        MeshKeyType::Objects if value.is_object() => json!([canonicalize(value)?]),
+        MeshKeyType::Objects if value.is_object() => json!([canonicalize_mesh_keys(value)?]),
         MeshKeyType::Text
         | MeshKeyType::Number
         | MeshKeyType::Bool
         | MeshKeyType::Object
-        | MeshKeyType::Objects => canonicalize(value)?,
+        | MeshKeyType::Objects => canonicalize_mesh_keys(value)?,
     };
     let is_valid = match value_type {
         MeshKeyType::Text => value.is_string(),
@@ -117,7 +117,7 @@ fn is_empty_proxy(proxy: &Map<String, Json>) -> bool {
 }
 
 /// Adds the empty objects that Consul always includes in its responses.
-fn with_default_objects(mut proxy: Map<String, Json>) -> Json {
+fn with_default_proxy_fields(mut proxy: Map<String, Json>) -> Json {
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Some(upstream) = upstream.as_object_mut() {
             upstream.entry("MeshGateway").or_insert_with(|| json!({}));
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     fn check(kind: &str, proxy: Json, connect: Json, expected: &Expect) {
-        let mesh = parse_mesh(kind, Some(proxy), Some(connect));
+        let mesh = parse_service_mesh_config(kind, Some(proxy), Some(connect));
         let output = match mesh {
             Ok(Some(mesh)) => format!("{:?} {} {}", mesh.kind, mesh.is_native, mesh.proxy),
             Ok(None) => "none".to_owned(),

@@ -8,7 +8,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::limits::ADDRESSES_MAX;
 use lictor_base::model::number::parse_port;
 
-use crate::build::report_at_key;
+use crate::build::report_error_at_key;
 use crate::config::Config;
 use crate::error::{ConfigError, SourceLocation};
 use crate::http;
@@ -27,12 +27,12 @@ pub(crate) fn read_network_config(
     if let Some(addr) = read_single_address(diagnostics, root, "advertise_addr") {
         if addr.is_unspecified() {
             let text = "Advertise address cannot be 0.0.0.0, :: or [::]";
-            report_at_key(diagnostics, root, "advertise_addr", text);
+            report_error_at_key(diagnostics, root, "advertise_addr", text);
         }
         config.advertise_addr = Some(addr);
     }
     read_advertise_addresses(diagnostics, root, config);
-    config.bind_addr_wan = read_address_lenient(diagnostics, root, "serf_wan");
+    config.bind_addr_wan = read_address_or_warn(diagnostics, root, "serf_wan");
     let client_addrs = read_addresses(diagnostics, root, "client_addr", "client_addr");
     if !client_addrs.is_empty() {
         config.client_addrs = client_addrs;
@@ -44,11 +44,11 @@ pub(crate) fn read_network_config(
     }
     read_ports(diagnostics, root, config);
     config.tagged_addresses.extend(read_tagged_addresses(diagnostics, root));
-    validate_unused_templates(diagnostics, root);
+    validate_templates_in_unused_keys(diagnostics, root);
     let mut tagged = config.tagged_addresses.iter();
     let error = tagged.find_map(|(key, text)| Some((key.clone(), Address::new(text).err()?)));
     if let Some((key, error)) = error {
-        report_at_key(
+        report_error_at_key(
             diagnostics,
             root,
             "tagged_addresses",
@@ -58,7 +58,7 @@ pub(crate) fn read_network_config(
 }
 
 /// Reads an optional address. An invalid value produces a warning instead of an error.
-fn read_address_lenient(
+fn read_address_or_warn(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
     key: &str,
@@ -97,7 +97,7 @@ fn read_advertise_addresses(
             && template::render_template(raw, diagnostics.interfaces())
                 .is_ok_and(|text| text.trim().is_empty())
         {
-            let text = format!("`{key}`: `{}` yields no address and is ignored", abbreviate(raw));
+            let text = format!("`{key}`: `{}` yields no address and is ignored", truncate_template_for_display(raw));
             diagnostics.warn(read::key_location(root, key), text);
             continue;
         }
@@ -105,12 +105,12 @@ fn read_advertise_addresses(
         match tag {
             "wan" if addr.is_unspecified() => {
                 let text = "Advertise WAN address cannot be 0.0.0.0, :: or [::]";
-                report_at_key(diagnostics, root, key, text);
+                report_error_at_key(diagnostics, root, key, text);
             }
             "wan" => config.advertise_addr_wan = Some(addr),
             tag if tag.ends_with("ipv4") != addr.is_ipv4() => {
                 let family = if addr.is_ipv4() { "ipv6" } else { "ipv4" };
-                report_at_key(
+                report_error_at_key(
                     diagnostics,
                     root,
                     key,
@@ -131,7 +131,7 @@ fn read_tagged_addresses(
     let mut addresses = read::get_string_map(root, "tagged_addresses");
     for (tag, text) in &mut addresses {
         let label = format!("tagged_addresses.{tag}");
-        if let Some(rendered) = render_or_report(
+        if let Some(rendered) = render_template_or_report_error(
             diagnostics,
             read::key_location(root, "tagged_addresses"),
             &label,
@@ -145,7 +145,7 @@ fn read_tagged_addresses(
 
 /// Reports invalid templates in keys that have no effect yet, since Consul would reject the file.
 /// Templates that yield no address are accepted.
-fn validate_unused_templates(diagnostics: &mut Diagnostics, root: &ConfigValue) {
+fn validate_templates_in_unused_keys(diagnostics: &mut Diagnostics, root: &ConfigValue) {
     for key in UNUSED_ADDRESS_KEYS {
         let mut names = key.split('.');
         let Some(value) = names.try_fold(root, |object, name| object.get(name)) else { continue };
@@ -158,7 +158,7 @@ fn validate_unused_templates(diagnostics: &mut Diagnostics, root: &ConfigValue) 
             if template::is_template(text)
                 && let Err(reason) = template::render_template(text, diagnostics.interfaces())
             {
-                let text = format!("`{key}`: `{}`: {reason}", abbreviate(text));
+                let text = format!("`{key}`: `{}`: {reason}", truncate_template_for_display(text));
                 diagnostics.report(ConfigError::at(&item.location, text), "");
             }
         }
@@ -210,7 +210,7 @@ fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Co
             let before =
                 listeners.iter().take(index).find(|(_, other)| port.is_some() && other == port);
             if let (Some(port), Some((other, _))) = (port.filter(|port| *port != 0), before) {
-                report_at_key(
+                report_error_at_key(
                     diagnostics,
                     ports,
                     key,
@@ -264,7 +264,7 @@ pub(crate) fn read_space_separated<T: PartialEq>(
 ) -> Vec<T> {
     let mut addrs = Vec::new();
     let raw = read::get_str(object, key);
-    let Some(text) = render_or_report(diagnostics, read::key_location(object, key), label, raw)
+    let Some(text) = render_template_or_report_error(diagnostics, read::key_location(object, key), label, raw)
     else {
         return addrs;
     };
@@ -273,13 +273,13 @@ pub(crate) fn read_space_separated<T: PartialEq>(
             Ok(addr) if !addrs.contains(&addr) => addrs.push(addr),
             Ok(_) => {}
             Err(reason) if template::is_template(raw) => {
-                let reason = format!("`{label}`: {reason}; it comes from `{}`", abbreviate(raw));
-                report_at_key(diagnostics, object, key, &reason);
+                let reason = format!("`{label}`: {reason}; it comes from `{}`", truncate_template_for_display(raw));
+                report_error_at_key(diagnostics, object, key, &reason);
             }
-            Err(reason) => report_at_key(diagnostics, object, key, &format!("`{label}`: {reason}")),
+            Err(reason) => report_error_at_key(diagnostics, object, key, &format!("`{label}`: {reason}")),
         }
         if ADDRESSES_MAX < addrs.len() {
-            report_at_key(
+            report_error_at_key(
                 diagnostics,
                 object,
                 key,
@@ -293,7 +293,7 @@ pub(crate) fn read_space_separated<T: PartialEq>(
 
 /// Renders the templates in `text`. Reports an error and returns `None` if rendering fails or the
 /// result is empty.
-pub(crate) fn render_or_report<'a>(
+pub(crate) fn render_template_or_report_error<'a>(
     diagnostics: &mut Diagnostics,
     location: &SourceLocation,
     label: &str,
@@ -305,13 +305,13 @@ pub(crate) fn render_or_report<'a>(
     let error = match template::render_template(text, diagnostics.interfaces()) {
         Ok(rendered) if !rendered.trim().is_empty() => return Some(Cow::Owned(rendered)),
         Ok(_) => {
-            let (text, interfaces) = (abbreviate(text), diagnostics.interfaces());
+            let (text, interfaces) = (truncate_template_for_display(text), diagnostics.interfaces());
             let text = format!("`{label}`: `{text}` yields no address; this host has {interfaces}");
             ConfigError::at(location, text)
                 .with_hint("select one of these interfaces, or write a literal address")
         }
         Err(reason) => {
-            ConfigError::at(location, format!("`{label}`: `{}`: {reason}", abbreviate(text)))
+            ConfigError::at(location, format!("`{label}`: `{}`: {reason}", truncate_template_for_display(text)))
         }
     };
     diagnostics.report(error, "");
@@ -319,7 +319,7 @@ pub(crate) fn render_or_report<'a>(
 }
 
 /// Truncates a template for display in a message.
-fn abbreviate(text: &str) -> String {
+fn truncate_template_for_display(text: &str) -> String {
     let mut chars = text.trim().chars();
     let mut abbreviated: String = chars.by_ref().take(TEMPLATE_DISPLAY_CHARS_MAX).collect();
     if chars.next().is_some() {

@@ -39,7 +39,7 @@ impl ConfigOutline {
     /// Builds the configuration summary from the merged files and the merged command-line flags.
     pub(crate) fn new(files: &ConfigValue, flags: &ConfigValue) -> Self {
         let mut outline = Self::default();
-        visit_items(files, &CONFIG_SCHEMA, "", &mut |item, value| {
+        visit_settings_and_definitions(files, &CONFIG_SCHEMA, "", &mut |item, value| {
             let is_secret = item.strip_prefix(SETTING_PREFIX).is_some_and(is_secret_key);
             // Watches have no IDs, so watches with the same target share one item.
             let values = outline.items.entry(item).or_default();
@@ -47,7 +47,7 @@ impl ConfigOutline {
                 if values.is_empty() { String::new() } else { format!("[{}]", values.len()) };
             flatten_value(value, &path, is_secret, values);
         });
-        visit_items(flags, &CONFIG_SCHEMA, "", &mut |item, value| {
+        visit_settings_and_definitions(flags, &CONFIG_SCHEMA, "", &mut |item, value| {
             // Lists and maps from flags are merged with those from files, so files can still change
             // them.
             if !matches!(value.kind, ValueKind::List(_) | ValueKind::Object(_)) {
@@ -91,7 +91,7 @@ impl ConfigOutline {
 
     /// Applies the reloadable items of `next`. Items that need a restart keep their old values, so
     /// later diffs still show them.
-    pub fn apply_reload(&mut self, next: Self) {
+    pub fn update_after_reload(&mut self, next: Self) {
         self.items.retain(|item, _| needs_restart(item));
         self.items.extend(next.items.into_iter().filter(|(item, _)| !needs_restart(item)));
     }
@@ -145,7 +145,7 @@ fn diff_values(sides: [Option<&Vec<(String, String)>>; 2]) -> Vec<String> {
 }
 
 /// Calls `visit` for each definition and each supported setting.
-fn visit_items(
+fn visit_settings_and_definitions(
     object: &ConfigValue,
     schema: &Schema,
     prefix: &str,
@@ -159,7 +159,7 @@ fn visit_items(
         };
         match key.value_type {
             SchemaType::Object(inner) => {
-                visit_items(&field.value, inner, &format!("{prefix}{}.", key.name), visit);
+                visit_settings_and_definitions(&field.value, inner, &format!("{prefix}{}.", key.name), visit);
             }
             SchemaType::Objects(_) => {
                 for definition in read::get_list(object, key.name) {

@@ -152,7 +152,7 @@ fn read_interval_probe(
     interval: Duration,
     script: Vec<String>,
 ) -> Option<Probe> {
-    let timing = read_timing(diagnostics, value, key, interval);
+    let timing = read_probe_timing(diagnostics, value, key, interval);
     let target = read::get_str(value, key).to_owned();
     if diagnostics.origin == InputOrigin::Operator {
         warn_if_invalid_target(diagnostics, value, key, &target);
@@ -167,12 +167,12 @@ fn read_interval_probe(
             header: read_headers(value),
             body: read::get_str(value, "body").to_owned(),
             tls_skip_verify: read::get_bool(value, "tls_skip_verify").unwrap_or(false),
-            tls_server_name: read_server_name(value),
+            tls_server_name: read_tls_server_name(value),
             disable_redirects: read::get_bool(value, "disable_redirects").unwrap_or(false),
             timing,
         }),
         "tcp" => {
-            Some(Probe::Tcp { address: target, tls: read_tls(value, "tcp_use_tls", false), timing })
+            Some(Probe::Tcp { address: target, tls: read_probe_tls(value, "tcp_use_tls", false), timing })
         }
         "udp" => Some(Probe::Udp { address: target, timing }),
         "grpc" => {
@@ -181,12 +181,12 @@ fn read_interval_probe(
             Some(Probe::Grpc {
                 address,
                 service,
-                tls: read_tls(value, "grpc_use_tls", false),
+                tls: read_probe_tls(value, "grpc_use_tls", false),
                 timing,
             })
         }
         "h2ping" => {
-            let tls = read_tls(value, "h2ping_use_tls", true);
+            let tls = read_probe_tls(value, "h2ping_use_tls", true);
             Some(Probe::H2Ping { address: target, tls, timing })
         }
         "docker_container_id" if script.is_empty() => {
@@ -201,12 +201,12 @@ fn read_interval_probe(
             None
         }
         "docker_container_id" => Some(Probe::Docker { container: target, args: script, timing }),
-        "os_service" => systemd_unit_probe(diagnostics, value, target, timing),
+        "os_service" => build_systemd_unit_probe(diagnostics, value, target, timing),
         _ => Some(Probe::Script { args: script, timing }),
     }
 }
 
-fn read_timing(
+fn read_probe_timing(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
     key: &str,
@@ -227,21 +227,21 @@ fn read_timing(
 }
 
 /// Returns the probe's TLS settings if `key` enables TLS. An unset key means `default_enabled`.
-fn read_tls(value: &ConfigValue, key: &str, default_enabled: bool) -> Option<ProbeTls> {
+fn read_probe_tls(value: &ConfigValue, key: &str, default_enabled: bool) -> Option<ProbeTls> {
     read::get_bool(value, key).unwrap_or(default_enabled).then(|| ProbeTls {
         skip_verify: read::get_bool(value, "tls_skip_verify").unwrap_or(false),
-        server_name: read_server_name(value),
+        server_name: read_tls_server_name(value),
     })
 }
 
-fn read_server_name(value: &ConfigValue) -> Option<String> {
+fn read_tls_server_name(value: &ConfigValue) -> Option<String> {
     let name = read::get_str(value, "tls_server_name");
     (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// Builds a systemd unit probe. Rejects characters that are invalid in unit names, which also rules
 /// out glob patterns.
-fn systemd_unit_probe(
+fn build_systemd_unit_probe(
     diagnostics: &mut Diagnostics,
     value: &ConfigValue,
     name: String,
@@ -290,7 +290,7 @@ fn warn_if_invalid_target(
         "tcp" => read::get_bool(value, "tcp_use_tls") == Some(true),
         _ => false,
     };
-    if !uses_name && read_server_name(value).is_some() {
+    if !uses_name && read_tls_server_name(value).is_some() {
         let text = "`tls_server_name` applies only to `http`, `grpc`, `h2ping`, and `tcp` with `tcp_use_tls`";
         diagnostics.warn(read::key_location(value, "tls_server_name"), text);
     }

@@ -9,7 +9,7 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::time::{DurationError, parse_duration};
 
-use crate::duplicates::{DuplicateKey, dedup_fields};
+use crate::duplicates::{DuplicateKey, merge_duplicate_fields};
 use crate::error::SourceLocation;
 use crate::sources::ConfigFormat;
 use crate::value::{ConfigField, ConfigValue, ValueKind};
@@ -212,7 +212,7 @@ impl SchemaValidator {
             (SchemaType::Duration, _) => {
                 self.report_wrong_type(value, "a duration such as `10s`", "time.Duration")
             }
-            (SchemaType::Texts, _) => self.validate_strings(value),
+            (SchemaType::Texts, _) => self.validate_string_list(value),
             (SchemaType::Map, _) => self.validate_map(value, SchemaType::Text, "map[string]string"),
             (SchemaType::MapOfIntegers, _) => {
                 self.validate_map(value, SchemaType::Integer, "map[string]int")
@@ -226,7 +226,7 @@ impl SchemaValidator {
                 "map[string]structs.ServiceAddress",
             ),
             (SchemaType::Object(schema), _) => self.validate_object(value, schema),
-            (SchemaType::Objects(schema), _) => self.validate_objects(value, schema),
+            (SchemaType::Objects(schema), _) => self.validate_object_list(value, schema),
         }
     }
 
@@ -253,7 +253,7 @@ impl SchemaValidator {
         }
     }
 
-    fn validate_strings(&mut self, value: ConfigValue) -> Option<ConfigValue> {
+    fn validate_string_list(&mut self, value: ConfigValue) -> Option<ConfigValue> {
         let ValueKind::List(items) = value.kind else {
             return self.report_wrong_type(value, "a list of strings", "[]string");
         };
@@ -271,7 +271,7 @@ impl SchemaValidator {
         go_type: &'static str,
     ) -> Option<ConfigValue> {
         let location = value.location.clone();
-        let value = self.merge_blocks(value);
+        let value = self.merge_blocks_into_object(value);
         let ValueKind::Object(entries) = value.kind else {
             return self.report_wrong_type(value, "an object", go_type);
         };
@@ -295,7 +295,7 @@ impl SchemaValidator {
         Some(ConfigValue { kind: ValueKind::Object(validated), location })
     }
 
-    fn validate_objects(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
+    fn validate_object_list(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
         let location = value.location.clone();
         let items = match value.kind {
             ValueKind::List(items) | ValueKind::Blocks(items) => items,
@@ -333,14 +333,14 @@ impl SchemaValidator {
     }
 
     /// Converts repeated HCL blocks, or a list of one object, to a single object.
-    fn merge_blocks(&mut self, value: ConfigValue) -> ConfigValue {
+    fn merge_blocks_into_object(&mut self, value: ConfigValue) -> ConfigValue {
         let location = value.location;
         let kind = match value.kind {
             ValueKind::Blocks(blocks) if blocks.len() <= HCL_BLOCKS_MAX => {
                 let entries = blocks.into_iter().flat_map(|block| {
                     if let ValueKind::Object(entries) = block.kind { entries } else { Vec::new() }
                 });
-                ValueKind::Object(dedup_fields(
+                ValueKind::Object(merge_duplicate_fields(
                     entries.collect(),
                     ConfigFormat::Hcl,
                     &mut self.duplicates,
@@ -360,7 +360,7 @@ impl SchemaValidator {
     fn validate_object(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
         let location = value.location.clone();
         let value =
-            if self.origin == InputOrigin::Operator { self.merge_blocks(value) } else { value };
+            if self.origin == InputOrigin::Operator { self.merge_blocks_into_object(value) } else { value };
         let entries = match value.kind {
             ValueKind::Object(entries) => entries,
             ValueKind::Null => Vec::new(),
@@ -398,7 +398,7 @@ impl SchemaValidator {
         if key.support == KeySupport::Ignored || entry.value.kind == ValueKind::Null {
             return;
         }
-        if key.support == KeySupport::NoEffect && !entry.value.is_disabling() {
+        if key.support == KeySupport::NoEffect && !entry.value.turns_feature_off() {
             let path = self.path.join(".");
             // Do not warn about a key if its enclosing object has already been reported.
             let outer =
@@ -429,7 +429,7 @@ impl Schema {
             KeyMatching::IgnoreCase => {
                 self.keys.iter().find(|key| key.name.eq_ignore_ascii_case(input))
             }
-            KeyMatching::Loose => self.keys.iter().find(|key| matches_loosely(key.name, input)),
+            KeyMatching::Loose => self.keys.iter().find(|key| equals_ignoring_case_and_underscores(key.name, input)),
         }
     }
 
@@ -446,7 +446,7 @@ impl Schema {
     }
 }
 
-fn matches_loosely(name: &str, input: &str) -> bool {
+fn equals_ignoring_case_and_underscores(name: &str, input: &str) -> bool {
     let fold = |c: char| (c != '_').then(|| c.to_ascii_lowercase());
     name.chars().filter_map(fold).eq(input.chars().filter_map(fold))
 }

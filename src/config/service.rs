@@ -52,7 +52,7 @@ pub(crate) fn read_service(
         address,
         tagged_addresses: read_tagged_addresses(diagnostics, value),
         meta,
-        port: read_port(diagnostics, default_port_object(value)),
+        port: read_port(diagnostics, find_object_with_port(value)),
         weights,
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
         mesh: read_mesh(diagnostics, value, &name),
@@ -76,7 +76,7 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     match ServiceName::new(text) {
         Ok(name) => {
             if !name.is_dns_label() && diagnostics.origin == InputOrigin::Operator {
-                diagnostics.warn(read::key_location(value, "name"), dns_name_warning(&name));
+                diagnostics.warn(read::key_location(value, "name"), invalid_dns_label_warning(&name));
             }
             Some(name)
         }
@@ -92,7 +92,7 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
 }
 
 /// Returns the warning for a service name that is not a valid DNS label.
-fn dns_name_warning(name: &ServiceName) -> String {
+fn invalid_dns_label_warning(name: &ServiceName) -> String {
     match name.as_str().rsplit_once('.') {
         Some((tag, service)) => format!(
             "DNS queries for service `{name}` must escape each dot as `\\.`: `{name}.service` looks up `{service}` with the tag `{tag}`"
@@ -173,7 +173,7 @@ fn render_address<'a>(diagnostics: &mut Diagnostics, value: &'a ConfigValue) -> 
     let text = read::get_str(value, "address");
     match diagnostics.origin {
         InputOrigin::Operator => {
-            let rendered = network::render_or_report(
+            let rendered = network::render_template_or_report_error(
                 diagnostics,
                 read::key_location(value, "address"),
                 "address",
@@ -213,7 +213,7 @@ fn read_tagged_addresses(
 
 /// Returns the object to read `port` from: the service if it sets one, otherwise the default or
 /// first entry of `ports`.
-fn default_port_object(value: &ConfigValue) -> &ConfigValue {
+fn find_object_with_port(value: &ConfigValue) -> &ConfigValue {
     let ports = read::get_list(value, "ports");
     let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
     default.or(ports.first()).filter(|_| value.get("port").is_none()).unwrap_or(value)
@@ -257,7 +257,7 @@ fn read_mesh(
     name: &ServiceName,
 ) -> Option<Box<MeshConfig>> {
     let part = |key| value.get(key).map(to_json);
-    crate::mesh::parse_mesh(read::get_str(value, "kind"), part("proxy"), part("connect"))
+    crate::mesh::parse_service_mesh_config(read::get_str(value, "kind"), part("proxy"), part("connect"))
         .unwrap_or_else(|error| {
             let text = format!("service `{name}`: {error}");
             diagnostics

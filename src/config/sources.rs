@@ -19,7 +19,7 @@ use lictor_base::model::text;
 
 use crate::duplicates::{self, DuplicateKey};
 use crate::error::{ConfigError, SourceLocation};
-use crate::exposure::readable_secrets_warning;
+use crate::exposure::world_readable_secrets_warning;
 use crate::flags::flag_to_document;
 use crate::keys::CONFIG_SCHEMA;
 use crate::outline::{ConfigOutline, is_secret_key};
@@ -65,7 +65,7 @@ impl ConfigSources {
     /// Returns whether a file in a configuration directory is loaded: it has a known extension, or
     /// `-config-format` is set.
     #[must_use]
-    pub fn should_read(&self, path: &Path) -> bool {
+    pub fn should_load_file(&self, path: &Path) -> bool {
         self.format.or_else(|| format_from_extension(path)).is_some()
     }
 }
@@ -111,7 +111,7 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
     merged.outline = ConfigOutline::new(&files, &merged.root);
     let flags = std::mem::replace(&mut merged.root, files);
     merged.root.merge(flags);
-    merged.warnings.extend(no_effect_warning(&merged.no_effect_keys));
+    merged.warnings.extend(no_effect_keys_warning(&merged.no_effect_keys));
     merged
 }
 
@@ -235,7 +235,7 @@ impl MergedSources {
         self.warn_of_duplicates(&validator.duplicates);
         self.no_effect_keys.extend(validator.no_effect_keys);
         let file = Path::new(&*value.location.source);
-        self.permission_warnings.extend(readable_secrets_warning(file, &value));
+        self.permission_warnings.extend(world_readable_secrets_warning(file, &value));
         self.root.merge(move_definitions_into_lists(value));
     }
 
@@ -246,7 +246,7 @@ impl MergedSources {
 
 /// Returns a single warning for all keys without effect, since a file written for another version
 /// may have dozens.
-fn no_effect_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
+fn no_effect_keys_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
     let keys: Vec<String> = no_effect_keys.iter().map(|key| format!("`{key}`")).collect();
     match keys.as_slice() {
         [] => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::time::parse_duration;
 
-use crate::build::{report_at_key, set_if_some};
+use crate::build::{report_error_at_key, set_if_some};
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
@@ -25,7 +25,7 @@ pub(crate) fn read_prometheus_retention(
     match parsed {
         Ok(time) => Some(time),
         Err(error) => {
-            report_at_key(
+            report_error_at_key(
                 diagnostics,
                 section,
                 RETENTION_KEY,
@@ -37,7 +37,7 @@ pub(crate) fn read_prometheus_retention(
 }
 
 /// Reads the metric name prefix and filters.
-pub(crate) fn read_metric_names(
+pub(crate) fn read_metric_prefix_and_filters(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
 ) -> TelemetryConfig {

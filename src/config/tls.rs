@@ -81,7 +81,7 @@ fn read_rpc_and_https_tls(
     if config.verify_outgoing && !config.rpc.has_ca() {
         let key = if verify_server_hostname { "verify_server_hostname" } else { "verify_outgoing" };
         let text = "needs `ca_file` or `ca_path` to verify server certificates";
-        rpc.report_once(diagnostics, key, &format!("`{key}` {text}"));
+        rpc.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
     }
     if https.is_some() && config.https.cert_file.is_none() {
         let text = "HTTPS is disabled: `ports.https` needs `cert_file` and `key_file`";
@@ -118,17 +118,17 @@ impl<'a> TlsLayers<'a> {
     }
 
     /// Returns the highest-priority layer that sets `key`.
-    fn find_layer(&self, key: &str) -> Option<&'a ConfigValue> {
+    fn find_block_with_key(&self, key: &str) -> Option<&'a ConfigValue> {
         let objects = self.objects.iter().copied().chain([self.root]);
         objects.into_iter().find(|object| object.get(key).is_some())
     }
 
     fn get_bool(&self, key: &str) -> bool {
-        self.find_layer(key).and_then(|object| read::get_bool(object, key)).unwrap_or(false)
+        self.find_block_with_key(key).and_then(|object| read::get_bool(object, key)).unwrap_or(false)
     }
 
     fn get_str(&self, key: &str) -> &'a str {
-        self.find_layer(key).map(|object| read::get_str(object, key)).unwrap_or_default()
+        self.find_block_with_key(key).map(|object| read::get_str(object, key)).unwrap_or_default()
     }
 
     fn get_path(&self, key: &str) -> Option<PathBuf> {
@@ -136,8 +136,8 @@ impl<'a> TlsLayers<'a> {
     }
 
     /// Reports an error unless it was already reported for another protocol.
-    fn report_once(&self, diagnostics: &mut Diagnostics, key: &str, text: &str) {
-        let location = read::key_location(self.find_layer(key).unwrap_or(self.root), key);
+    fn report_error_once(&self, diagnostics: &mut Diagnostics, key: &str, text: &str) {
+        let location = read::key_location(self.find_block_with_key(key).unwrap_or(self.root), key);
         let error = ConfigError::at(location, text);
         if diagnostics.errors.iter().all(|problem| problem.error != error) {
             diagnostics.report(error, "");
@@ -156,16 +156,16 @@ impl<'a> TlsLayers<'a> {
         };
         if files.cert_file.is_some() != files.key_file.is_some() {
             let key = if files.cert_file.is_some() { "cert_file" } else { "key_file" };
-            self.report_once(diagnostics, key, "`cert_file` and `key_file` must be set together");
+            self.report_error_once(diagnostics, key, "`cert_file` and `key_file` must be set together");
         }
         if let Some(key) = self.verify_incoming_key {
             if !files.has_ca() {
                 let text = "needs `ca_file` or `ca_path` to verify client certificates";
-                self.report_once(diagnostics, key, &format!("`{key}` {text}"));
+                self.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
             }
             if files.cert_file.is_none() {
                 let text = "needs `cert_file` and `key_file` for this agent's own certificate";
-                self.report_once(diagnostics, key, &format!("`{key}` {text}"));
+                self.report_error_once(diagnostics, key, &format!("`{key}` {text}"));
             }
         }
         files
@@ -181,7 +181,7 @@ impl<'a> TlsLayers<'a> {
             }
             _ => {
                 let text = format!("`{text}` is not a TLS version; write tls12 or tls13");
-                self.report_once(diagnostics, "tls_min_version", &text);
+                self.report_error_once(diagnostics, "tls_min_version", &text);
                 false
             }
         }
@@ -191,7 +191,7 @@ impl<'a> TlsLayers<'a> {
     /// accepts. An empty result enables all secure suites.
     fn read_cipher_suites(&self, diagnostics: &mut Diagnostics) -> Vec<String> {
         let key = "tls_cipher_suites";
-        let Some(object) = self.find_layer(key) else { return Vec::new() };
+        let Some(object) = self.find_block_with_key(key) else { return Vec::new() };
         let text = read::get_str(object, key);
         let mut suites = Vec::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
@@ -209,7 +209,7 @@ impl<'a> TlsLayers<'a> {
                     }
                 }
                 None => {
-                    self.report_once(diagnostics, key, &format!("`{name}` is not a cipher suite"));
+                    self.report_error_once(diagnostics, key, &format!("`{name}` is not a cipher suite"));
                 }
             }
         }

@@ -10,7 +10,7 @@ use lictor_base::model::text::decode_lossy;
 /// Decodes `body` as UTF-8, replacing each invalid byte and each escaped lone surrogate with
 /// U+FFFD.
 #[must_use]
-pub fn repair_unicode(body: &[u8]) -> Cow<'_, str> {
+pub fn replace_invalid_unicode(body: &[u8]) -> Cow<'_, str> {
     let text = decode_lossy(body);
     if text.contains("\\ud") || text.contains("\\uD") {
         return Cow::Owned(replace_lone_surrogates(&text));
@@ -20,7 +20,7 @@ pub fn repair_unicode(body: &[u8]) -> Cow<'_, str> {
 
 /// Returns a hint for a stray character typically left by word processors, web pages or old
 /// programs.
-pub(crate) fn hint_for_char(ch: char) -> Option<&'static str> {
+pub(crate) fn hint_for_stray_char(ch: char) -> Option<&'static str> {
     match ch {
         '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '«' | '»' => {
             Some("a word processor changed the quotes: write `\"`")

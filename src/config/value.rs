@@ -38,7 +38,7 @@ pub(crate) struct ConfigField {
 impl ConfigValue {
     /// Returns whether the value turns a feature off, as in `ports.grpc = -1`. An unimplemented key
     /// needs no warning in that case.
-    pub(crate) fn is_disabling(&self) -> bool {
+    pub(crate) fn turns_feature_off(&self) -> bool {
         match &self.kind {
             ValueKind::Bool(is_on) => !is_on,
             ValueKind::Number(number) => number.starts_with('-'),

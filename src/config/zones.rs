@@ -46,7 +46,7 @@ impl LoadedZones {
     /// A mistake in a file therefore does not take its zone out of service. A zone whose file was
     /// deleted is dropped, unless the directory could not be read.
     #[must_use]
-    pub fn merge_with_previous(
+    pub fn merge_keeping_last_valid_zones(
         self,
         previous: &[(PathBuf, Arc<StaticZone>)],
     ) -> Vec<(PathBuf, Arc<StaticZone>)> {

@@ -104,7 +104,7 @@ impl RunningAgentHandle {
     }
 
     /// Sends a request to the main loop and waits for the result.
-    async fn send_request<T>(
+    async fn send_to_main_loop<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<T, String>>) -> MainLoopRequest,
     ) -> Result<T, String> {
@@ -116,15 +116,15 @@ impl RunningAgentHandle {
 }
 
 impl AgentBackend for RunningAgentHandle {
-    fn reload(&self) -> BackendFuture<'_> {
-        Box::pin(self.send_request(MainLoopRequest::Reload))
+    fn reload_config(&self) -> BackendFuture<'_> {
+        Box::pin(self.send_to_main_loop(MainLoopRequest::Reload))
     }
 
-    fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
-        Box::pin(self.send_request(move |result| MainLoopRequest::Outline(source, result)))
+    fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
+        Box::pin(self.send_to_main_loop(move |result| MainLoopRequest::Outline(source, result)))
     }
 
-    fn leave(&self) -> BackendFuture<'_> {
+    fn leave_cluster(&self) -> BackendFuture<'_> {
         Box::pin(async {
             let (left_sender, left) = oneshot::channel();
             // If the queue is full, a shutdown or a series of reloads is already in progress.
@@ -164,7 +164,7 @@ impl AgentBackend for RunningAgentHandle {
                 return answers;
             }
             // Without a WAN pool, a server reports only its own gossip encryption keys.
-            let Some(local) = self.members.apply_keyring_op(&operation) else { return Vec::new() };
+            let Some(local) = self.members.apply_keyring_op_locally(&operation) else { return Vec::new() };
             let server = self.members.members().first().and_then(Member::to_wan_member);
             vec![MemberKeyringReport {
                 node: server.map_or(local.node, |server| server.name),
@@ -173,7 +173,7 @@ impl AgentBackend for RunningAgentHandle {
         })
     }
 
-    fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_> {
+    fn join_gossip_pool(&self, address: String, is_wan: bool) -> BackendFuture<'_> {
         Box::pin(async move {
             let seed = SeedAddress::parse(&address)?;
             let pool = if is_wan { self.wan_members.as_ref() } else { Some(&self.members) };
@@ -208,7 +208,7 @@ impl AgentBackend for RunningAgentHandle {
     fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {
         Box::pin(async move {
             self.members.fire_event(&mut event).await?;
-            self.agent.handle_event(event);
+            self.agent.handle_user_event(event);
             Ok(())
         })
     }
@@ -237,11 +237,11 @@ impl AgentBackend for RunningAgentHandle {
         // Client agents do not know the health of the servers.
         if self.wan_members.is_some() {
             let settings = self.reader.load().autopilot_settings();
-            let health = cluster.health(&self.identity.node, &self.members.members(), &settings);
+            let health = cluster.compute_server_health(&self.identity.node, &self.members.members(), &settings);
             set("consul.autopilot.healthy", u64::from(health.is_healthy));
             set("consul.autopilot.failure_tolerance", to_u64(health.failure_tolerance));
         }
-        set("consul.rpc.queries_blocking", to_u64(self.reader.waiter_count()));
+        set("consul.rpc.queries_blocking", to_u64(self.reader.blocking_query_count()));
         let dropped = self.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
         set("lictor.log.lines_dropped", to_u64(dropped));
         process::set_runtime_gauges(self.reader.load().object_count());
@@ -268,7 +268,7 @@ impl AgentBackend for RunningAgentHandle {
         self.responder.config.load().settings.clone()
     }
 
-    fn collect_history(&self) -> FanOutFuture<'_, HistoryLog> {
+    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
         Box::pin(self.diagnostics.collect_cluster_history(&self.identity.node, &self.agent.history))
     }
 

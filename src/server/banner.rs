@@ -47,20 +47,20 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
         let _ = writeln!(text, "{name:>14}: {value}");
     }
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
-    print_flushed(&text);
+    print_and_flush_stdout(&text);
 }
 
 /// Reports that all listeners are up, with a line such as
 /// `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
 pub(in crate::server) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
     log_listeners(http, dns);
-    print_flushed(&format!(
+    print_and_flush_stdout(&format!(
         "==> ready:{}{}\n",
-        format_key_values("http", http),
-        format_key_values("dns", dns)
+        format_listener_key_values("http", http),
+        format_listener_key_values("dns", dns)
     ));
     if let Some(origin) = http.iter().find_map(|it| browser_origin(it)).filter(|_| ui.is_enabled) {
-        print_flushed(&format!("==> web UI: {origin}{}\n", ui.content_path));
+        print_and_flush_stdout(&format!("==> web UI: {origin}{}\n", ui.content_path));
     }
     notify::send_ready();
 }
@@ -88,7 +88,7 @@ fn log_listeners(http: &[String], dns: &[SocketAddr]) {
     }
 }
 
-fn format_key_values(name: &str, addresses: &[impl Display]) -> String {
+fn format_listener_key_values(name: &str, addresses: &[impl Display]) -> String {
     addresses.iter().fold(String::new(), |pairs, address| format!("{pairs} {name}={address}"))
 }
 
@@ -101,7 +101,7 @@ fn format_addresses(addresses: &[impl Display]) -> String {
 
 /// Prints `text` and flushes. Errors are ignored, because a closed stdout is no reason to stop
 /// serving.
-fn print_flushed(text: &str) {
+fn print_and_flush_stdout(text: &str) {
     let mut out = std::io::stdout().lock();
     let text = if out.is_terminal() {
         escape_for_terminal(text.as_bytes(), &['\n'])

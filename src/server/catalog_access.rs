@@ -91,7 +91,7 @@ impl CatalogAccess {
     ) -> Result<Self, ServerError> {
         if config.server {
             let (publisher, reader) = publish::view_channel();
-            let options = settings::raft_options(config, identity, data_dir, rpc);
+            let options = settings::build_raft_options(config, identity, data_dir, rpc);
             let raft = raft::start(options, publisher).await?;
             return Ok(Self::for_server(config, rpc, (raft, reader), stop));
         }
@@ -178,7 +178,7 @@ impl CatalogAccess {
         }
     }
 
-    pub(in crate::server) fn token_resolver(
+    pub(in crate::server) fn build_token_resolver(
         &self,
         config: &Config,
         node: &NodeName,
@@ -251,12 +251,12 @@ impl CatalogBackend {
     pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
         match self {
             Self::Raft(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
-            Self::Remote(remote) => ClusterBinding::new(remote.cache.cluster()).tag(),
+            Self::Remote(remote) => ClusterBinding::new(remote.cache.cluster()).cluster_gossip_tag(),
         }
     }
 
     /// Waits for a catalog failure that requires a restart, and returns its reason.
-    pub(in crate::server) async fn wait_for_failure(&self) -> String {
+    pub(in crate::server) async fn wait_for_fatal_raft_error(&self) -> String {
         match self {
             Self::Raft(raft) => raft.wait_for_fatal_error().await,
             // Losing the servers is never fatal for a client agent, since they can come back.
@@ -289,13 +289,13 @@ impl RemoteCatalog {
         });
         let (remote, members) = (self.clone(), members.clone());
         spawn_with_restart_on_panic("servers", stop, tasks, move |stop| {
-            remote.clone().watch_members(members.clone(), stop)
+            remote.clone().keep_server_list_updated(members.clone(), stop)
         });
     }
 
     /// Fails over to another server after the connection to `server` broke. Returns the
     /// disconnected peer, if known.
-    pub(in crate::server) fn handle_disconnect(&self, server: SocketAddr) -> Option<RaftPeer> {
+    pub(in crate::server) fn fail_over_after_disconnect(&self, server: SocketAddr) -> Option<RaftPeer> {
         self.route.fail_over(server);
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
@@ -308,7 +308,7 @@ impl RemoteCatalog {
 
     /// Routes RPCs to the servers of the cluster that this agent belongs to, and warns if other
     /// servers in the gossip pool are ignored.
-    fn update_routes(&self, binding: &ClusterBinding, members: &[Member]) {
+    fn update_server_list(&self, binding: &ClusterBinding, members: &[Member]) {
         if let Some(peers) = binding.servers_to_call(members) {
             let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
             self.peers.store(Arc::new(peers));
@@ -334,22 +334,22 @@ impl RemoteCatalog {
         self.notice.store(notice.map(Arc::new));
     }
 
-    async fn watch_members(self, mut members: PoolHandle, stop: CancellationToken) {
+    async fn keep_server_list_updated(self, mut members: PoolHandle, stop: CancellationToken) {
         let mut rebalance = tokio::time::interval(REBALANCE_INTERVAL);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut binding = ClusterBinding::new(self.cache.cluster());
         loop {
             let (list, now) = (members.members(), clock::now());
-            binding.update(&list, now);
-            self.update_routes(&binding, &list);
-            members.set_tags([(ClusterTag::KEY, binding.tag().value())]).await;
-            let wait = binding.next_update_deadline().map(|deadline| deadline.since(now));
+            binding.update_from_members(&list, now);
+            self.update_server_list(&binding, &list);
+            members.set_tags([(ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value())]).await;
+            let wait = binding.cluster_switch_deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = members.changed() => {}
                 () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
-                _ = rebalance.tick() => self.route.rebalance(),
+                _ = rebalance.tick() => self.route.reshuffle_servers(),
             }
         }
     }
@@ -363,7 +363,7 @@ fn build_primary_token_cache(
     route: ServerRoute,
     method: RpcMethod,
 ) -> Option<CatalogCache> {
-    let name = config.primary_datacenter()?;
+    let name = config.remote_primary_datacenter()?;
     let dir = config.data_dir.as_ref();
     let file = dir.map(|dir| dir.join(format!("tokens-of-{}", name.folded())));
     let options = CatalogCacheOptions { pinned: Vec::new(), file, method, now: clock::now() };

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::clock;
 
 /// Checks the certificates periodically until `stop` is cancelled.
-pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationToken) {
+pub(in crate::server) async fn monitor_certificate_expiry(tls: AgentTls, stop: CancellationToken) {
     let mut ticks = interval(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
     let polling = async {
@@ -18,7 +18,7 @@ pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationTok
             ticks.tick().await;
             if warned_at.is_none_or(|warned_at| WARN_INTERVAL <= warned_at.elapsed()) {
                 warned_at = Some(Instant::now());
-                warn_if_expiring(&tls);
+                warn_about_expiring_certificates(&tls);
             }
             #[expect(
                 clippy::cast_precision_loss,
@@ -34,7 +34,7 @@ pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationTok
 }
 
 /// Logs a warning for each certificate that has expired or expires soon.
-pub(in crate::server) fn warn_if_expiring(tls: &AgentTls) {
+pub(in crate::server) fn warn_about_expiring_certificates(tls: &AgentTls) {
     for warning in tls.expiry_warnings(clock::now()) {
         tracing::warn!("{warning}");
     }

@@ -26,7 +26,7 @@ impl ConfigWatcher {
     pub(in crate::server) fn new(sources: ConfigSources) -> Self {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let loaded = scan_files(&sources);
+        let loaded = stat_config_files(&sources);
         Self { sources, last_scan: loaded.clone(), loaded, ticks }
     }
 
@@ -37,7 +37,7 @@ impl ConfigWatcher {
             self.ticks.tick().await;
             let sources = self.sources.clone();
             // Scan on a blocking thread, because the disk may be slow.
-            let Ok(current) = tokio::task::spawn_blocking(move || scan_files(&sources)).await
+            let Ok(current) = tokio::task::spawn_blocking(move || stat_config_files(&sources)).await
             else {
                 // Back off, because every scan that panics is logged.
                 self.ticks.reset_after(RETRY_AFTER);
@@ -55,24 +55,24 @@ impl ConfigWatcher {
 
 /// Returns the current stamps of the configuration files. Inaccessible files are skipped; the
 /// reload reports their errors.
-fn scan_files(sources: &ConfigSources) -> FileStamps {
+fn stat_config_files(sources: &ConfigSources) -> FileStamps {
     let mut stamps = FileStamps::new();
     for path in &sources.paths {
         if !path.is_dir() {
-            record_stamp(&mut stamps, path);
+            record_mtime_and_size(&mut stamps, path);
             continue;
         }
         let entries = fs::read_dir(path).into_iter().flatten().take(CONFIG_FILES_MAX);
         let paths = entries.flatten().map(|entry| entry.path());
         // Ignore other files: the log may be in the same directory, and every reload writes to it.
         paths
-            .filter(|path| sources.should_read(path))
-            .for_each(|path| record_stamp(&mut stamps, &path));
+            .filter(|path| sources.should_load_file(path))
+            .for_each(|path| record_mtime_and_size(&mut stamps, &path));
     }
     stamps
 }
 
-fn record_stamp(stamps: &mut FileStamps, path: &Path) {
+fn record_mtime_and_size(stamps: &mut FileStamps, path: &Path) {
     if let Ok(metadata) = fs::metadata(path) {
         stamps.insert(path.to_owned(), (metadata.modified().ok(), metadata.len()));
     }

@@ -59,12 +59,12 @@ impl CoordinateReporter {
             if is_due {
                 delay = (delay * 2).min(min_update_interval(self.members.members().len()));
                 next =
-                    Instant::now() + align_to_batch(clock::now(), delay.mul_f32(1.0 + rng.f32()));
+                    Instant::now() + align_delay_to_batch_period(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
             if should_report && has_node {
                 // An update that is waiting for a leader must not delay shutdown.
                 let is_reported =
-                    stop.run_until_cancelled(self.send_update(current)).await == Some(true);
+                    stop.run_until_cancelled(self.write_coordinate_to_catalog(current)).await == Some(true);
                 last = (is_reported && !self.view_has_coordinates).then_some(current);
             }
             tokio::select! {
@@ -84,7 +84,7 @@ impl CoordinateReporter {
     }
 
     /// Writes `coordinate` to the catalog. Returns `true` on success.
-    async fn send_update(&self, coordinate: Coordinate) -> bool {
+    async fn write_coordinate_to_catalog(&self, coordinate: Coordinate) -> bool {
         let update =
             CoordinateUpdate { node: self.node.clone(), segment: String::new(), coordinate };
         let command = Command::UpdateCoordinate(Box::new(update));
@@ -108,7 +108,7 @@ fn has_coordinate_moved(before: &Coordinate, after: &Coordinate) -> bool {
 
 /// Extends `delay` to the next multiple of `BATCH_PERIOD` on the wall clock, which all agents share
 /// up to clock skew. Short delays are not aligned, because few agents start at the same time.
-fn align_to_batch(now: Now, delay: Duration) -> Duration {
+fn align_delay_to_batch_period(now: Now, delay: Duration) -> Duration {
     if delay < PERIOD_MIN {
         return delay;
     }
@@ -162,13 +162,13 @@ mod tests {
     #[test]
     fn updates_align_to_the_batch_period() {
         for (now, delay) in [(0, 15_000), (1, 15_000), (4_999, 29_999), (1_234_567_890, 17_001)] {
-            let wait = align_to_batch(Now(now), Duration::from_millis(delay));
+            let wait = align_delay_to_batch_period(Now(now), Duration::from_millis(delay));
             let deadline = Now(now).after(wait);
             assert_eq!(deadline.0 % 5_000, 0);
             assert!((delay..=delay + 5_000).contains(&(deadline.0 - now)), "{deadline:?}");
         }
         let short = Duration::from_secs(2);
-        assert_eq!(align_to_batch(Now(1), short), short);
+        assert_eq!(align_delay_to_batch_period(Now(1), short), short);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::server::settings::{
 /// values.
 pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
     let mut all = serde_json::from_str(DEFAULTS).unwrap_or_default();
-    for part in [config.debug_json(), derived_settings(config, identity), definitions_json(config)]
+    for part in [config.debug_json(), identity_and_address_settings(config, identity), services_and_checks_json(config)]
     {
         merge_json(&mut all, part);
     }
@@ -31,7 +31,7 @@ pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> V
 }
 
 /// Returns the settings that are derived from the node's identity and addresses.
-fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
+fn identity_and_address_settings(config: &Config, identity: &AgentIdentity) -> Value {
     let tcp_url = |ip: IpAddr, port: Option<u16>| {
         port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
     };
@@ -69,7 +69,7 @@ fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
 
 /// Returns the services and checks defined in configuration files. Tokens are hidden, like all
 /// secrets in Consul's `DebugConfig`.
-fn definitions_json(config: &Config) -> Value {
+fn services_and_checks_json(config: &Config) -> Value {
     json!({
         "Checks": config.checks.iter().map(check_json).collect::<Vec<_>>(),
         "Services": config.services.iter().map(service_json).collect::<Vec<_>>(),

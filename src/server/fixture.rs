@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::Member;
-use lictor_base::supervise::in_current_process;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::{SimDisk, start_on_sim_disk};
@@ -82,7 +82,7 @@ pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgen
     let catalog = match &disk {
         Some(disk) => {
             let (publisher, reader) = publish::view_channel();
-            let options = settings::raft_options(&config, &identity, None, &rpc);
+            let options = settings::build_raft_options(&config, &identity, None, &rpc);
             let raft = start_on_sim_disk(disk, options, publisher).await?;
             CatalogAccess::for_server(&config, &rpc, (raft, reader), &stop)
         }
@@ -91,7 +91,7 @@ pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgen
             CatalogAccess::for_client_agent(&config, &identity, (cache, None), &rpc, rng.u64(..))
         }
     };
-    let tokens = catalog.token_resolver(&config, &identity.node);
+    let tokens = catalog.build_token_resolver(&config, &identity.node);
     let no_sockets = DnsSockets::default();
     let (node, dns_catalog) = (&identity.node, catalog.dns_catalog());
     let dns =
@@ -99,8 +99,8 @@ pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgen
     let context =
         ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
     if let (Some(listener), Some(raft)) = (listener, catalog.backend.raft()) {
-        let (handler, options) = rpc.build_handler(context, raft, &files, &stop);
-        tasks.spawn(in_current_process(serve_streams(listener, handler, options, stop.clone())));
+        let (handler, options) = rpc.build_rpc_server_handler(context, raft, &files, &stop);
+        tasks.spawn(in_current_sim_process(serve_streams(listener, handler, options, stop.clone())));
     }
     let (sender, requests) = mpsc::channel(1);
     let cluster =
@@ -172,7 +172,7 @@ impl FixtureAgent {
                 Arc::clone(responder).resolve_pending_query(pending, bytes, transport, source).await
             }
             QueryDisposition::ForPrimary => {
-                responder.start_primary_request(&incoming)?.await.next()
+                responder.start_signed_or_transfer_request(&incoming)?.await.next()
             }
             QueryDisposition::Ignore => None,
         }
@@ -187,7 +187,7 @@ impl FixtureAgent {
         let mut tasks = std::mem::take(&mut *lock(&self.shared.tasks));
         while tasks.join_next().await.is_some() {}
         self.shared.catalog.backend.shutdown().await;
-        cluster.stop_pools().await;
+        cluster.stop_gossip_pools().await;
     }
 }
 

@@ -52,7 +52,7 @@ impl LeaderLoop {
     /// Performs the leader duties whenever this server is the leader, until `stop` is cancelled.
     pub(in crate::server) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
-        let mut changed = self.watch_member_nodes();
+        let mut changed = self.register_member_node_waiter();
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tombstones = TombstoneReaper::default();
@@ -60,22 +60,22 @@ impl LeaderLoop {
         let mut timers = LeaderTimers::default();
         let mut staging = StagedRestoreReaper::default();
         loop {
-            self.reconcile_catalog().await;
-            self.expire_sessions(&mut timers).await;
+            self.sync_catalog_with_gossip_members().await;
+            self.destroy_expired_sessions(&mut timers).await;
             tokio::select! {
                 // Priority order: shutdown, catalog reconciliation, then removing old tombstones
                 // and unfinished snapshot uploads.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
-                () = members.changed() => changed = self.watch_member_nodes(),
+                () = members.changed() => changed = self.register_member_node_waiter(),
                 () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
                 () = timers.wait_for_session_expiry() => {}
                 _ = clock.tick() => {
                     let now = clock::now();
-                    let reap_tombstones = tombstones.poll(now, &self.reader.load());
-                    let abort_staged = staging.poll(now, &self.reader.load());
+                    let reap_tombstones = tombstones.plan_tombstone_removal(now, &self.reader.load());
+                    let abort_staged = staging.abort_if_upload_stalled(now, &self.reader.load());
                     let is_leader = self.proposer.cluster_status().is_leader;
                     for command in [reap_tombstones, abort_staged].into_iter().flatten().filter(|_| is_leader) {
                         self.propose(command).await;
@@ -86,7 +86,7 @@ impl LeaderLoop {
     }
 
     /// Returns a waiter for changes to the catalog nodes of all pool members.
-    fn watch_member_nodes(&self) -> TopicWaiter {
+    fn register_member_node_waiter(&self) -> TopicWaiter {
         let members = self.members.members();
         self.reader.register_waiter(
             members.iter().map(|member| Topic::Node(member.name.clone())).collect(),
@@ -95,7 +95,7 @@ impl LeaderLoop {
 
     /// Registers pool members that are missing from the catalog, and updates the health of the
     /// others.
-    async fn reconcile_catalog(&self) {
+    async fn sync_catalog_with_gossip_members(&self) {
         if !self.proposer.cluster_status().is_leader {
             return;
         }
@@ -110,7 +110,7 @@ impl LeaderLoop {
         let stale_imports = build_stale_import_commands(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
-            let member = member_health_change(&command);
+            let member = serf_health_change_in_command(&command);
             if self.propose(command).await
                 && let Some((member, status)) = member
             {
@@ -132,15 +132,15 @@ impl LeaderLoop {
         let initial = initial.and_then(|(secret, id)| {
             leader::create_initial_management_token(view, secret, id, now)
         });
-        leader::delete_expired_tokens(view, now).into_iter().chain(initial).collect()
+        leader::plan_expired_token_deletion(view, now).into_iter().chain(initial).collect()
     }
 
     /// Destroys the sessions whose TTL has expired.
-    async fn expire_sessions(&self, timers: &mut LeaderTimers) {
+    async fn destroy_expired_sessions(&self, timers: &mut LeaderTimers) {
         let cluster = self.proposer.cluster_status();
         let term = cluster.is_leader.then_some(cluster.term);
         // Drain even as a follower, so that renewals from another leader's term do not apply later.
-        let renewed = self.renewals.take();
+        let renewed = self.renewals.take_renewed_sessions();
         if timers.term != term {
             *timers = LeaderTimers { term, ..LeaderTimers::default() };
         }
@@ -180,7 +180,7 @@ fn build_stale_import_commands(view: &View) -> Vec<Command> {
 }
 
 /// Returns the member whose `serfHealth` check `command` sets, and the new status.
-fn member_health_change(command: &Command) -> Option<(NodeName, HealthStatus)> {
+fn serf_health_change_in_command(command: &Command) -> Option<(NodeName, HealthStatus)> {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return None;
     };

@@ -29,7 +29,7 @@ pub(crate) struct OpenFileBudget {
 
 impl OpenFileBudget {
     /// Raises the soft open file limit to the hard limit and divides it among the components.
-    pub(in crate::server) fn raise_limit_and_divide() -> Self {
+    pub(in crate::server) fn raise_and_divide_open_file_limit() -> Self {
         let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
             return Self::from_limit(OPEN_FILES_MIN);
         };

@@ -30,7 +30,7 @@ pub(in crate::server) async fn wait_until_ready(
 ) {
     let reader = &catalog.reader;
     let ready = async {
-        agent.wait_until_synced().await;
+        agent.wait_for_catalog_sync().await;
         let topics =
             vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
         let mut changed = reader.register_waiter(topics);
@@ -67,7 +67,7 @@ pub(in crate::server) async fn wait_until_ready(
         );
     } else if let CatalogBackend::Remote(remote) = &catalog.backend
         && members.members().iter().any(Member::is_server)
-        && let Err(error) = remote.cache.refresh(&ExcerptKey::Node(node.clone()), Revision(0)).await
+        && let Err(error) = remote.cache.fetch_at_least_revision(&ExcerptKey::Node(node.clone()), Revision(0)).await
     {
         tracing::warn!(error = %error, "this agent's services are not in the catalog yet; the agent keeps trying");
     } else {

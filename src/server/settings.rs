@@ -52,7 +52,7 @@ pub(in crate::server) fn server_identity(
     ServerIdentity { node: identity.node.clone(), id: identity.id.clone(), is_bootstrap }
 }
 
-pub(in crate::server) fn raft_options(
+pub(in crate::server) fn build_raft_options(
     config: &Config,
     identity: &AgentIdentity,
     data_dir: Option<DataDir>,
@@ -70,7 +70,7 @@ pub(in crate::server) fn raft_options(
     }
 }
 
-pub(in crate::server) fn agent_options(
+pub(in crate::server) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
@@ -103,7 +103,7 @@ pub(in crate::server) fn agent_options(
 
 /// Returns the services and checks from the configuration files. Services without a token get the
 /// `file_services` token.
-pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
+pub(in crate::server) fn configured_services_and_checks(config: &Config) -> FileDefinitions {
     let (mut services, checks) = (config.services.clone(), config.checks.clone());
     if let Some(token) = &config.acl.tokens.file_services {
         for service in services.iter_mut().filter(|service| service.token.is_empty()) {
@@ -211,7 +211,7 @@ pub(in crate::server) fn server_cert_names(config: &Config) -> ServerCertNames {
     ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
 
-pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
+pub(in crate::server) fn build_api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),
@@ -225,7 +225,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) 
         wait_default: config.default_query_time,
         wait_max: config.max_query_time,
         session_ttl_min: config.session_ttl_min,
-        primary_datacenter: config.primary_datacenter().cloned(),
+        primary_datacenter: config.remote_primary_datacenter().cloned(),
         discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
         coordinates_enabled: !config.settings.disable_coordinates,
         domain: config.domain.clone(),
@@ -235,7 +235,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) 
     }
 }
 
-pub(in crate::server) fn api_rules(config: &Config) -> HttpRules {
+pub(in crate::server) fn build_http_rules(config: &Config) -> HttpRules {
     let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
         // The configuration loader has already validated these headers.
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_str(value).ok()?))

@@ -9,7 +9,7 @@ use lictor_api::ApiServices;
 use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::name::NodeName;
-use lictor_base::supervise::{TaskSupervisor, in_current_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
@@ -51,7 +51,7 @@ pub(in crate::server) async fn start(
     sources: ConfigSources,
     inherited: InheritedSockets,
 ) -> Result<RunningAgent, ServerError> {
-    let (data_dir, identity) = lock_and_load_identity(&config)?;
+    let (data_dir, identity) = lock_data_dir_and_load_identity(&config)?;
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     let sockets = ServerSockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
@@ -77,17 +77,17 @@ async fn start_components(
     (sockets, tls): (ServerSockets, AgentTls),
     log_level: LogHandle,
 ) -> Result<RunningAgent, ServerError> {
-    let files = OpenFileBudget::raise_limit_and_divide();
+    let files = OpenFileBudget::raise_and_divide_open_file_limit();
     let metrics = MetricsRecorder::install(config.metric_names.clone());
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let mut rng = root_rng();
+    let mut rng = create_root_rng();
     let rpc = RpcEndpoint::new(&config, identity.advertised, &sockets.cluster, tls.clone());
     let (shutdown, seed) = (ShutdownTokens::default(), rng.u64(..));
     let catalog =
         CatalogAccess::open(&config, &identity, data_dir, &rpc, seed, &shutdown.http).await?;
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     let identity = recover_node_id(identity, &config, &reader)?;
-    let tokens = catalog.token_resolver(&config, &identity.node);
+    let tokens = catalog.build_token_resolver(&config, &identity.node);
     let dns = DnsServer::start(
         sockets.dns,
         &config,
@@ -98,7 +98,7 @@ async fn start_components(
         &mut rng,
     )
     .await?;
-    let options = settings::agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
+    let options = settings::build_agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
     let agent = start_agent(options, &config, &reader, &proposer, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let context =
@@ -109,15 +109,15 @@ async fn start_components(
     let handle =
         build_agent_handle(context, &agent, &cluster, metrics, tokens, &log_level, request_sender);
     let debug_json = Arc::clone(&handle.config);
-    let rules = Arc::new(ArcSwap::from_pointee(settings::api_rules(&config)));
+    let rules = Arc::new(ArcSwap::from_pointee(settings::build_http_rules(&config)));
     let mut tasks = spawn_maintenance_tasks(&handle, &tls, &shutdown.http);
-    statsd::spawn_sinks(&config.statsd, &handle, &shutdown.http, &mut tasks);
+    statsd::spawn_statsd_senders(&config.statsd, &handle, &shutdown.http, &mut tasks);
     let services = handle.build_api_services(
         &rules,
         catalog.build_http_relay(&config, &shutdown.http),
         &shutdown.http,
     );
-    let api = build_and_register_api(&config, &identity, services, &cluster.relay_handler);
+    let api = build_api_and_enable_relay(&config, &identity, services, &cluster.relay_handler);
     let http_limiter =
         start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
     let (members, stop) = (&cluster.lan_pool, &shutdown.leader);
@@ -179,7 +179,7 @@ fn build_agent_handle(
         monitors: log.monitors.clone(),
         tokens,
         responder: Arc::clone(&dns.responder),
-        log_lines_dropped: log.dropped_counters(),
+        log_lines_dropped: log.dropped_line_counters(),
     })
 }
 
@@ -197,7 +197,7 @@ fn spawn_maintenance_tasks(
     });
     handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
     spawn_with_restart_on_panic("metrics", stop, &mut tasks, move |stop| {
-        metrics.clone().run_intervals(stop)
+        metrics.clone().rotate_intervals_periodically(stop)
     });
     let (diagnostics, node, members) =
         (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
@@ -206,7 +206,7 @@ fn spawn_maintenance_tasks(
     });
     spawn_with_restart_on_panic("memory", stop, &mut tasks, memory::release_memory_periodically);
     spawn_with_restart_on_panic("certificates", stop, &mut tasks, move |stop| {
-        certificates::watch_expiry(tls.clone(), stop)
+        certificates::monitor_certificate_expiry(tls.clone(), stop)
     });
     tasks
 }
@@ -237,19 +237,19 @@ pub(in crate::server) fn spawn_catalog_tasks(
     if config.settings.log_missing_rules {
         let diagnostics = Arc::clone(&catalog.diagnostics);
         spawn_with_restart_on_panic("missing rules", stop, tasks, move |stop| {
-            Arc::clone(&diagnostics).watch_missing_rules(stop)
+            Arc::clone(&diagnostics).report_missing_rules_periodically(stop)
         });
     }
     let Some(raft) = backend.raft() else {
         let (responder, members) = (Arc::clone(responder), members.clone());
         spawn_with_restart_on_panic("prefetch", stop, tasks, move |stop| {
-            Arc::clone(&responder).run_prefetch(members.clone(), stop)
+            Arc::clone(&responder).run_service_prefetch(members.clone(), stop)
         });
         return;
     };
     let (zone_responder, notify_responder) = (Arc::clone(responder), Arc::clone(responder));
     spawn_with_restart_on_panic("dynamic zones", stop, tasks, move |stop| {
-        Arc::clone(&zone_responder).watch_zones(stop)
+        Arc::clone(&zone_responder).keep_served_zones_updated(stop)
     });
     let sources: Vec<_> = config
         .dns_addrs()
@@ -261,7 +261,7 @@ pub(in crate::server) fn spawn_catalog_tasks(
     });
     let (responder, age_proposer) = (Arc::clone(responder), Arc::clone(&proposer));
     spawn_with_restart_on_panic("age of the catalog", stop, tasks, move |stop| {
-        Arc::clone(&responder).sample_catalog_age(Arc::clone(&age_proposer), stop)
+        Arc::clone(&responder).track_time_since_leader_contact(Arc::clone(&age_proposer), stop)
     });
     let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
     spawn_with_restart_on_panic("leader", stop, tasks, move |stop| {
@@ -281,7 +281,7 @@ pub(in crate::server) fn spawn_with_restart_on_panic<F: Future<Output = ()> + Se
     run: impl Fn(CancellationToken) -> F + Send + 'static,
 ) {
     let stop = stop.clone();
-    tasks.spawn(in_current_process(async move {
+    tasks.spawn(in_current_sim_process(async move {
         let mut supervisor = TaskSupervisor::new(name, &stop);
         while supervisor.should_restart_after(run(stop.clone())).await {}
     }));
@@ -306,7 +306,7 @@ fn build_leader_loop(
 
 /// Creates the RNG that seeds all other RNGs in the process.
 #[expect(clippy::disallowed_methods, reason = "this is the root source of randomness")]
-fn root_rng() -> fastrand::Rng {
+fn create_root_rng() -> fastrand::Rng {
     fastrand::Rng::new()
 }
 
@@ -330,14 +330,14 @@ fn print_startup_banner(
 }
 
 /// Builds the API router and starts serving the requests that other agents relay to it.
-fn build_and_register_api(
+fn build_api_and_enable_relay(
     config: &Config,
     identity: &AgentIdentity,
     services: ApiServices,
     relayed: &RelayHandler,
 ) -> Arc<dyn HttpService> {
     let stop = services.stop.clone();
-    let api = Arc::new(lictor_api::router(settings::api_options(config, identity), services));
+    let api = Arc::new(lictor_api::router(settings::build_api_options(config, identity), services));
     relayed.open(api.clone(), config.http.header_bytes_max, stop);
     api
 }
@@ -359,7 +359,7 @@ fn start_http(
     ));
     let context = HttpServerContext::new(api, &http_limiter, config.http.header_bytes_max, stop);
     for listener in listeners {
-        tasks.spawn(listener.serve(context.clone(), dns.https_service()));
+        tasks.spawn(listener.serve(context.clone(), dns.dns_over_https_service()));
     }
     http_limiter
 }
@@ -387,12 +387,12 @@ fn init_logging(
 
 /// Locks the data directory, then determines the node's name, ID and address. The lock comes first,
 /// because another agent may be using the stored ID.
-fn lock_and_load_identity(
+fn lock_data_dir_and_load_identity(
     config: &Config,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
     ConsulTakeover::find_pending_import(config)
-        .map(|takeover| takeover.copy_identity())
+        .map(|takeover| takeover.copy_id_tokens_and_keyrings())
         .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
@@ -435,9 +435,9 @@ async fn start_agent(
     proposer: &Arc<dyn Proposer>,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
-    let files = settings::file_definitions(config);
+    let files = settings::configured_services_and_checks(config);
     if let Some(takeover) = ConsulTakeover::find_pending_import(config) {
-        takeover.import_definitions(&options, &files).await?;
+        takeover.import_services_and_checks(&options, &files).await?;
     }
     let agent = Agent::start(options, files, reader.clone(), Arc::clone(proposer), stop.clone())?;
     Ok(agent)

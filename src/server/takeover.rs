@@ -30,7 +30,7 @@ impl<'a> ConsulTakeover<'a> {
 
     /// Copies the node ID, ACL tokens and gossip keyrings, which use the same file formats in
     /// lictor. Keeping the ID preserves the node's sessions.
-    pub(in crate::server) fn copy_identity(&self) -> Result<(), ServerError> {
+    pub(in crate::server) fn copy_id_tokens_and_keyrings(&self) -> Result<(), ServerError> {
         let copy = || {
             let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
             if !names.any(|name| CONSUL_DIR_ENTRIES.iter().any(|known| name == *known)) {
@@ -53,7 +53,7 @@ impl<'a> ConsulTakeover<'a> {
     }
 
     /// Imports the Consul agent's services and checks, which is the last step of the import.
-    pub(in crate::server) async fn import_definitions(
+    pub(in crate::server) async fn import_services_and_checks(
         &self,
         options: &AgentOptions,
         files: &FileDefinitions,

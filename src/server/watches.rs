@@ -42,13 +42,13 @@ impl WatchSet {
     ) -> Self {
         let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default() });
         let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
-        watches.configure(definitions);
+        watches.apply_watch_definitions(definitions);
         watches
     }
 
     /// Starts new watches and stops removed ones. Unchanged watches keep running, and their
     /// handlers are not triggered.
-    pub(in crate::server) fn configure(&mut self, definitions: &[WatchDefinition]) {
+    pub(in crate::server) fn apply_watch_definitions(&mut self, definitions: &[WatchDefinition]) {
         let mut before = std::mem::take(&mut self.running);
         for watch in definitions {
             let existing = before.extract_if(.., |(old, _)| old == watch).next();
@@ -78,7 +78,7 @@ impl WatchRunner {
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
         while let Some(answer) =
-            stop.run_until_cancelled(self.blocking_query(&watch, progress.index)).await
+            stop.run_until_cancelled(self.run_blocking_query(&watch, progress.index)).await
         {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
@@ -98,7 +98,7 @@ impl WatchRunner {
         }
     }
 
-    async fn blocking_query(
+    async fn run_blocking_query(
         &self,
         watch: &WatchDefinition,
         index: u64,

@@ -97,7 +97,7 @@ impl AgentHistory {
         }
         for (instance, writes) in by_instance {
             let actual = instance_state(catalog, instance);
-            if !possible_states(&writes).contains(&actual) {
+            if !possible_final_states(&writes).contains(&actual) {
                 let last: Vec<_> = writes.iter().rev().take(3).map(ToString::to_string).collect();
                 violations.push(format!(
                     "a write was lost: the state is {actual} after {}",
@@ -124,7 +124,7 @@ impl InstanceWrite {
 }
 
 /// Returns the states that an instance may be in after `writes`, which must be sequential.
-fn possible_states(writes: &[&InstanceWrite]) -> Vec<InstanceState> {
+fn possible_final_states(writes: &[&InstanceWrite]) -> Vec<InstanceState> {
     let is_acknowledged =
         |write: &&InstanceWrite| matches!(write.result, OperationResult::Written(_));
     let last_acknowledged = writes.iter().rposition(is_acknowledged);
@@ -151,18 +151,18 @@ pub(super) fn instance_state(view: &View, (node, id): &(NodeName, ServiceId)) ->
 pub(super) fn find_cache_differences(cached: &View, catalog: &View) -> Vec<String> {
     let services = |view: &View| -> Vec<_> {
         let names = view.services().map(|service| service.name.clone());
-        names.filter(|name| cached.covers_service(name.folded())).map(ExcerptKey::Service).collect()
+        names.filter(|name| cached.can_answer_for_service(name.folded())).map(ExcerptKey::Service).collect()
     };
     let nodes = |view: &View| -> Vec<_> {
         let names = view.nodes().map(|entry| entry.node.name.clone());
-        names.filter(|name| cached.covers_node(name.folded())).map(ExcerptKey::Node).collect()
+        names.filter(|name| cached.can_answer_for_node(name.folded())).map(ExcerptKey::Node).collect()
     };
     let keys = [services(cached), services(catalog), nodes(cached), nodes(catalog)].concat();
     let keys: BTreeSet<ExcerptKey> = keys.into_iter().collect();
     let mut differences = Vec::new();
     for key in keys {
         let [actual, expected] =
-            [cached, catalog].map(|view| view.excerpt(&key, Revision(0)).nodes);
+            [cached, catalog].map(|view| view.collect_for_client_cache(&key, Revision(0)).nodes);
         if actual != expected {
             differences.push(format!("{key:?} is {actual:?} and should be {expected:?}"));
         }
@@ -178,7 +178,7 @@ impl From<HealthStatus> for InstanceState {
 
 impl InstanceState {
     /// Tags the state with the unique number of a write.
-    pub(super) fn with_number(self, number: u64) -> Self {
+    pub(super) fn with_write_number(self, number: u64) -> Self {
         match self {
             Self::Absent => Self::Absent,
             Self::Present { status, .. } => Self::Present { number, status },

@@ -62,7 +62,7 @@ pub(super) struct SimAgent {
 
 impl SimAgent {
     /// Runs `work` in the agent's process. Returns `None` if the agent exits first.
-    pub(super) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
+    pub(super) async fn run_in_process<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
@@ -102,7 +102,7 @@ impl SimAgents {
         let node = agent_node_name(number);
         let process = SimProcess::new(node.as_str(), state.rng.u64(..), self.servers.start_time);
         let (host, ended) =
-            (self.servers.net.attach_host(state.ip(number)), CancellationToken::new());
+            (self.servers.net.attach_process(state.ip(number)), CancellationToken::new());
         let data_dir = state.dir.path().join(node.as_str());
         fs_err::create_dir_all(&data_dir).unwrap();
         let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
@@ -116,12 +116,12 @@ impl SimAgents {
         state.started.insert(number, StartedAgent { process, host, ended, agent: None });
         state.tasks.spawn(async move {
             if let Some(running) = until.run_until_cancelled(starting).await {
-                agents.mark_running(number, running.unwrap());
+                agents.record_startup_complete(number, running.unwrap());
             }
         });
     }
 
-    fn mark_running(&self, number: u8, running: FixtureAgent) {
+    fn record_startup_complete(&self, number: u8, running: FixtureAgent) {
         let mut state = lock(&self.state);
         let Some(started) = state.started.get_mut(&number) else { return };
         let (cache, route) =
@@ -145,7 +145,7 @@ impl SimAgents {
         agent.stopping.cancel();
         let agents = self.clone();
         lock(&self.state).tasks.spawn(async move {
-            if agent.call(agent.running.stop()).await.is_some() {
+            if agent.run_in_process(agent.running.stop()).await.is_some() {
                 agents.kill(number);
             }
         });
@@ -169,7 +169,7 @@ impl SimAgents {
         let started = lock(&self.state).started.remove(&number);
         let Some(StartedAgent { process, host, ended, .. }) = started else { return };
         process.kill();
-        host.close();
+        host.close_all_sockets();
         ended.cancel();
     }
 

@@ -126,7 +126,7 @@ impl KvClient {
                 continue;
             };
             let (kind, key) = (*kind, self.choose_key(*kind));
-            self.execute(number, kind, key).await;
+            self.send_and_record_request(number, kind, key).await;
         }
     }
 
@@ -144,7 +144,7 @@ impl KvClient {
     }
 
     /// Sends a request to a server and records the result. Returns whether it succeeded.
-    pub(super) async fn execute(&mut self, number: u8, kind: KvRequestKind, key: u32) -> bool {
+    pub(super) async fn send_and_record_request(&mut self, number: u8, kind: KvRequestKind, key: u32) -> bool {
         let Some(server) = self.servers.server(number) else { return false };
         let value = {
             let mut state = lock(&self.recorder.state);
@@ -185,7 +185,7 @@ impl KvClient {
 
 async fn write_key(server: &SimServer, set: KvSet) -> OperationResult {
     let proposed = server.node.propose(&Principal::Agent, Command::KvSet(set));
-    match server.call(proposed).await {
+    match server.run_in_process(proposed).await {
         Some(Ok(Reply::Done(version))) => OperationResult::Written(version),
         Some(Ok(Reply::CasMismatch)) => OperationResult::CasMismatch,
         Some(Ok(reply)) => unreachable!("unexpected reply to a KV write: {reply:?}"),
@@ -210,7 +210,7 @@ async fn read_key(server: &SimServer, kind: KvRequestKind, key: u32) -> Option<O
         let (version, value) = version_and_value(&view, key);
         Some(OperationResult::Read { index, version, value })
     };
-    server.call(read).await?
+    server.run_in_process(read).await?
 }
 
 /// Returns a key's modify index and value (stored in its flags), or zeros if the key does not

@@ -25,7 +25,7 @@ use crate::sim::generate::generate_script;
 use crate::sim::history::OperationResult;
 use crate::sim::panics;
 use crate::sim::script::SimScript;
-use crate::sim::shrink::shrink;
+use crate::sim::shrink::minimize_failing_script;
 use crate::sim::simulation::{RunReport, run};
 
 const HELP: &str = "\
@@ -196,7 +196,7 @@ fn run_seeds(seeds: Range<u64>) -> Result<String, String> {
 
 /// Describes a failed run and includes a shrunk script that reproduces it.
 fn describe_failure(script: &SimScript, report: &RunReport) -> String {
-    let shortest = shrink(script, |script| !run_catching_panics(script).violations.is_empty());
+    let shortest = minimize_failing_script(script, |script| !run_catching_panics(script).violations.is_empty());
     let violations = report.violations.join("\n");
     let shrunk_violations = run_catching_panics(&shortest).violations.join("\n");
     format!(

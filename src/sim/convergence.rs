@@ -31,7 +31,7 @@ impl Simulation {
         for number in self.server_numbers.clone() {
             loop {
                 let written =
-                    timeout_at(deadline, checker.execute(number, KvRequestKind::Set, 0)).await;
+                    timeout_at(deadline, checker.send_and_record_request(number, KvRequestKind::Set, 0)).await;
                 if written == Ok(true) {
                     break;
                 }
@@ -52,7 +52,7 @@ impl Simulation {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        while let Some(missing) = self.find_missing_member() {
+        while let Some(missing) = self.find_member_not_alive() {
             if deadline <= Instant::now() {
                 return Err(timeout_message(&missing));
             }
@@ -96,7 +96,7 @@ impl Simulation {
         if agent.cache.prefetch_state() != PrefetchState::Complete {
             differences.push("it has not prefetched all services".to_owned());
         }
-        let age = agent.cache.age();
+        let age = agent.cache.time_since_last_confirmation();
         let is_current = differences.is_empty() && age.is_zero();
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
     }
@@ -107,7 +107,7 @@ impl Simulation {
         let ip = server.map(|server| server.ip());
         let number =
             self.server_numbers.iter().find(|candidate| Some(self.servers.ip(**candidate)) == ip);
-        number.is_some_and(|number| !self.is_member(*number))
+        number.is_some_and(|number| !self.is_raft_member(*number))
     }
 
     /// Waits until every agent's DNS returns exactly the healthy instances. The clients must have
@@ -142,13 +142,13 @@ impl Simulation {
 
     /// Waits until every agent resolves each name in the dynamic zone to the address of the client
     /// whose DNS update created the name.
-    pub(super) async fn await_zone_convergence(
+    pub(super) async fn await_dynamic_zone_convergence(
         &self,
         claims: &NameClaims,
         deadline: Instant,
     ) -> Result<(), String> {
         for (name, agent, process) in self.running_agents() {
-            while let Some(difference) = process.run(claims.find_contradicting_answer(&agent)).await
+            while let Some(difference) = process.run(claims.find_name_with_wrong_address(&agent)).await
             {
                 if deadline <= Instant::now() {
                     return Err(timeout_message(&format!(
@@ -175,7 +175,7 @@ impl Simulation {
     }
 
     /// Describes an agent that is not running or that another agent does not see as alive, if any.
-    fn find_missing_member(&self) -> Option<String> {
+    fn find_member_not_alive(&self) -> Option<String> {
         let agents = self.running_agents();
         let expected = self.server_numbers.iter().map(|number| format!("n{number}"));
         let expected = expected.chain(self.agents.numbers().map(|number| format!("a{number}")));

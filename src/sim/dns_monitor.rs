@@ -74,7 +74,7 @@ impl DnsMonitor {
         for name in (0..COLD_SERVICES).map(cold_service_name).chain([FIXED_SERVICE.to_owned()]) {
             let service = json!({"id": name, "name": name});
             let machine = json!({"address": "10.3.0.1"});
-            self.register(
+            self.register_until_success(
                 json!({"op": "register", "node": "m0", "machine": machine, "service": service}),
             )
             .await;
@@ -82,13 +82,13 @@ impl DnsMonitor {
     }
 
     /// Retries a registration until it succeeds.
-    async fn register(&self, command: Value) {
+    async fn register_until_success(&self, command: Value) {
         loop {
             if let Some(server) =
                 current_leader(&self.servers).and_then(|it| self.servers.server(it))
             {
                 let command = serde_json::from_value(command.clone()).unwrap();
-                let reply = server.call(server.node.propose(&Principal::Agent, command)).await;
+                let reply = server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
                 if matches!(reply, Some(Ok(Reply::Done(_)))) {
                     return;
                 }
@@ -99,7 +99,7 @@ impl DnsMonitor {
 
     /// Marks the services that a script action may make unhealthy. Call this before applying the
     /// action.
-    pub(super) fn mark_disturbed_services(&self, action: &ScriptAction) {
+    pub(super) fn exempt_services_affected_by(&self, action: &ScriptAction) {
         let is_disturbed = |number: &u8| match action {
             ScriptAction::Partition(_) | ScriptAction::Outage(_) => true,
             ScriptAction::NodeAction(_, selectors) => {
@@ -126,7 +126,7 @@ impl DnsMonitor {
             let command =
                 json!({"op": "register", "node": agent_node_name(number), "service": service});
             let monitor = self.clone();
-            registrations.spawn(async move { monitor.register(command).await });
+            registrations.spawn(async move { monitor.register_until_success(command).await });
         }
         let (mut monitored, mut tasks) = (BTreeSet::new(), JoinSet::new());
         loop {
@@ -135,7 +135,7 @@ impl DnsMonitor {
             }
             for (machine, target) in self.running_processes() {
                 if monitored.insert(machine.clone()) {
-                    tasks.spawn(self.clone().monitor_process(machine, target));
+                    tasks.spawn(self.clone().query_until_process_exits(machine, target));
                 }
             }
             sleep(START_POLL_INTERVAL).await;
@@ -156,7 +156,7 @@ impl DnsMonitor {
     }
 
     /// Queries one process until it exits, then returns `machine`.
-    async fn monitor_process(self, machine: String, target: MonitoredProcess) -> String {
+    async fn query_until_process_exits(self, machine: String, target: MonitoredProcess) -> String {
         let is_retained = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
         };
@@ -171,7 +171,7 @@ impl DnsMonitor {
                 let Some(result) = target.query(&service).await else { return machine };
                 self.record_result((&machine, &service), must_answer, started, result);
             }
-            self.record_completed_round(&machine, &target);
+            self.update_expectations_after_query_round(&machine, &target);
             sleep(ROUND_INTERVAL).await;
         }
     }
@@ -205,7 +205,7 @@ impl DnsMonitor {
         }
     }
 
-    fn record_completed_round(&self, machine: &str, target: &MonitoredProcess) {
+    fn update_expectations_after_query_round(&self, machine: &str, target: &MonitoredProcess) {
         let has_all = match target {
             MonitoredProcess::Server(_) => self.is_expected_to_resolve(machine, FIXED_SERVICE),
             MonitoredProcess::Client(agent) => {
@@ -229,8 +229,8 @@ impl MonitoredProcess {
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
         let reply = match self {
-            Self::Server(server) => server.call(server.agent.query_dns(&name, "A")).await?,
-            Self::Client(agent) => agent.call(agent.running.query_dns(&name, "A")).await?,
+            Self::Server(server) => server.run_in_process(server.agent.query_dns(&name, "A")).await?,
+            Self::Client(agent) => agent.run_in_process(agent.running.query_dns(&name, "A")).await?,
         };
         let Some(reply) = reply else { return Some(Err("nothing".to_owned())) };
         let message = Message::from_vec(&reply).unwrap();

@@ -67,7 +67,7 @@ impl Simulation {
                 server.process.set_clock(|now| now.after(time));
             }
             (NodeAction::DropOutbound | NodeAction::DropInbound, ..) => {
-                self.cut_one_way(node_action, self.servers.ip(number));
+                self.drop_inbound_or_outbound_traffic(node_action, self.servers.ip(number));
             }
             (NodeAction::BlockUdp, ..) => self.servers.net.block_udp(self.servers.ip(number)),
             (
@@ -114,7 +114,7 @@ impl Simulation {
                 });
             }
             NodeAction::DropOutbound | NodeAction::DropInbound => {
-                self.cut_one_way(node_action, self.agents.ip(number));
+                self.drop_inbound_or_outbound_traffic(node_action, self.agents.ip(number));
             }
             NodeAction::BlockUdp => self.servers.net.block_udp(self.agents.ip(number)),
             // The script parser rejects all other actions for client agents.
@@ -123,7 +123,7 @@ impl Simulation {
     }
 
     /// Drops all outbound or all inbound traffic of the host at `ip`.
-    fn cut_one_way(&self, node_action: NodeAction, ip: IpAddr) {
+    fn drop_inbound_or_outbound_traffic(&self, node_action: NodeAction, ip: IpAddr) {
         for other in self.all_addresses().into_iter().filter(|other| *other != ip) {
             let (from, to) =
                 if node_action == NodeAction::DropOutbound { (ip, other) } else { (other, ip) };

@@ -163,7 +163,7 @@ const WEIGHTED_FAULTS: &[(u32, FaultGenerator)] = &[
         builder.add_server_action(NodeAction::SkewClock(time));
     }),
     (5, |builder| builder.add_server_action(NodeAction::TransferLeadership)),
-    (3, ScriptBuilder::replace_server),
+    (3, ScriptBuilder::wipe_and_rejoin_server),
     (4, ScriptBuilder::add_server),
     (2, |builder| builder.demote_or_remove_server(NodeAction::Remove)),
     (2, |builder| builder.demote_or_remove_server(NodeAction::Demote)),
@@ -188,7 +188,7 @@ impl ScriptBuilder {
     }
 
     /// Delays the next step by a random time of up to `ms_max` milliseconds.
-    fn advance_time(&mut self, ms_max: u64) {
+    fn delay_next_step(&mut self, ms_max: u64) {
         let time = self.random_duration(ms_max);
         self.at += time;
     }
@@ -208,7 +208,7 @@ impl ScriptBuilder {
     fn restart_server(&mut self) {
         let selector = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
         self.add_step(ScriptAction::NodeAction(NodeAction::Kill, vec![selector]));
-        self.advance_time(50);
+        self.delay_next_step(50);
         self.add_step(ScriptAction::NodeAction(NodeAction::Start, vec![selector]));
     }
 
@@ -263,7 +263,7 @@ impl ScriptBuilder {
     }
 
     /// Wipes a server's disk and adds it back to the cluster as a new server.
-    fn replace_server(&mut self) {
+    fn wipe_and_rejoin_server(&mut self) {
         if self.wipes_left == 0 {
             return;
         }
@@ -277,7 +277,7 @@ impl ScriptBuilder {
             NodeAction::Promote,
         ] {
             self.add_step(ScriptAction::NodeAction(node_action, vec![selector]));
-            self.advance_time(600);
+            self.delay_next_step(600);
         }
     }
 
@@ -294,7 +294,7 @@ impl ScriptBuilder {
         let selector = NodeSelector::Server(self.rng.u8(6..=7));
         for node_action in [NodeAction::Start, NodeAction::Add, NodeAction::Promote] {
             self.add_step(ScriptAction::NodeAction(node_action, vec![selector]));
-            self.advance_time(600);
+            self.delay_next_step(600);
         }
     }
 }

@@ -73,7 +73,7 @@ impl fmt::Display for ClientOperation {
 
 /// Reports each `(start, duration)` window in `expected` during which no write was both sent and
 /// acknowledged.
-pub(super) fn find_missing_writes(
+pub(super) fn find_windows_without_successful_write(
     history: &[ClientOperation],
     expected: &[(Duration, Duration)],
 ) -> Vec<String> {

@@ -55,8 +55,8 @@ struct WorkloadInstance {
 
 impl InstanceWorkload {
     /// Registers the service that always has a healthy instance.
-    pub(super) async fn register_steady_service(&mut self) {
-        let first = self.first_steady_instance();
+    pub(super) async fn register_always_healthy_service(&mut self) {
+        let first = self.first_always_healthy_instance();
         let is_acknowledged = self
             .write_until_acknowledged(
                 &first,
@@ -70,12 +70,12 @@ impl InstanceWorkload {
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
     pub(super) fn start(mut self, stop: &CancellationToken, tasks: &mut JoinSet<()>) {
         for node in self.nodes() {
-            tasks.spawn(self.clone_with_forked_rng().churn_instances(node, stop.clone()));
+            tasks.spawn(self.clone_with_forked_rng().change_instances_randomly(node, stop.clone()));
         }
         for number in self.agents.numbers() {
             tasks.spawn(self.clone_with_forked_rng().query_agent(number, stop.clone()));
         }
-        tasks.spawn(self.move_steady_service(stop.clone()));
+        tasks.spawn(self.keep_moving_always_healthy_service(stop.clone()));
     }
 
     fn clone_with_forked_rng(&mut self) -> Self {
@@ -90,8 +90,8 @@ impl InstanceWorkload {
 
     /// Returns the initial instance of `STEADY_SERVICE`, the service that always has a healthy
     /// instance.
-    fn first_steady_instance(&self) -> WorkloadInstance {
-        WorkloadInstance::for_steady_service(&self.nodes()[0], 0)
+    fn first_always_healthy_instance(&self) -> WorkloadInstance {
+        WorkloadInstance::for_always_healthy_service(&self.nodes()[0], 0)
     }
 
     /// Returns all nodes, starting with those that have no agent.
@@ -109,7 +109,7 @@ impl InstanceWorkload {
     }
 
     /// Randomly registers, updates and deregisters instances on one node.
-    async fn churn_instances(mut self, node: WorkloadNode, stop: CancellationToken) {
+    async fn change_instances_randomly(mut self, node: WorkloadNode, stop: CancellationToken) {
         while !stop.is_cancelled() {
             self.sleep_randomly().await;
             let service = CHURNED_SERVICES[self.rng.usize(0..CHURNED_SERVICES.len())];
@@ -126,11 +126,11 @@ impl InstanceWorkload {
 
     /// Moves `STEADY_SERVICE` between nodes. Each new instance is registered before the old one is
     /// deregistered, so the service always has a healthy instance.
-    async fn move_steady_service(mut self, stop: CancellationToken) {
-        let (nodes, mut old) = (self.nodes(), self.first_steady_instance());
+    async fn keep_moving_always_healthy_service(mut self, stop: CancellationToken) {
+        let (nodes, mut old) = (self.nodes(), self.first_always_healthy_instance());
         for number in 1.. {
             self.sleep_randomly().await;
-            let new = WorkloadInstance::for_steady_service(
+            let new = WorkloadInstance::for_always_healthy_service(
                 &nodes[self.rng.usize(0..nodes.len())],
                 number,
             );
@@ -163,12 +163,12 @@ impl InstanceWorkload {
     /// Sends one write and records its result. Returns whether it was acknowledged.
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
         let WorkloadInstance { node: WorkloadNode { name: node, agent }, id, .. } = instance;
-        let state = state.with_number(lock(&self.history).next_write_number());
+        let state = state.with_write_number(lock(&self.history).next_write_number());
         let (started, command) = (self.recorder.now(), instance.to_command(state, self.rng.bool()));
         let instance_key = (node.clone(), id.clone());
         let (via, result, is_visible) = if let Some(number) = *agent {
             let Some(agent) = self.agents.agent(number) else { return false };
-            let proposed = agent.call(async {
+            let proposed = agent.run_in_process(async {
                 let result = agent.proposer.propose(&Principal::Agent, command).await;
                 (result, instance_state(&agent.cache.reader().load(), &instance_key) == state)
             });
@@ -179,7 +179,7 @@ impl InstanceWorkload {
                 return false;
             };
             let Some(server) = self.servers.server(number) else { return false };
-            let result = server.call(server.node.propose(&Principal::Agent, command)).await;
+            let result = server.run_in_process(server.node.propose(&Principal::Agent, command)).await;
             (format!("n{number}"), classify_write(result.as_ref()), true)
         };
         let ended = self.recorder.now();
@@ -207,13 +207,13 @@ impl InstanceWorkload {
             };
             let Some(agent) = self.agents.agent(number) else { continue };
             let started = self.recorder.now();
-            let query = agent.call(async {
+            let query = agent.run_in_process(async {
                 let key = ExcerptKey::Service(ServiceName::new(service).unwrap());
                 let subscription = agent.cache.subscribe(&key).await;
                 let view = agent.cache.reader().load_full();
                 match subscription {
                     Ok(SubscribeOutcome::Absent) => Some(0),
-                    Ok(SubscribeOutcome::Cached) if view.covers_service(service) => {
+                    Ok(SubscribeOutcome::Cached) if view.can_answer_for_service(service) => {
                         let instances = view.service(service).map(|entry| entry.instances.values());
                         let healthy = instances.into_iter().flatten();
                         let is_healthy = |one: &&Arc<Instance>| {
@@ -238,7 +238,7 @@ impl InstanceWorkload {
 impl WorkloadInstance {
     /// Creates an instance of `STEADY_SERVICE` with a unique ID, so that a delayed, unacknowledged
     /// write cannot affect a later instance.
-    fn for_steady_service(node: &WorkloadNode, number: u32) -> Self {
+    fn for_always_healthy_service(node: &WorkloadNode, number: u32) -> Self {
         let id = ServiceId::new(&format!("{STEADY_SERVICE}-{number}")).unwrap();
         Self { node: node.clone(), id, service: STEADY_SERVICE }
     }

@@ -38,7 +38,7 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
     else {
         return false;
     };
-    let Some(peer) = servers.peer(number) else { return false };
+    let Some(peer) = servers.raft_peer(number) else { return false };
     let old = leader_server
         .node
         .cluster_status()
@@ -59,7 +59,7 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
         _ => {}
     }
     for change in changes {
-        match leader_server.call(leader_server.node.change_peers(&Principal::Agent, change)).await {
+        match leader_server.run_in_process(leader_server.node.change_raft_peers(&Principal::Agent, change)).await {
             Some(Ok(())) => {}
             // The change is invalid, so retrying would not help.
             Some(Err(ProposeError::Peers(_))) => return true,

@@ -24,7 +24,7 @@ pub(super) fn find_violations(history: &[ClientOperation]) -> Vec<String> {
             versions.check_cas(operation, history, &mut violations);
         }
     }
-    check_real_time_order(history, &mut violations);
+    check_indexes_never_decrease(history, &mut violations);
     violations
 }
 
@@ -129,7 +129,7 @@ impl<'a> KeyVersions<'a> {
 }
 
 /// Reports operations whose log index precedes an index that was observed before they started.
-fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<String>) {
+fn check_indexes_never_decrease(history: &[ClientOperation], violations: &mut Vec<String>) {
     let mut observed = ObservedProgress::default();
     let mut by_server: BTreeMap<u8, ObservedProgress<'_>> = BTreeMap::new();
     let mut by_start: BTreeMap<(u8, Duration), ObservedProgress<'_>> = BTreeMap::new();
@@ -152,13 +152,13 @@ fn check_real_time_order(history: &[ClientOperation], violations: &mut Vec<Strin
             let before = before.map(|(_, other)| other.to_string()).unwrap_or_default();
             violations.push(format!("{problem}: {before}; {operation}"));
         }
-        observed.add(index, operation);
+        observed.record_if_highest_index(index, operation);
         // A lagging server acknowledges a write after `LEADER_HOLD`, even if it has not applied it
         // yet.
         let elapsed = operation.ended.time.saturating_sub(operation.started.time);
         if !is_write || elapsed < LEADER_HOLD {
-            server.add(index, operation);
-            start.add(index, operation);
+            server.record_if_highest_index(index, operation);
+            start.record_if_highest_index(index, operation);
         }
     }
 }
@@ -180,7 +180,7 @@ fn log_index(operation: &ClientOperation) -> Option<Revision> {
 struct ObservedProgress<'a>(Vec<(Revision, &'a ClientOperation)>);
 
 impl<'a> ObservedProgress<'a> {
-    fn add(&mut self, index: Revision, operation: &'a ClientOperation) {
+    fn record_if_highest_index(&mut self, index: Revision, operation: &'a ClientOperation) {
         if self.0.last().is_none_or(|(last, _)| *last < index) {
             self.0.push((index, operation));
         }

@@ -84,7 +84,7 @@ pub(crate) struct SimServer {
 
 impl SimServer {
     /// Runs `work` in the server's process. Returns `None` if the server is killed first.
-    pub(crate) async fn call<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
+    pub(crate) async fn run_in_process<T>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         self.ended.run_until_cancelled(self.process.run(work)).await
     }
 }
@@ -128,7 +128,7 @@ impl SimServers {
 
     /// Makes the servers in `numbers` replacements for the original ones: they use the same
     /// `bootstrap_expect`, but join only the address `seed`.
-    pub(super) fn configure_replacements(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
+    pub(super) fn configure_replacement_servers(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         lock(&self.state).replacements = Some(numbers);
     }
@@ -160,7 +160,7 @@ impl SimServers {
 
     /// Bootstraps a cluster from the given servers.
     pub(crate) async fn bootstrap(&self, numbers: &[u8]) {
-        let peers: Vec<_> = numbers.iter().filter_map(|number| self.peer(*number)).collect();
+        let peers: Vec<_> = numbers.iter().filter_map(|number| self.raft_peer(*number)).collect();
         for number in numbers {
             let SimServer { node, process, .. } = self.server(*number).unwrap();
             process.run(node.bootstrap_cluster(peers.clone())).await.unwrap();
@@ -185,7 +185,7 @@ impl SimServers {
             });
             let disk = disk.clone();
             let config = state.config(number, disk.id);
-            let host = self.net.attach_host(state.ip(number));
+            let host = self.net.attach_process(state.ip(number));
             let (process, ended) = (process.clone(), ended.clone());
             let started = StartedServer { process, host: host.clone(), ended, server: None };
             state.started.insert(number, started);
@@ -210,9 +210,9 @@ impl SimServers {
             return;
         };
         process.kill();
-        host.close();
+        host.close_all_sockets();
         ended.cancel();
-        state.disks[&number].lose_power();
+        state.disks[&number].simulate_power_loss();
     }
 
     /// Erases a stopped server's disk. Does nothing if it is running.
@@ -263,7 +263,7 @@ impl SimServers {
         lock(&self.state).started.get(&number)?.server.clone()
     }
 
-    pub(crate) fn node(&self, number: u8) -> RaftNode {
+    pub(crate) fn raft_node(&self, number: u8) -> RaftNode {
         self.server(number).unwrap().node
     }
 
@@ -272,7 +272,7 @@ impl SimServers {
     }
 
     /// Returns a server's Raft peer entry, or `None` if it has no disk.
-    pub(crate) fn peer(&self, number: u8) -> Option<RaftPeer> {
+    pub(crate) fn raft_peer(&self, number: u8) -> Option<RaftPeer> {
         let id = self.disk(number)?.id;
         let address = SocketAddr::new(self.ip(number), RPC_PORT);
         Some(RaftPeer { id, node: server_node_name(number), address, is_voter: true })
@@ -280,7 +280,7 @@ impl SimServers {
 
     /// Waits until a server holds the leader lease, and returns its number.
     pub(crate) async fn wait_for_leader(&self) -> u8 {
-        let has_lease = |number: &u8| self.node(*number).leader_contact().has_lease;
+        let has_lease = |number: &u8| self.raft_node(*number).leader_contact().has_lease;
         self.wait_for("a leader", || self.running_numbers().into_iter().find(has_lease)).await
     }
 
@@ -295,7 +295,7 @@ impl SimServers {
         let clusters: Vec<_> = self
             .running_numbers()
             .into_iter()
-            .map(|number| self.node(number).cluster_status())
+            .map(|number| self.raft_node(number).cluster_status())
             .collect();
         panic!("waited too long for {what}: {clusters:#?}");
     }
@@ -304,13 +304,13 @@ impl SimServers {
     pub(crate) async fn set_key(&self, number: u8, key: &str) -> Result<Reply, ProposeError> {
         let (key, value) = (KvKey::new(key).unwrap(), "value".to_owned().into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
-        self.node(number).propose(&Principal::Agent, set).await
+        self.raft_node(number).propose(&Principal::Agent, set).await
     }
 
     /// Returns the KV keys in a server's view, in sorted order.
-    pub(crate) fn keys(&self, number: u8) -> Vec<String> {
+    pub(crate) fn kv_keys(&self, number: u8) -> Vec<String> {
         let view = self.reader(number).load_full();
-        view.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
+        view.kv_keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
     }
 
     /// Waits until `key` is visible on a server.
@@ -334,7 +334,7 @@ impl SimServers {
 
     pub(crate) async fn stop(self) {
         for number in self.running_numbers() {
-            self.node(number).shutdown().await.unwrap();
+            self.raft_node(number).shutdown().await.unwrap();
         }
     }
 }

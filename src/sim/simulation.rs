@@ -20,7 +20,7 @@ use crate::sim::agents::SimAgents;
 use crate::sim::client::{CHECKER_CLIENT, HistoryRecorder, KvClient, KvRequestKind, REQUEST_KINDS};
 use crate::sim::convergence::{CACHE_LAG_MAX, RECOVERY_DEADLINE};
 use crate::sim::dns_monitor::DnsMonitor;
-use crate::sim::history::{ClientOperation, find_missing_writes};
+use crate::sim::history::{ClientOperation, find_windows_without_successful_write};
 use crate::sim::instance_workload::{CHURNED_SERVICES, InstanceWorkload};
 use crate::sim::membership::{MembershipRequest, apply_membership_changes};
 use crate::sim::oracle::find_violations;
@@ -145,7 +145,7 @@ impl Simulation {
         let mut expected = Vec::new();
         for step in &script.steps {
             sleep_until(started + step.at).await;
-            self.dns.mark_disturbed_services(&step.action);
+            self.dns.exempt_services_affected_by(&step.action);
             match &step.action {
                 ScriptAction::ExpectWrite(within) => expected.push((offset + step.at, *within)),
                 action => self.apply(action),
@@ -164,7 +164,7 @@ impl Simulation {
         stop.cancel();
         let stopped = timeout_at(Instant::now() + RECOVERY_MAX, clients.join_all()).await;
         if recovered.is_ok() && stopped.is_ok() {
-            let catalog = self.compare_catalogs(report).await;
+            let catalog = self.check_server_catalogs_match(report).await;
             report.agent_history = std::mem::take(&mut *lock(&agent_history));
             report.violations.extend(report.agent_history.find_violations(&catalog));
             report.violations.extend(self.await_cache_convergence().await.err());
@@ -178,11 +178,11 @@ impl Simulation {
             report.claims = std::mem::take(&mut *lock(&claims));
             report
                 .violations
-                .extend(self.await_zone_convergence(&report.claims, deadline).await.err());
+                .extend(self.await_dynamic_zone_convergence(&report.claims, deadline).await.err());
         }
         report.history = self.recorder.take_operations();
         report.violations.extend(find_violations(&report.history));
-        report.violations.extend(find_missing_writes(&report.history, &expected));
+        report.violations.extend(find_windows_without_successful_write(&report.history, &expected));
         recovered?;
         stopped.map_err(|_elapsed| "a client never got an answer".to_owned())?;
         self.servers.clone().stop().await;
@@ -225,7 +225,7 @@ impl Simulation {
             history: Arc::clone(history),
             rng: self.rng.fork(),
         };
-        workload.register_steady_service().await;
+        workload.register_always_healthy_service().await;
         let is_replicated = |servers: &SimServers| {
             let running = servers.running_numbers();
             running
@@ -255,7 +255,7 @@ impl Simulation {
             loop {
                 servers.start(number).await;
                 let Some(server) = servers.server(number) else { return };
-                if server.call(server.node.wait_for_fatal_error()).await.is_none() {
+                if server.run_in_process(server.node.wait_for_fatal_error()).await.is_none() {
                     return;
                 }
                 servers.kill(number);
@@ -290,9 +290,9 @@ impl Simulation {
     }
 
     /// Returns whether the leader lists the server as a cluster member.
-    pub(super) fn is_member(&self, number: u8) -> bool {
+    pub(super) fn is_raft_member(&self, number: u8) -> bool {
         let (leader, server) = (current_leader(&self.servers), self.servers.server(number));
-        let cluster = leader.map(|leader| self.servers.node(leader).cluster_status());
+        let cluster = leader.map(|leader| self.servers.raft_node(leader).cluster_status());
         // If there is no leader to query, treat the server as a member, so that the checks that
         // apply only to members still run.
         cluster.is_none_or(|cluster| {
@@ -302,10 +302,10 @@ impl Simulation {
     }
 
     /// Reads every key and checks that all members have the same catalog. Returns that catalog.
-    async fn compare_catalogs(&mut self, report: &mut RunReport) -> Arc<View> {
+    async fn check_server_catalogs_match(&mut self, report: &mut RunReport) -> Arc<View> {
         let mut checker = self.new_client(CHECKER_CLIENT, &[]);
         let members: Vec<u8> =
-            self.server_numbers.iter().copied().filter(|number| self.is_member(*number)).collect();
+            self.server_numbers.iter().copied().filter(|number| self.is_raft_member(*number)).collect();
         let keys = self.recorder.keys();
         let are_running =
             |servers: &SimServers| members.iter().all(|number| servers.server(*number).is_some());
@@ -313,7 +313,7 @@ impl Simulation {
             // A server may be restarting after a fatal error.
             let running = self.wait_until("all servers are running again", are_running).await;
             report.violations.extend(running.err());
-            if !checker.execute(*number, KvRequestKind::Consistent, 0).await {
+            if !checker.send_and_record_request(*number, KvRequestKind::Consistent, 0).await {
                 report.violations.push(format!("n{number} does not answer a consistent read"));
             }
         }
@@ -329,7 +329,7 @@ impl Simulation {
         };
         let mut compared = self.wait_until("all servers have the same revision", is_same).await;
         for key in keys {
-            checker.execute(members[0], KvRequestKind::Stale, key).await;
+            checker.send_and_record_request(members[0], KvRequestKind::Stale, key).await;
         }
         if compared.is_ok() {
             compared = self.wait_until("all servers still have the same revision", is_same).await;
@@ -348,7 +348,7 @@ impl Simulation {
                 .violations
                 .extend(audited.into_iter().map(|violation| format!("n{number}: {violation}")));
         }
-        let terms = members.iter().map(|number| self.servers.node(*number).cluster_status().term);
+        let terms = members.iter().map(|number| self.servers.raft_node(*number).cluster_status().term);
         report.terms = terms.max().unwrap_or_default();
         Arc::clone(&views[0])
     }

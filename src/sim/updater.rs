@@ -50,7 +50,7 @@ impl UpdateClient {
         let work = async {
             for number in 0..=u16::MAX {
                 let has_won = self
-                    .retry_until_definite_reply(&build_claim_update(number, self.address))
+                    .send_until_accepted_or_rejected(&build_add_if_absent_update(number, self.address))
                     .await;
                 lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
             }
@@ -58,7 +58,7 @@ impl UpdateClient {
         stop.run_until_cancelled(work).await;
     }
 
-    async fn retry_until_definite_reply(&mut self, message: &[u8]) -> bool {
+    async fn send_until_accepted_or_rejected(&mut self, message: &[u8]) -> bool {
         loop {
             sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
             let reply = timeout(REPLY_TIMEOUT, self.send_to_random_agent(message.to_vec()))
@@ -80,17 +80,17 @@ impl UpdateClient {
             && self.rng.bool()
         {
             let agent = self.agents.agent(number)?;
-            return agent.call(agent.running.exchange_dns(message)).await?;
+            return agent.run_in_process(agent.running.exchange_dns(message)).await?;
         }
         let server = self.servers.server(self.rng.choice(self.servers.running_numbers())?)?;
-        server.call(server.agent.exchange_dns(message)).await?
+        server.run_in_process(server.agent.exchange_dns(message)).await?
     }
 }
 
 impl NameClaims {
     /// Describes the first name for which the agent's DNS answer contradicts the replies that the
     /// clients received.
-    pub(super) async fn find_contradicting_answer(&self, agent: &FixtureAgent) -> Option<String> {
+    pub(super) async fn find_name_with_wrong_address(&self, agent: &FixtureAgent) -> Option<String> {
         for (number, claims) in &self.0 {
             let name = numbered_zone_name(*number).to_string();
             let reply = Message::from_vec(&agent.query_dns(&name, "A").await.unwrap()).unwrap();
@@ -108,7 +108,7 @@ impl NameClaims {
 
 /// Builds an update that adds an A record if the name is unused (RFC 2136 §2.4.5, §2.5.1). Its TSIG
 /// timestamp is the simulation's start time, which stays valid for the whole run.
-fn build_claim_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
+fn build_add_if_absent_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
     (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
     message.add_query(Query::query(ZONE.parse().unwrap(), RecordType::SOA));

@@ -36,7 +36,7 @@ pub(crate) struct AliasIndex {
 
 impl AliasIndex {
     /// Updates the index with the checks that changed since the previous call.
-    pub(crate) fn update(&mut self, local: &LocalView) {
+    pub(crate) fn reindex_changed_checks(&mut self, local: &LocalView) {
         let before = std::mem::replace(&mut self.indexed, local.checks.clone());
         for difference in before.diff(&local.checks) {
             let (old, new) = match difference {
@@ -74,13 +74,13 @@ impl AliasIndex {
 
 /// Re-evaluates every alias check, and returns whether any changed. `node` is the local node's
 /// name.
-pub(crate) fn update_aliases(
+pub(crate) fn reevaluate_alias_checks(
     local: &mut LocalView,
     index: &mut AliasIndex,
     view: &View,
     node: &NodeName,
 ) -> bool {
-    index.update(local);
+    index.reindex_changed_checks(local);
     let evaluate = |id: &CheckId| (id.clone(), evaluate_alias(local, index, view, node, id));
     let states: Vec<(CheckId, AliasState)> = index.aliases.iter().map(evaluate).collect();
     let mut is_changed = false;
@@ -97,12 +97,12 @@ pub(crate) fn update_aliases(
 }
 
 /// Returns the remote nodes that local alias checks refer to.
-pub(crate) fn aliased_nodes(
+pub(crate) fn collect_aliased_remote_nodes(
     local: &LocalView,
     index: &mut AliasIndex,
     node: &NodeName,
 ) -> BTreeSet<NodeName> {
-    index.update(local);
+    index.reindex_changed_checks(local);
     let checks = index.aliases.iter().filter_map(|id| local.checks.get(id));
     let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0.cloned());
     nodes.filter(|aliased| aliased != node).collect()
@@ -130,12 +130,12 @@ fn evaluate_alias(
             resolver.targets.push((check.status, name.clone(), check.output.clone()));
             continue;
         };
-        match resolver.expand_alias(node, service) {
+        match resolver.find_mirrored_checks(node, service) {
             Ok(ids) => pending.extend(ids),
             Err(output) => return AliasState { status: HealthStatus::Critical, output },
         }
     }
-    worst_state(resolver.targets)
+    combine_into_worst_status(resolver.targets)
 }
 
 /// The state of a traversal from one alias check to the underlying checks.
@@ -153,7 +153,7 @@ struct AliasResolver<'a> {
 impl AliasResolver<'_> {
     /// Returns the IDs of the local checks that an alias refers to. Checks of a remote node are
     /// added directly to `self.targets` instead.
-    fn expand_alias(
+    fn find_mirrored_checks(
         &mut self,
         node: Option<&NodeName>,
         service: Option<&ServiceId>,
@@ -188,7 +188,7 @@ impl AliasResolver<'_> {
 }
 
 /// Returns the worst status among `targets`, with the output that Consul would report.
-fn worst_state(targets: Vec<(HealthStatus, String, String)>) -> AliasState {
+fn combine_into_worst_status(targets: Vec<(HealthStatus, String, String)>) -> AliasState {
     let is_empty = targets.is_empty();
     let worst = targets.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));
     match worst {

@@ -3,7 +3,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_state::catalog::View;
 
-use super::{AliasIndex, aliased_nodes, update_aliases};
+use super::{AliasIndex, collect_aliased_remote_nodes, reevaluate_alias_checks};
 use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
 use crate::local::{self, ExistingChecks};
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
@@ -35,8 +35,8 @@ fn check(
         local::set_check_result(&mut local, &check_id(id), *status, format!("out of {id}"));
     }
     let mut index = AliasIndex::default();
-    update_aliases(&mut local, &mut index, &View::not_ready(), &node("n1"));
-    let is_changed = update_aliases(&mut local, &mut index, &View::not_ready(), &node("n1"));
+    reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
+    let is_changed = reevaluate_alias_checks(&mut local, &mut index, &View::not_ready(), &node("n1"));
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -120,5 +120,5 @@ fn only_remote_nodes_are_watched() {
         local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never)
             .unwrap();
     }
-    assert_eq!(aliased_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
+    assert_eq!(collect_aliased_remote_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
 }

@@ -53,7 +53,7 @@ impl ChangeLog {
         now: Now,
     ) {
         for (subject, change) in diff_definitions(before, after) {
-            if self.definitions.record(&subject, now) {
+            if self.definitions.record_and_should_log(&subject, now) {
                 log_definition_change(&change, source);
             }
         }
@@ -67,14 +67,14 @@ impl ChangeLog {
         before: Option<HealthStatus>,
         now: Now,
     ) {
-        if self.statuses.record(id, now) {
+        if self.statuses.record_and_should_log(id, now) {
             CheckStatusChange::from_local(check).with_previous(before).log();
         }
     }
 
     /// Logs that a TTL check was not updated in time.
     pub(crate) fn log_ttl_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
-        if self.statuses.record(id, now) {
+        if self.statuses.record_and_should_log(id, now) {
             let (service, output) =
                 (service_id_of(&check.definition), redacted_first_line(&check.output));
             let check = id.as_str();
@@ -82,7 +82,7 @@ impl ChangeLog {
         }
     }
 
-    /// Returns when [`ChangeLog::flush_summaries`] should next be called, if at all.
+    /// Returns when [`ChangeLog::log_due_summaries`] should next be called, if at all.
     pub(crate) fn next_deadline(&self) -> Option<Now> {
         [self.definitions.next_deadline(), self.statuses.next_deadline()]
             .into_iter()
@@ -91,8 +91,8 @@ impl ChangeLog {
     }
 
     /// Logs the summaries of suppressed changes that are due, each with the current state.
-    pub(crate) fn flush_summaries(&mut self, local: &LocalView, now: Now) {
-        for RepeatSummary { subject, count, span } in self.statuses.poll(now) {
+    pub(crate) fn log_due_summaries(&mut self, local: &LocalView, now: Now) {
+        for RepeatSummary { subject, count, span } in self.statuses.take_due_summaries(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
             match (check, subject) {
                 (Some(check), _) => {
@@ -105,7 +105,7 @@ impl ChangeLog {
                 }
             }
         }
-        for RepeatSummary { subject, count, span } in self.definitions.poll(now) {
+        for RepeatSummary { subject, count, span } in self.definitions.take_due_summaries(now) {
             let during = GoDuration(span);
             let (service, check) = match &subject {
                 Some(DefinitionId::Service(id)) => (Some(id.as_str()), None),
@@ -151,7 +151,7 @@ fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
             tracing::info!(service = id.as_str(), by, "Removed service");
         }
         DefinitionChange::CheckAdded(check) | DefinitionChange::CheckUpdated(check)
-            if is_maintenance(check) =>
+            if is_maintenance_check(check) =>
         {
             let reason = maintenance_reason(&check.notes);
             match service_id_of(check) {
@@ -161,7 +161,7 @@ fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
                 None => tracing::info!(reason, "Node entered maintenance mode"),
             }
         }
-        DefinitionChange::CheckRemoved(check) if is_maintenance(check) => {
+        DefinitionChange::CheckRemoved(check) if is_maintenance_check(check) => {
             match service_id_of(check) {
                 Some(service) => tracing::info!(service, "Service left maintenance mode"),
                 None => tracing::info!("Node left maintenance mode"),
@@ -194,7 +194,7 @@ fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
     }
 }
 
-fn is_maintenance(check: &CheckDefinition) -> bool {
+fn is_maintenance_check(check: &CheckDefinition) -> bool {
     matches!(check.probe, Probe::Maintenance)
 }
 

@@ -33,7 +33,7 @@ impl UserEventLog {
     }
 
     /// Processes an event that was fired locally or by another agent.
-    pub(crate) fn receive(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
+    pub(crate) fn filter_and_store_event(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
         if event.lamport_time == 0 {
             // The gossip pool normally assigns the Lamport time, but this event was fired on an
             // agent without a pool.
@@ -62,7 +62,7 @@ impl UserEventLog {
                 audience.matches_service(definition.name.as_str(), tags)
             })
         };
-        audience.matches_node(self.node.as_str()) && (!audience.requires_service() || has_service())
+        audience.matches_node(self.node.as_str()) && (!audience.has_service_filter() || has_service())
     }
 }
 
@@ -91,8 +91,8 @@ impl SharedEventLog {
     }
 
     /// Processes a local or remote event, and wakes waiters if the event is stored.
-    pub(crate) fn receive(&self, event: UserEvent, local: &LocalView) -> EventOutcome {
-        let outcome = self.lock().receive(event, local);
+    pub(crate) fn store_event_and_notify(&self, event: UserEvent, local: &LocalView) -> EventOutcome {
+        let outcome = self.lock().filter_and_store_event(event, local);
         if matches!(outcome, EventOutcome::Stored) {
             self.count.send_modify(|count| *count += 1);
         }

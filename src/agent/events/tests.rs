@@ -26,7 +26,7 @@ fn local_view() -> LocalView {
 }
 
 fn is_stored(event: UserEvent, local: &LocalView) -> bool {
-    matches!(UserEventLog::new(node()).receive(event, local), EventOutcome::Stored)
+    matches!(UserEventLog::new(node()).filter_and_store_event(event, local), EventOutcome::Stored)
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn event_is_stored_if_all_filters_match() {
 fn only_latest_events_are_retained() {
     let events = SharedEventLog::new(node());
     for number in 0..EVENTS_RETAINED_MAX + 10 {
-        events.receive(event(&number.to_string(), ("", "", "")), &LocalView::default());
+        events.store_event_and_notify(event(&number.to_string(), ("", "", "")), &LocalView::default());
     }
     let stored = events.list();
     assert_eq!(stored.len(), EVENTS_RETAINED_MAX);
@@ -67,13 +67,13 @@ fn fired_event_gets_later_lamport_time() {
     let mut log = UserEventLog::new(node());
     let mut seen = event("seen", ("n2", "", ""));
     seen.lamport_time = 41;
-    log.receive(seen, &LocalView::default());
-    log.receive(event("fired", ("", "", "")), &LocalView::default());
+    log.filter_and_store_event(seen, &LocalView::default());
+    log.filter_and_store_event(event("fired", ("", "", "")), &LocalView::default());
     assert_eq!(log.events.back().unwrap().lamport_time, 42);
     let mut end_of_time = event("x", ("", "", ""));
     end_of_time.lamport_time = u64::MAX;
     assert!(
-        matches!(log.receive(end_of_time, &LocalView::default()), EventOutcome::Stored),
+        matches!(log.filter_and_store_event(end_of_time, &LocalView::default()), EventOutcome::Stored),
         "survived"
     );
 }
@@ -82,9 +82,9 @@ fn fired_event_gets_later_lamport_time() {
 fn only_stored_events_wake_watchers() {
     let events = SharedEventLog::new(node());
     let count = events.count();
-    events.receive(event("e", ("n2", "", "")), &LocalView::default());
+    events.store_event_and_notify(event("e", ("n2", "", "")), &LocalView::default());
     assert!(!count.has_changed().unwrap());
-    events.receive(event("e", ("n1", "", "")), &LocalView::default());
+    events.store_event_and_notify(event("e", ("n1", "", "")), &LocalView::default());
     assert!(count.has_changed().unwrap());
 }
 
@@ -92,7 +92,7 @@ fn only_stored_events_wake_watchers() {
 fn remote_job_is_dispatched_only_if_filters_match() {
     let events = SharedEventLog::new(node());
     let (matching, filtered) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
-    assert!(matches!(events.receive(matching, &LocalView::default()), EventOutcome::RemoteJob(_)));
-    assert!(matches!(events.receive(filtered, &LocalView::default()), EventOutcome::Filtered));
+    assert!(matches!(events.store_event_and_notify(matching, &LocalView::default()), EventOutcome::RemoteJob(_)));
+    assert!(matches!(events.store_event_and_notify(filtered, &LocalView::default()), EventOutcome::Filtered));
     assert!(events.list().is_empty(), "remote job events are hidden from clients");
 }

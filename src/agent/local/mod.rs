@@ -64,14 +64,14 @@ pub(crate) fn upsert_service(
     }
     enforce_definition_limit(local.services.len(), local.services.contains_key(&id), "services")?;
     let mut definition = ServiceDefinition { checks: Vec::new(), ..definition };
-    add_tagged_addresses(&mut definition);
+    add_default_tagged_addresses(&mut definition);
     let before = local.services.get(&id).map(|service| &service.definition);
-    let before = before.filter(|before| before.is_identical(&definition));
-    let definition = reuse_if_equal(before, definition);
+    let before = before.filter(|before| before.eq_case_sensitive(&definition));
+    let definition = reuse_arc_if_equal(before, definition);
     local.services.insert(id.clone(), LocalService { definition, origin });
     if existing_checks == ExistingChecks::Drop {
         let defined: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
-        remove_checks(local, |check_id, check| {
+        remove_matching_checks(local, |check_id, check| {
             check.definition.service_id.as_ref() == Some(&id) && !defined.contains(check_id)
         });
     }
@@ -83,7 +83,7 @@ pub(crate) fn upsert_service(
 
 /// Copies the service's IP address into the LAN and WAN tagged addresses of its family, unless they
 /// are already set. Consul does this, and templates rely on it.
-fn add_tagged_addresses(definition: &mut ServiceDefinition) {
+fn add_default_tagged_addresses(definition: &mut ServiceDefinition) {
     let Some(address) = definition.address.as_ref().map(ToString::to_string) else { return };
     let networks = match address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
@@ -134,7 +134,7 @@ pub(crate) fn upsert_check(
     enforce_definition_limit(local.checks.len(), before.is_some(), "checks")?;
     let status = before.map(|check| check.status).or(definition.initial_status);
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
-    let definition = reuse_if_equal(before.map(|check| &check.definition), definition);
+    let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);
     let after =
         LocalCheck { definition, origin, status: status.unwrap_or(HealthStatus::Critical), output };
     if before.is_none_or(|before| **before != after) {
@@ -151,11 +151,11 @@ pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<()
     if local.services.remove(id).is_none() {
         return Err(AgentError::UnknownService(id.to_string()));
     }
-    remove_checks(local, |_, check| check.definition.service_id.as_ref() == Some(id));
+    remove_matching_checks(local, |_, check| check.definition.service_id.as_ref() == Some(id));
     Ok(())
 }
 
-fn remove_checks(local: &mut LocalView, should_remove: impl Fn(&CheckId, &LocalCheck) -> bool) {
+fn remove_matching_checks(local: &mut LocalView, should_remove: impl Fn(&CheckId, &LocalCheck) -> bool) {
     let removed = local.checks.iter().filter(|(id, check)| should_remove(id, check));
     for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         local.checks.remove(&id);
@@ -219,7 +219,7 @@ pub(crate) fn apply_file_definitions(
     for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         remove_service(local, &id)?;
     }
-    remove_checks(local, |id, check| {
+    remove_matching_checks(local, |id, check| {
         check.origin == DefinitionSource::File && !checks.contains(id)
     });
     upsert_configured_services(local, files.services, script_policy)?;
@@ -285,7 +285,7 @@ pub(crate) fn upsert_configured_checks(
 
 /// Returns the existing `Arc` if the value is unchanged, so that later comparisons can use pointer
 /// equality.
-fn reuse_if_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
+fn reuse_arc_if_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
     match before {
         Some(before) if **before == after => Arc::clone(before),
         Some(_) | None => Arc::new(after),

@@ -46,7 +46,7 @@ impl ProbeConnector {
         tls: Option<&ProbeTls>,
         alpn: &[&[u8]],
     ) -> Result<Box<dyn ProbeStream>, ConnectError> {
-        let stream = dial(self.resolver.resolve_address(address).await?).await?;
+        let stream = connect_with_happy_eyeballs(self.resolver.resolve_address(address).await?).await?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let (host, _) = resolver::split_host_port(address)?;
         // Strip the zone ID of a link-local IPv6 address, since certificates do not include it.
@@ -74,7 +74,7 @@ impl ConnectError {
 
 /// Tries the addresses in order, and races the other address family if the first is slow (RFC
 /// 6555).
-async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_with_happy_eyeballs(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (preferred, fallback): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv4() == prefers_ipv4);

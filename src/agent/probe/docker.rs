@@ -22,10 +22,10 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::http::root_cause;
+use crate::probe::http::root_cause_message;
 use crate::probe::output::OutputTail;
 use crate::probe::resolver::ProbeResolver;
-use crate::probe::script::timeout_result;
+use crate::probe::script::build_timeout_result;
 
 /// A client for the Docker daemon's HTTP API.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl DockerClient {
         output_bytes_max: usize,
     ) -> ProbeResult {
         let mut tail = OutputTail::new(output_bytes_max);
-        match timeout(time_limit, self.exec(&job, &mut tail)).await {
+        match timeout(time_limit, self.exec_in_container(&job, &mut tail)).await {
             Ok(Ok(code)) => ProbeResult {
                 status: status_from_exit_code(code),
                 output: tail.text_with_truncation_message(),
@@ -82,14 +82,14 @@ impl DockerClient {
             Ok(Err(error)) => {
                 ProbeResult::critical(format!("docker exec in `{}`: {error}", job.container))
             }
-            Err(_) => timeout_result(time_limit, &tail),
+            Err(_) => build_timeout_result(time_limit, &tail),
         }
     }
 
     /// Runs the program, appends its output to `tail`, and returns its exit code.
-    async fn exec(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
+    async fn exec_in_container(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
         let root = self.fetch_versioned_base_url().await?;
-        self.ensure_previous_exited(job, &root).await?;
+        self.ensure_previous_exec_exited(job, &root).await?;
         let exec = json!({
             "AttachStdin": false,
             "AttachStdout": true,
@@ -99,38 +99,38 @@ impl DockerClient {
         });
         let created = self.post(&root, &["containers", &job.container, "exec"], &exec).await?;
         let CreatedExec { id } = self.read_json(created).await?;
-        self.replace_exec_id(job, Some(id.clone()));
+        self.replace_running_exec_id(job, Some(id.clone()));
         let start = json!({ "Detach": false, "Tty": false });
         let mut output = self.post(&root, &["exec", &id, "start"], &start).await?;
         let mut decoder = ExecStreamDecoder::default();
         // Ignore read errors: Docker may reset the connection after the last chunk, and the exit
         // code is fetched separately.
         while let Ok(Some(chunk)) = output.chunk().await {
-            decoder.push(&chunk, tail);
+            decoder.decode_chunk_into(&chunk, tail);
         }
         let state: ExecState = self.read_json(self.inspect_exec(&root, &id).await?).await?;
         let code =
             state.final_exit_code().ok_or("the output stream closed before the program exited")?;
-        self.replace_exec_id(job, None);
+        self.replace_running_exec_id(job, None);
         Ok(code)
     }
 
     /// Returns an error if the exec from an earlier run of the same check is still running.
-    async fn ensure_previous_exited(&self, job: &DockerExec, root: &Url) -> Result<(), String> {
-        let Some(id) = self.replace_exec_id(job, None) else { return Ok(()) };
+    async fn ensure_previous_exec_exited(&self, job: &DockerExec, root: &Url) -> Result<(), String> {
+        let Some(id) = self.replace_running_exec_id(job, None) else { return Ok(()) };
         // If Docker no longer knows the exec or does not respond, assume that the exec has exited.
         let Ok(response) = self.inspect_exec(root, &id).await else { return Ok(()) };
         let state: ExecState = self.read_json(response).await?;
         if !state.running {
             return Ok(());
         }
-        self.replace_exec_id(job, Some(id));
+        self.replace_running_exec_id(job, Some(id));
         Err("the program from an earlier run is still running".to_owned())
     }
 
     /// Sets or clears the ID of the running exec of `job` (a container and command), and returns
     /// the previous ID.
-    fn replace_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
+    fn replace_running_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
         let mut all = lock(&self.running_execs);
         let Some(id) = started else { return all.remove(job) };
         // Bound the map, because entries of deregistered checks are never removed otherwise.
@@ -144,7 +144,7 @@ impl DockerClient {
     /// daemon reports no version, there is no prefix.
     async fn fetch_versioned_base_url(&self) -> Result<Url, String> {
         let (client, base) = self.client().await?;
-        let response = self.send(client.get(join_url(base, &["_ping"]))).await?;
+        let response = self.send_api_request(client.get(join_url(base, &["_ping"]))).await?;
         let version =
             response.headers().get("api-version").and_then(|version| version.to_str().ok());
         Ok(version
@@ -153,7 +153,7 @@ impl DockerClient {
 
     async fn inspect_exec(&self, root: &Url, id: &str) -> Result<Response, String> {
         let (client, _) = self.client().await?;
-        self.send(client.get(join_url(root, &["exec", id, "json"]))).await
+        self.send_api_request(client.get(join_url(root, &["exec", id, "json"]))).await
     }
 
     async fn post(
@@ -164,7 +164,7 @@ impl DockerClient {
     ) -> Result<Response, String> {
         let (client, _) = self.client().await?;
         let request = client.post(join_url(root, path)).header("content-type", "application/json");
-        self.send(request.body(body.to_string())).await
+        self.send_api_request(request.body(body.to_string())).await
     }
 
     async fn client(&self) -> Result<&(Client, Url), String> {
@@ -172,7 +172,7 @@ impl DockerClient {
     }
 
     /// Sends a request. A non-2xx response becomes an error that contains Docker's message.
-    async fn send(&self, request: RequestBuilder) -> Result<Response, String> {
+    async fn send_api_request(&self, request: RequestBuilder) -> Result<Response, String> {
         let response = request.send().await.map_err(|error| self.describe_error(&error))?;
         let code = response.status();
         if code.is_success() {
@@ -198,7 +198,7 @@ impl DockerClient {
     }
 
     fn describe_error(&self, error: &reqwest::Error) -> String {
-        format!("cannot reach Docker at {}: {}", self.host, root_cause(error))
+        format!("cannot reach Docker at {}: {}", self.host, root_cause_message(error))
     }
 }
 
@@ -243,7 +243,7 @@ fn build_client(host: &str, resolver: &ProbeResolver) -> Result<(Client, Url), S
         DockerAddress::Tcp(address) => (builder, format!("http://{address}/")),
     };
     let root = Url::parse(&root).map_err(|error| format!("DOCKER_HOST `{host}`: {error}"))?;
-    Ok((builder.build().map_err(|error| root_cause(&error))?, root))
+    Ok((builder.build().map_err(|error| root_cause_message(&error))?, root))
 }
 
 fn parse_docker_host(host: &str) -> Result<DockerAddress, String> {
@@ -271,7 +271,7 @@ struct ExecStreamDecoder {
 }
 
 impl ExecStreamDecoder {
-    fn push(&mut self, mut bytes: &[u8], tail: &mut OutputTail) {
+    fn decode_chunk_into(&mut self, mut bytes: &[u8], tail: &mut OutputTail) {
         while !bytes.is_empty() {
             if self.remaining == 0 {
                 let (header, rest) =

@@ -15,7 +15,7 @@ use lictor_base::model::limits::GRPC_ANSWER_BYTES_MAX;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
-use crate::probe::http2::{Http2Target, describe_error, with_connection};
+use crate::probe::http2::{Http2Target, describe_error, run_on_new_connection};
 use crate::probe::url::NormalizedUrl;
 use crate::probe::{ProbeResult, truncate_output};
 
@@ -53,7 +53,7 @@ async fn query_health(
 ) -> Result<usize, String> {
     let request = build_request(target, time_limit)?;
     let message = encode_request(service);
-    let response = with_connection(target, async |sender, _| {
+    let response = run_on_new_connection(target, async |sender, _| {
         send_and_read_response(sender, request, message).await
     })
     .await;

@@ -35,7 +35,7 @@ impl WatchHandlerRunner {
         let timeout = watch.timeout;
         match &watch.handler {
             WatchHandler::Program(args) => {
-                let outcome = tokio::time::timeout(timeout, run_program(args, index, body)).await;
+                let outcome = tokio::time::timeout(timeout, run_script_handler(args, index, body)).await;
                 outcome
                     .map_err(|_| format!("killed after its `timeout` of {}", GoDuration(timeout)))?
             }
@@ -66,7 +66,7 @@ impl WatchHandlerRunner {
     }
 }
 
-async fn run_program(args: &[String], index: u64, input: &str) -> Result<String, String> {
+async fn run_script_handler(args: &[String], index: u64, input: &str) -> Result<String, String> {
     let (program, args) = args.split_first().ok_or("the watch has no program to run")?;
     let to_message = |error: io::Error| format!("cannot run `{program}`: {error}");
     let started = RunningProgram::spawn_command(
@@ -90,8 +90,8 @@ async fn run_program(args: &[String], index: u64, input: &str) -> Result<String,
         // program with a lot of output cannot starve it.
         biased;
         never = feed => never,
-        status = script::collect_output(&mut running, &mut tail) => status.map_err(to_message)?,
+        status = script::read_output_until_exit(&mut running, &mut tail) => status.map_err(to_message)?,
     };
-    let output = tail.text();
+    let output = tail.to_string_lossy();
     if status.success() { Ok(output) } else { Err(format!("{status}: {}", output.trim_end())) }
 }

@@ -55,9 +55,9 @@ pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> 
             let mut tail = OutputTail::new(request.output_bytes_max);
             // If reading the body times out, the output contains the part received so far.
             let reading =
-                drive_connection(&mut connection, read_body(response.into_body(), &mut tail));
+                poll_connection_during(&mut connection, read_body(response.into_body(), &mut tail));
             let _ = timeout_at(deadline, reading).await;
-            let body = tail.text();
+            let body = tail.to_string_lossy();
             let reason = code.canonical_reason().unwrap_or_default();
             let number = code.as_u16();
             ProbeResult {
@@ -99,12 +99,12 @@ async fn fetch_following_redirects(
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;
         let handshake = builder.handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(|error| root_cause(&error))?;
+        let (mut sender, connection) = handshake.await.map_err(|error| root_cause_message(&error))?;
         let mut connection = connection.fuse();
-        let response = drive_connection(&mut connection, sender.send_request(message)).await;
-        let response = response.map_err(|error| root_cause(&error))?;
+        let response = poll_connection_during(&mut connection, sender.send_request(message)).await;
+        let response = response.map_err(|error| root_cause_message(&error))?;
         if !probe.follows_redirects
-            || !request.follow_redirect(response.status(), response.headers())
+            || !request.rewrite_for_redirect(response.status(), response.headers())
         {
             return Ok((response, connection));
         }
@@ -116,7 +116,7 @@ type HttpConnection = Fuse<Connection<TokioIo<Box<dyn ProbeStream>>, String>>;
 
 /// Polls the connection while `work` runs. No task owns the connection, so it closes when the probe
 /// is dropped.
-async fn drive_connection<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
+async fn poll_connection_during<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
     // Ignore the connection's result: hyper also reports its errors through the request or body.
     let polling = async {
         let _ = connection.await;
@@ -142,7 +142,7 @@ async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
 }
 
 /// Returns the message of the innermost source of `error`. The outer errors only repeat the URL.
-pub(super) fn root_cause(error: &dyn Error) -> String {
+pub(super) fn root_cause_message(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;

@@ -35,7 +35,7 @@ pub(super) async fn ping(target: &Http2Target<'_>, time_limit: Duration) -> Prob
     let address = target.address;
     match timeout(
         time_limit,
-        with_connection(target, async |_, mut pings| send_ping(&mut pings).await),
+        run_on_new_connection(target, async |_, mut pings| send_ping(&mut pings).await),
     )
     .await
     {
@@ -58,7 +58,7 @@ async fn send_ping(pings: &mut PingPong) -> Result<(), String> {
 }
 
 /// Connects to `target`, runs `exchange` on the connection, and closes it gracefully.
-pub(super) async fn with_connection<T>(
+pub(super) async fn run_on_new_connection<T>(
     target: &Http2Target<'_>,
     exchange: impl AsyncFnOnce(SendRequest<Bytes>, PingPong) -> Result<T, String>,
 ) -> Result<T, String> {

@@ -28,14 +28,14 @@ impl ProbeRequest {
             headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
         if let Some(host) = target.host_header {
-            headers.entry(header::HOST).or_insert(header_value(&host)?);
+            headers.entry(header::HOST).or_insert(parse_header_value(&host)?);
         }
         if !url.username().is_empty() || url.password().is_some() {
             let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
             let login = BASE64.encode(&percent_decode_str(&login).collect::<Vec<_>>());
             headers
                 .entry(header::AUTHORIZATION)
-                .or_insert(header_value(&format!("Basic {login}"))?);
+                .or_insert(parse_header_value(&format!("Basic {login}"))?);
         }
         Ok(Self { method, url, build_headers: headers, body: probe.body.to_owned() })
     }
@@ -61,7 +61,7 @@ impl ProbeRequest {
             .body(self.body.clone())
             .map_err(|error| error.to_string())?;
         let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
-        let host = header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
+        let host = parse_header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
         message.headers_mut().clone_from(&self.build_headers);
         message.headers_mut().entry(header::HOST).or_insert(host);
         Ok(message)
@@ -69,7 +69,7 @@ impl ProbeRequest {
 
     /// Rewrites this request to follow a redirect. Returns `false` if the response is not a valid
     /// redirect.
-    pub(super) fn follow_redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
+    pub(super) fn rewrite_for_redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
         let becomes_get = match status {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
             StatusCode::SEE_OTHER => self.method != Method::HEAD,
@@ -94,7 +94,7 @@ impl ProbeRequest {
         // RFC 9110 §10.1.3: `Referer` omits credentials and the fragment, and is not sent from
         // HTTPS to HTTP.
         if (self.is_https() || previous.scheme() == "http")
-            && let Ok(referer) = header_value(
+            && let Ok(referer) = parse_header_value(
                 &(previous.origin().ascii_serialization() + &path_and_query(&previous)),
             )
         {
@@ -135,7 +135,7 @@ fn path_and_query(url: &Url) -> String {
     format!("{}{query}", url.path())
 }
 
-fn header_value(text: &str) -> Result<HeaderValue, String> {
+fn parse_header_value(text: &str) -> Result<HeaderValue, String> {
     HeaderValue::from_str(text).map_err(|error| error.to_string())
 }
 

@@ -31,7 +31,7 @@ impl OutputTail {
     }
 
     /// Returns the retained bytes as a string, replacing invalid UTF-8.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_string_lossy(&self) -> String {
         let (one, other) = self.bytes.as_slices();
         String::from_utf8_lossy(&[one, other].concat()).into_owned()
     }
@@ -40,9 +40,9 @@ impl OutputTail {
     /// discarded.
     pub(super) fn text_with_truncation_message(&self) -> String {
         if self.total <= self.bytes_max {
-            return self.text();
+            return self.to_string_lossy();
         }
-        format!("Captured {} of {} bytes\n...\n{}", self.bytes_max, self.total, self.text())
+        format!("Captured {} of {} bytes\n...\n{}", self.bytes_max, self.total, self.to_string_lossy())
     }
 }
 

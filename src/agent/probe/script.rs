@@ -18,18 +18,18 @@ pub(super) async fn run(
     time_limit: Duration,
     output_bytes_max: usize,
 ) -> ProbeResult {
-    match execute(args, time_limit, output_bytes_max).await {
+    match run_program_with_timeout(args, time_limit, output_bytes_max).await {
         Ok(ProgramExit { status, tail }) => ProbeResult {
             status: status_from_exit(status),
             output: tail.text_with_truncation_message(),
         },
         Err(ProgramError::Failed(error)) => ProbeResult::critical(error),
-        Err(ProgramError::TimedOut(tail)) => timeout_result(time_limit, &tail),
+        Err(ProgramError::TimedOut(tail)) => build_timeout_result(time_limit, &tail),
     }
 }
 
 /// Builds the critical result for a program that timed out, including its output so far.
-pub(super) fn timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
+pub(super) fn build_timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
     let (time_limit, output) = (GoDuration(time_limit), tail.text_with_truncation_message());
     ProbeResult::critical(format!("Timed out ({time_limit}) running check\n\n{output}"))
 }
@@ -47,7 +47,7 @@ pub(super) enum ProgramError {
 }
 
 /// Runs a program until it exits, and kills it if it exceeds `time_limit`.
-pub(super) async fn execute(
+pub(super) async fn run_program_with_timeout(
     args: &[String],
     time_limit: Duration,
     output_bytes_max: usize,
@@ -59,7 +59,7 @@ pub(super) async fn execute(
         |error: io::Error| ProgramError::Failed(format!("cannot run `{program}`: {error}"));
     let mut running = RunningProgram::start(program, args).map_err(failed)?;
     let mut tail = OutputTail::new(output_bytes_max);
-    match timeout(time_limit, collect_output(&mut running, &mut tail)).await {
+    match timeout(time_limit, read_output_until_exit(&mut running, &mut tail)).await {
         Ok(Ok(status)) => Ok(ProgramExit { status, tail }),
         Ok(Err(error)) => Err(failed(error)),
         Err(_) => {
@@ -70,13 +70,13 @@ pub(super) async fn execute(
 }
 
 /// Reads the program's output into `tail` until the program exits.
-pub(super) async fn collect_output(
+pub(super) async fn read_output_until_exit(
     running: &mut RunningProgram,
     tail: &mut OutputTail,
 ) -> io::Result<ExitStatus> {
     let mut buffer = vec![0; 4096];
     loop {
-        match running.next_event(&mut buffer).await? {
+        match running.wait_for_output_or_exit(&mut buffer).await? {
             ProgramEvent::Output(count) => tail.push(buffer.get(..count).unwrap_or_default()),
             ProgramEvent::Exited(status) => return Ok(status),
         }

@@ -20,7 +20,7 @@ pub(super) async fn run(
     time_limit: Duration,
     resolver: &ProbeResolver,
 ) -> ProbeResult {
-    match timeout(time_limit, send_probe(address, time_limit.min(REFUSAL_WAIT_MAX), resolver)).await
+    match timeout(time_limit, send_and_await_icmp_error(address, time_limit.min(REFUSAL_WAIT_MAX), resolver)).await
     {
         Ok(Ok(())) => ProbeResult {
             status: HealthStatus::Passing,
@@ -38,7 +38,7 @@ pub(super) async fn run(
     }
 }
 
-async fn send_probe(
+async fn send_and_await_icmp_error(
     address: &str,
     wait: Duration,
     resolver: &ProbeResolver,

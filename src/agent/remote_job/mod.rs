@@ -53,7 +53,7 @@ impl RemoteJobRunner {
     }
 
     /// Starts the job that `event` announces. Must be called on a Tokio runtime.
-    pub(crate) fn start(&self, event: &UserEvent) {
+    pub(crate) fn spawn_announced_job(&self, event: &UserEvent) {
         if !self.options.runs_remote_jobs {
             tracing::info!(
                 "ignored a remote job: `disable_remote_exec = false` would allow this agent to run it"
@@ -86,7 +86,7 @@ impl RemoteJobRunner {
     async fn run(&self, call: &RemoteJobEvent) {
         let mut reporter = JobReporter::new(&*self.proposer, &self.options.node, call);
         let result = async {
-            let Some(job) = reporter.accept_job().await? else { return Ok(()) };
+            let Some(job) = reporter.fetch_and_acknowledge_job().await? else { return Ok(()) };
             let exit_code = match serde_json::from_slice::<RemoteJob>(&job) {
                 Ok(job) => program::run(&job, call.session, &mut reporter).await?,
                 Err(error) => {

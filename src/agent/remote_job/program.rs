@@ -23,7 +23,7 @@ pub(super) async fn run(
     session: SessionId,
     reporter: &mut JobReporter<'_>,
 ) -> Result<i32, JobReportError> {
-    let started = start_job(job, session);
+    let started = spawn_job_program(job, session);
     let (mut program, _script) = match started {
         Ok(started) => started,
         Err(error) => {
@@ -42,7 +42,7 @@ pub(super) async fn run(
             // session has ended, and a program with endless output must not starve it.
             biased;
             () = sleep_until(due) => {}
-            event = program.next_event(&mut buffer) => match event {
+            event = program.wait_for_output_or_exit(&mut buffer) => match event {
                 Ok(ProgramEvent::Output(count)) => {
                     output.push(buffer.get(..count).unwrap_or_default());
                     if !output.chunk.is_empty() {
@@ -99,7 +99,7 @@ impl PendingOutput {
 struct ScriptFile(PathBuf);
 
 impl ScriptFile {
-    fn write(script: &[u8], session: SessionId) -> io::Result<Self> {
+    fn create_temporary(script: &[u8], session: SessionId) -> io::Result<Self> {
         // Include the PID, because several agents on one host may run the same job.
         let name = format!("lictor-exec-{session}-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
@@ -125,7 +125,7 @@ impl Drop for ScriptFile {
 }
 
 /// Spawns a job's program. As in Consul, commands and scripts run in the agent's `$SHELL`.
-fn start_job(
+fn spawn_job_program(
     job: &RemoteJob,
     session: SessionId,
 ) -> Result<(RunningProgram, Option<ScriptFile>), String> {
@@ -141,7 +141,7 @@ fn start_job(
     }
     let script = STANDARD.decode(&job.script);
     let script = script.map_err(|error| format!("the script cannot be read: {error}"))?;
-    let file = ScriptFile::write(&script, session);
+    let file = ScriptFile::create_temporary(&script, session);
     let file = file.map_err(|error| format!("the script cannot be run: {error}"))?;
     tracing::info!(%session, bytes = script.len(), "running the script of a remote job");
     // Run the script through the shell, which handles scripts without a `#!` line. With `exec`,

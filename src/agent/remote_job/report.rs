@@ -55,7 +55,7 @@ impl<'a> JobReporter<'a> {
     /// job no longer exists or was already acknowledged.
     ///
     /// Both happen in one transaction, so that a client agent cannot read a stale definition.
-    pub(super) async fn accept_job(&self) -> Result<Option<Bytes>, JobReportError> {
+    pub(super) async fn fetch_and_acknowledge_job(&self) -> Result<Option<Bytes>, JobReportError> {
         let job = KvKey::new(self.keys.job_key())?;
         let acknowledged = self.result_key(RemoteJobUpdate::Acknowledged)?;
         let operations = vec![
@@ -78,16 +78,16 @@ impl<'a> JobReporter<'a> {
     pub(super) async fn write_output(&mut self, chunk: Bytes) -> Result<(), JobReportError> {
         let key = self.result_key(RemoteJobUpdate::Output(self.chunk_count))?;
         self.chunk_count += 1;
-        self.write_key(key, chunk).await
+        self.write_session_locked_key(key, chunk).await
     }
 
     pub(super) async fn write_exit_code(&self, code: i32) -> Result<(), JobReportError> {
-        self.write_key(self.result_key(RemoteJobUpdate::Exited)?, code.to_string().into()).await
+        self.write_session_locked_key(self.result_key(RemoteJobUpdate::Exited)?, code.to_string().into()).await
     }
 
     /// Writes a key under the session's lock. Server errors are retried, since they may be
     /// transient and the write is idempotent.
-    async fn write_key(&self, key: KvKey, value: Bytes) -> Result<(), JobReportError> {
+    async fn write_session_locked_key(&self, key: KvKey, value: Bytes) -> Result<(), JobReportError> {
         let mut attempts = 1;
         let reply = loop {
             let command = Command::KvAcquire(self.build_kv_lock(key.clone(), value.clone()));

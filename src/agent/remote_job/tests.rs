@@ -31,7 +31,7 @@ impl ExecClient {
     async fn start(runs_remote_jobs: bool) -> Self {
         let harness =
             AgentHarness::start(HarnessOptions { runs_remote_jobs, ..HarnessOptions::default() });
-        harness.agent.wait_until_synced().await;
+        harness.agent.wait_for_catalog_sync().await;
         let id = SessionId::from_bits(7);
         let session = Session {
             id,
@@ -59,7 +59,7 @@ impl ExecClient {
         let payload = format!(r#"{{"Prefix":"_rexec","Session":"{}"}}"#, self.session);
         let audience = EventFilter::default();
         let event = UserEvent::new(1, "_rexec", payload.into_bytes(), audience).unwrap();
-        self.harness.agent.handle_event(event);
+        self.harness.agent.handle_user_event(event);
     }
 
     /// Waits until the agent has written a key with the suffix `end`, then returns all its keys in
@@ -70,7 +70,7 @@ impl ExecClient {
             self.harness.reader.register_waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
         loop {
             let view = self.harness.reader.load_full();
-            let found: Vec<_> = view.pairs_with_prefix(&prefix).cloned().collect();
+            let found: Vec<_> = view.kv_pairs_with_prefix(&prefix).cloned().collect();
             if found.iter().any(|pair| pair.key.as_bytes().ends_with(end.as_bytes())) {
                 return found;
             }
@@ -184,7 +184,7 @@ async fn job_runs_only_if_enabled_and_only_once() {
     client.wait_for_keys("/exit").await;
     let call = RemoteJobEvent { prefix: "_rexec".to_owned(), session: client.session };
     let (cluster, node) = (&*client.harness.cluster, node("n1"));
-    let repeated = JobReporter::new(cluster, &node, &call).accept_job().await;
+    let repeated = JobReporter::new(cluster, &node, &call).fetch_and_acknowledge_job().await;
     assert!(matches!(repeated, Ok(None)), "{repeated:?}");
     client.harness.shutdown().await;
     assert_eq!(fs_err::read_to_string(&file).unwrap(), "run\n");

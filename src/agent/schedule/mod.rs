@@ -50,7 +50,7 @@ pub(crate) enum ProbeLane {
 impl ProbeLane {
     /// Returns `Script` if `probe` spawns a process, and `Socket` otherwise.
     pub(crate) fn from_probe(probe: &Probe) -> Self {
-        if probe.starts_process() { Self::Script } else { Self::Socket }
+        if probe.spawns_local_process() { Self::Script } else { Self::Socket }
     }
 }
 
@@ -114,7 +114,7 @@ impl CheckSchedule {
     pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, lane: ProbeLane, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
-        let due = now.after(self.phase_offset(id, interval));
+        let due = now.after(self.offset_within_interval(id, interval));
         self.queue_mut(lane).due.insert((due, id.clone()));
         self.entries.insert(
             id.clone(),
@@ -131,7 +131,7 @@ impl CheckSchedule {
 
     /// Returns the runs that are due, most overdue first, within the concurrency limits for script
     /// checks and for network checks.
-    pub(crate) fn poll(&mut self, now: Now) -> Vec<DueRun> {
+    pub(crate) fn start_due_runs(&mut self, now: Now) -> Vec<DueRun> {
         let mut runs = Vec::new();
         for lane in [ProbeLane::Script, ProbeLane::Socket] {
             self.collect_due_runs(lane, now, &mut runs);
@@ -183,7 +183,7 @@ impl CheckSchedule {
     }
 
     /// Returns the check's deterministic offset within its interval.
-    fn phase_offset(&self, id: &CheckId, interval: Duration) -> Duration {
+    fn offset_within_interval(&self, id: &CheckId, interval: Duration) -> Duration {
         // FNV plus a mixing step is not cryptographic, but gives the same result on every host and
         // in every build.
         let mut hash = FnvHasher(0xcbf2_9ce4_8422_2325 ^ self.seed);

@@ -23,7 +23,7 @@ fn seconds(seconds: u64) -> Duration {
 fn run_until(schedule: &mut CheckSchedule, until: Now) -> Vec<(Now, CheckId)> {
     let mut starts = Vec::new();
     while let Some(now) = schedule.next_deadline().filter(|now| *now < until) {
-        for due in schedule.poll(now) {
+        for due in schedule.start_due_runs(now) {
             starts.push((now, due.id.clone()));
             assert!(schedule.finish_run(&due));
         }
@@ -63,7 +63,7 @@ fn runs_keep_phase_after_late_poll() {
     let first = schedule.next_deadline().unwrap();
     assert!(Now(500) <= first && first < Now(10_500));
     let late = first.after(seconds(25));
-    let due = schedule.poll(late);
+    let due = schedule.start_due_runs(late);
     assert_eq!(due.len(), 1, "one run, not one for each that was missed");
     assert_eq!(schedule.next_deadline(), Some(first.after(seconds(30))));
 }
@@ -72,24 +72,24 @@ fn runs_keep_phase_after_late_poll() {
 fn running_check_is_skipped() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
     schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(0));
-    let due = schedule.poll(Now(1_000));
+    let due = schedule.start_due_runs(Now(1_000));
     assert_eq!(due.len(), 1);
     for now in (2_000..60_000).step_by(500) {
-        assert_eq!(schedule.poll(Now(now)), []);
+        assert_eq!(schedule.start_due_runs(Now(now)), []);
     }
     assert!(schedule.finish_run(&due[0]));
-    assert_eq!(schedule.poll(Now(61_000)).len(), 1);
+    assert_eq!(schedule.start_due_runs(Now(61_000)).len(), 1);
 }
 
 #[test]
 fn result_of_redefined_check_is_discarded() {
     let mut schedule = CheckSchedule::new(3, CheckConcurrency::MAX);
     schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(0));
-    let old = schedule.poll(Now(1_000)).remove(0);
+    let old = schedule.start_due_runs(Now(1_000)).remove(0);
     schedule.insert(&check_id("c"), seconds(1), ProbeLane::Socket, Now(1_000));
-    assert_eq!(schedule.poll(Now(5_000)), [], "the old run is still in progress");
+    assert_eq!(schedule.start_due_runs(Now(5_000)), [], "the old run is still in progress");
     assert!(!schedule.finish_run(&old));
-    let new = schedule.poll(Now(7_000)).remove(0);
+    let new = schedule.start_due_runs(Now(7_000)).remove(0);
     assert!(!schedule.finish_run(&old), "a run can finish only once");
     assert!(schedule.finish_run(&new));
     schedule.remove(&check_id("c"));
@@ -105,12 +105,12 @@ fn concurrency_is_limited_and_most_overdue_runs_next() {
         for number in 0..running_max + 2 {
             schedule.insert(&check_id(&format!("c{number}")), seconds(10), lane, Now(0));
         }
-        let running: Vec<DueRun> = schedule.poll(Now(10_000));
+        let running: Vec<DueRun> = schedule.start_due_runs(Now(10_000));
         assert_eq!(running.len(), running_max);
         assert_eq!(schedule.next_deadline(), None, "the lane is full until a run finishes");
-        assert_eq!(schedule.poll(Now(11_000)), []);
+        assert_eq!(schedule.start_due_runs(Now(11_000)), []);
         assert!(schedule.finish_run(&running[0]));
-        let next = schedule.poll(Now(11_000));
+        let next = schedule.start_due_runs(Now(11_000));
         assert_eq!(next.len(), 1);
         assert!(!running.contains(&next[0]));
     }
@@ -126,16 +126,16 @@ fn hung_runs_do_not_block_other_lane() {
             schedule.insert(&check_id(&format!("hung{number}")), seconds(10), hung, Now(0));
         }
         schedule.insert(&check_id("other"), seconds(10), other, Now(0));
-        let starts = schedule.poll(Now(10_000));
+        let starts = schedule.start_due_runs(Now(10_000));
         let due = starts.iter().find(|due| due.id == check_id("other")).unwrap();
         assert!(schedule.finish_run(due));
         assert!(schedule.next_deadline().is_some(), "{other:?} has free capacity");
-        let starts = schedule.poll(Now(20_000));
+        let starts = schedule.start_due_runs(Now(20_000));
         assert_eq!(starts.len(), 1, "all other checks are hung");
         // A run counts against its original concurrency limit until it finishes, even if its check
         // was redefined from a script check to a network check or vice versa.
         schedule.insert(&check_id("other"), seconds(10), hung, Now(20_000));
         assert!(!schedule.finish_run(&starts[0]));
-        assert_eq!(schedule.poll(Now(30_000)), []);
+        assert_eq!(schedule.start_due_runs(Now(30_000)), []);
     }
 }

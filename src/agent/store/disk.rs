@@ -21,7 +21,7 @@ pub(crate) struct FileWrite {
 
 /// Creates `dir` if necessary, and returns its `NUMBER.json` files sorted by number. Deletes
 /// temporary files left by a crash.
-pub(super) fn prepare_and_list_definitions(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
+pub(super) fn clean_and_list_definition_files(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(dir).map_err(|error| {
         AgentError::Storage(format!("cannot create `{}`: {error}", dir.display()))
@@ -74,10 +74,10 @@ pub(super) fn quarantine_corrupt_file(path: &Path) -> String {
 }
 
 /// Performs the writes in order, then syncs each affected directory once.
-pub(super) fn apply_writes(writes: &[FileWrite]) -> Result<(), AgentError> {
+pub(super) fn write_and_sync_files(writes: &[FileWrite]) -> Result<(), AgentError> {
     let mut dirs: Vec<&Path> = Vec::new();
     for write in writes {
-        apply_write(write).map_err(storage_error)?;
+        write_or_remove_file(write).map_err(storage_error)?;
         if let Some(dir) = write.path.parent().filter(|dir| !dirs.contains(dir)) {
             dirs.push(dir);
         }
@@ -96,7 +96,7 @@ pub(super) fn storage_error(error: io::Error) -> AgentError {
     AgentError::Storage(error.to_string())
 }
 
-fn apply_write(write: &FileWrite) -> io::Result<()> {
+fn write_or_remove_file(write: &FileWrite) -> io::Result<()> {
     let Some(bytes) = &write.bytes else {
         return match fs::remove_file(&write.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

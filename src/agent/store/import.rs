@@ -14,7 +14,7 @@ use crate::local::enforce_script_policy;
 use crate::probe::{NetworkProber, ProbeResult, Prober as _};
 use crate::store::{
     FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, definition_file,
-    definitions_dir, disk, encode_versioned, states_file,
+    definitions_dir, disk, encode_versioned_json, states_file,
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
 
@@ -36,7 +36,7 @@ pub async fn import_consul_state(
     inheritance: InheritedState,
 ) -> Result<(), AgentError> {
     let InheritedState { services, checks, reports } = inheritance;
-    let mut check_states = run_checks_once(options, files, &checks).await;
+    let mut check_states = run_checks_for_initial_status(options, files, &checks).await;
     for TtlReport { check, status, output, expires_at: until } in reports {
         check_states.entry(check).or_insert(PersistedCheckState {
             status,
@@ -48,10 +48,10 @@ pub async fn import_consul_state(
     // Remove the temporary directory that an interrupted earlier import may have left behind. It
     // normally does not exist, so ignore errors.
     let _ = fs_err::remove_dir_all(&staging_dir);
-    disk::prepare_and_list_definitions(&definitions_dir(&staging_dir))?;
+    disk::clean_and_list_definition_files(&definitions_dir(&staging_dir))?;
     let mut writes = vec![FileWrite {
         path: states_file(&staging_dir),
-        bytes: Some(encode_versioned(check_states)?),
+        bytes: Some(encode_versioned_json(check_states)?),
     }];
     let all = services
         .iter()
@@ -59,7 +59,7 @@ pub async fn import_consul_state(
         .chain(checks.iter().map(PersistedDefinition::Check));
     for (number, definition) in (1..).zip(all) {
         let path = definition_file(&definitions_dir(&staging_dir), number);
-        writes.push(FileWrite { path, bytes: Some(encode_versioned(definition)?) });
+        writes.push(FileWrite { path, bytes: Some(encode_versioned_json(definition)?) });
     }
     apply_writes(writes).await?;
     fs_err::rename(staging_dir, data_dir.join(ROOT_DIR)).map_err(disk::storage_error)?;
@@ -71,7 +71,7 @@ pub async fn import_consul_state(
 ///
 /// Consul does not persist the results of these checks. They would otherwise be critical until
 /// their first run, which would remove their services from DNS and invalidate their sessions.
-async fn run_checks_once(
+async fn run_checks_for_initial_status(
     options: &AgentOptions,
     files: &FileDefinitions,
     imported: &[CheckDefinition],

@@ -115,10 +115,10 @@ impl AgentStore {
             Self { root, file_numbers: OrdMap::new(), next_number: 1, needs_sweep: true };
         let mut persisted = PersistedState::default();
         let Some(root) = store.root.clone() else { return Ok((store, persisted)) };
-        let files = disk::prepare_and_list_definitions(&definitions_dir(&root))?;
+        let files = disk::clean_and_list_definition_files(&definitions_dir(&root))?;
         for (number, path) in files {
             store.next_number = store.next_number.max(number.saturating_add(1));
-            match read_versioned::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(&path) {
+            match read_versioned_json_file::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(&path) {
                 Some(PersistedDefinition::Service(service)) => {
                     store.file_numbers.insert(PersistedId::Service(service.id.clone()), number);
                     persisted.services.push(service);
@@ -130,7 +130,7 @@ impl AgentStore {
                 None => {}
             }
         }
-        persisted.check_states = read_versioned(&states_file(&root)).unwrap_or_default();
+        persisted.check_states = read_versioned_json_file(&states_file(&root)).unwrap_or_default();
         Ok((store, persisted))
     }
 
@@ -158,10 +158,10 @@ impl AgentStore {
                 && old.is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
             {
                 let persisted = PersistedDefinition::<_, ()>::Service(&*new.definition);
-                let path = self.assign_path(&dir, PersistedId::Service(id.clone()));
-                writes.push(FileWrite { path, bytes: Some(encode_versioned(persisted)?) });
+                let path = self.get_or_assign_file_path(&dir, PersistedId::Service(id.clone()));
+                writes.push(FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) });
             } else if new.is_none() {
-                writes.extend(self.plan_removal(&dir, &PersistedId::Service(id.clone())));
+                writes.extend(self.plan_file_removal(&dir, &PersistedId::Service(id.clone())));
             }
         }
         for difference in before.checks.diff(&after.checks) {
@@ -176,10 +176,10 @@ impl AgentStore {
                 && old.is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
             {
                 let persisted = PersistedDefinition::<(), _>::Check(&*new.definition);
-                let path = self.assign_path(&dir, PersistedId::Check(id.clone()));
-                writes.push(FileWrite { path, bytes: Some(encode_versioned(persisted)?) });
+                let path = self.get_or_assign_file_path(&dir, PersistedId::Check(id.clone()));
+                writes.push(FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) });
             } else if new.is_none() {
-                writes.extend(self.plan_removal(&dir, &PersistedId::Check(id.clone())));
+                writes.extend(self.plan_file_removal(&dir, &PersistedId::Check(id.clone())));
             }
         }
         if std::mem::take(&mut self.needs_sweep) {
@@ -189,7 +189,7 @@ impl AgentStore {
     }
 
     /// Plans the removal of a definition's file, if it has one.
-    fn plan_removal(&mut self, dir: &Path, id: &PersistedId) -> Option<FileWrite> {
+    fn plan_file_removal(&mut self, dir: &Path, id: &PersistedId) -> Option<FileWrite> {
         let number = self.file_numbers.remove(id)?;
         Some(FileWrite { path: definition_file(dir, number), bytes: None })
     }
@@ -206,7 +206,7 @@ impl AgentStore {
         };
         let obsolete: Vec<PersistedId> =
             self.file_numbers.keys().filter(|id| !is_registered(id)).cloned().collect();
-        obsolete.iter().filter_map(|id| self.plan_removal(dir, id)).collect()
+        obsolete.iter().filter_map(|id| self.plan_file_removal(dir, id)).collect()
     }
 
     /// Returns a snapshot of the file mapping, to be [restored](Self::restore_file_numbers) if the
@@ -229,7 +229,7 @@ impl AgentStore {
     }
 
     /// Returns the path of a definition's file, assigning a new file number if it has none.
-    fn assign_path(&mut self, dir: &Path, id: PersistedId) -> PathBuf {
+    fn get_or_assign_file_path(&mut self, dir: &Path, id: PersistedId) -> PathBuf {
         let number = *self.file_numbers.entry(id).or_insert(self.next_number);
         self.next_number = self.next_number.max(number.saturating_add(1));
         definition_file(dir, number)
@@ -244,7 +244,7 @@ pub(crate) async fn apply_writes(writes: Vec<FileWrite>) -> Result<(), AgentErro
     if writes.is_empty() {
         return Ok(());
     }
-    let done = tokio::task::spawn_blocking(move || disk::apply_writes(&writes)).await;
+    let done = tokio::task::spawn_blocking(move || disk::write_and_sync_files(&writes)).await;
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 
@@ -265,7 +265,7 @@ pub(crate) async fn write_check_states(
         };
         let persisted: BTreeMap<&CheckId, PersistedCheckState> =
             local.checks.iter().map(state).collect();
-        disk::apply_writes(&[FileWrite { path, bytes: Some(encode_versioned(persisted)?) }])
+        disk::write_and_sync_files(&[FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) }])
     };
     let done = tokio::task::spawn_blocking(write).await;
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
@@ -276,7 +276,7 @@ pub(crate) async fn write_check_states(
 /// # Errors
 /// Returns [`AgentError::Storage`] if a write fails.
 pub(crate) fn apply_writes_blocking(writes: &[FileWrite]) -> Result<(), AgentError> {
-    disk::apply_writes(writes)
+    disk::write_and_sync_files(writes)
 }
 
 fn definitions_dir(root: &Path) -> PathBuf {
@@ -291,7 +291,7 @@ fn definition_file(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}.json"))
 }
 
-fn encode_versioned<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
+fn encode_versioned_json<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
     serde_json::to_vec(&VersionedFile { version: FORMAT_VERSION, kept: persisted }).map_err(
         |error| AgentError::Storage(format!("cannot serialize the agent's state: {error}")),
     )
@@ -299,7 +299,7 @@ fn encode_versioned<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
 
 /// Reads and parses a versioned file. Returns `None` if the file is missing, or after logging why
 /// it is unusable.
-fn read_versioned<T: DeserializeOwned>(path: &Path) -> Option<T> {
+fn read_versioned_json_file<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let bytes = match disk::read_file(path) {
         Ok(bytes) => bytes?,
         Err(error) => {

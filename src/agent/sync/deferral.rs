@@ -49,7 +49,7 @@ impl CheckDeadlines {
 
 impl DeferredOutputs {
     /// Returns the checks whose output is due to be synced.
-    pub(super) fn due_checks(&self, now: Now) -> BTreeSet<CheckId> {
+    pub(super) fn checks_due_for_sync(&self, now: Now) -> BTreeSet<CheckId> {
         self.pending.due_checks(now)
     }
 
@@ -59,7 +59,7 @@ impl DeferredOutputs {
     /// As in Consul, changed output waits a random 0.5 to 1.5 times `check_update_interval`, so
     /// that agents that started together drift apart. The output of a failing check waits only if
     /// it was already synced within that period.
-    pub(super) fn record_sync(
+    pub(super) fn reschedule_after_sync(
         &mut self,
         compared: &SyncScope,
         outputs: &BTreeSet<CheckId>,

@@ -60,13 +60,13 @@ impl SyncLog {
     pub(super) fn log_synced(&mut self, item: &SyncedItem, now: Now) {
         // Discard the counts of suppressed lines, because `ChangeLog` already logs a summary for
         // frequently changing services.
-        let _ = self.services.poll(now);
+        let _ = self.services.take_due_summaries(now);
         match item {
             SyncedItem::Node => tracing::info!("Synced node info"),
-            SyncedItem::Service(id) if self.services.record(id, now) => {
+            SyncedItem::Service(id) if self.services.record_and_should_log(id, now) => {
                 tracing::info!(service = id.as_str(), "Synced service");
             }
-            SyncedItem::ServiceRemoved(id) if self.services.record(id, now) => {
+            SyncedItem::ServiceRemoved(id) if self.services.record_and_should_log(id, now) => {
                 let by = (!self.previous_view.services.contains_key(id)).then_some(REMOVED_BY_SYNC);
                 tracing::info!(service = id.as_str(), by, "Deregistered service");
             }

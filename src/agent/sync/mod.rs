@@ -85,7 +85,7 @@ pub(crate) struct SyncScope {
 
 impl SyncScope {
     /// Selects every service and check in the node's catalog entry or in the local view.
-    pub(crate) fn full(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
+    pub(crate) fn all_services_and_checks(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
         let entry = entry.into_iter();
         let services = entry.clone().flat_map(|entry| entry.services.keys());
         let checks = entry.flat_map(|entry| entry.checks.keys());
@@ -103,26 +103,26 @@ impl SyncScope {
         after: (&NodeEntry, &LocalView),
     ) -> Self {
         let mut scope = Self::default();
-        scope.services.extend(before.0.services.diff(&after.0.services).map(diff_key));
-        scope.services.extend(before.1.services.diff(&after.1.services).map(diff_key));
-        scope.checks.extend(before.0.checks.diff(&after.0.checks).map(diff_key));
-        scope.checks.extend(before.1.checks.diff(&after.1.checks).map(diff_key));
+        scope.services.extend(before.0.services.diff(&after.0.services).map(key_of_diff_item));
+        scope.services.extend(before.1.services.diff(&after.1.services).map(key_of_diff_item));
+        scope.checks.extend(before.0.checks.diff(&after.0.checks).map(key_of_diff_item));
+        scope.checks.extend(before.1.checks.diff(&after.1.checks).map(key_of_diff_item));
         scope
     }
 
     /// Marks the services that differ between two local views as re-registered.
-    pub(crate) fn mark_reregistered(&mut self, before: &LocalView, after: &LocalView) {
-        self.reregistered.extend(before.services.diff(&after.services).map(diff_key));
+    pub(crate) fn mark_reregistered_services(&mut self, before: &LocalView, after: &LocalView) {
+        self.reregistered.extend(before.services.diff(&after.services).map(key_of_diff_item));
     }
 
     /// Sets `reregistered` to those services of `self` that `scope` lists as locally re-registered.
-    pub(crate) fn inherit_reregistered(&mut self, scope: &Self) {
+    pub(crate) fn copy_reregistered_services_from(&mut self, scope: &Self) {
         self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
     }
 
     /// Clears the set of locally re-registered services after a successful sync, so that tags
     /// overridden in the catalog take precedence again.
-    pub(crate) fn clear_reregistered(&mut self) {
+    pub(crate) fn clear_reregistered_services(&mut self) {
         self.reregistered.clear();
     }
 
@@ -162,7 +162,7 @@ impl SyncScope {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "`map` passes the item by value")]
-fn diff_key<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
+fn key_of_diff_item<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
     match diff {
         DiffItem::Add(key, _)
         | DiffItem::Update { new: (key, _), .. }
@@ -202,17 +202,17 @@ pub(crate) fn plan_sync(
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
         // `service` was built with the revisions of the catalog's entry, so the two structs can be
         // compared as a whole. This also covers fields added in the future.
-        let is_same = before.is_some_and(|before| before.is_identical(&service));
+        let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
-            let mut chunks = split_into_chunks(checks).into_iter();
+            let mut chunks = split_checks_by_command_size(checks).into_iter();
             let first_chunk = chunks.next().unwrap_or_default();
             diff.commands.push(build_register_command(desired, None, service, first_chunk));
             diff.overflow_commands
                 .extend(chunks.map(|checks| build_register_command(desired, None, None, checks)));
         }
     }
-    for checks in checks.into_values().flat_map(split_into_chunks) {
+    for checks in checks.into_values().flat_map(split_checks_by_command_size) {
         diff.commands.push(build_register_command(desired, None, None, checks));
     }
     if let Some(entry) = entry {
@@ -249,7 +249,7 @@ fn collect_differing_checks(
 
 /// Splits checks, in order, into chunks that each fit into one command. An oversized check gets its
 /// own chunk.
-fn split_into_chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
+fn split_checks_by_command_size(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
     let mut chunks: Vec<Vec<CheckRegistration>> = Vec::new();
     let mut remaining = 0;
     for check in checks {

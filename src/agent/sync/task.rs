@@ -107,11 +107,11 @@ pub(crate) async fn run(
             // A restored snapshot contains outdated data for this node, so run a full sync.
             () = restored.changed() => is_restored = true,
             changed = syncer.generation.changed() => if changed.is_err() { break },
-            () = syncer.clock.wait_until(next) => {}
+            () = syncer.clock.sleep_until_deadline(next) => {}
         }
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
-        let due = deferred.due_checks(now);
+        let due = deferred.checks_due_for_sync(now);
         let is_full = is_restored || timer.next_deadline() <= now;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         let compared = tokio::select! {
@@ -124,9 +124,9 @@ pub(crate) async fn run(
             local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
         };
         let wait = || syncer.options.check_update_interval.mul_f64(0.5 + rng.f64());
-        deferred.record_sync(&compared.scope, &compared.deferred_outputs, is_failing, now, wait);
+        deferred.reschedule_after_sync(&compared.scope, &compared.deferred_outputs, is_failing, now, wait);
         let nodes = syncer.reader.load().node_count();
-        timer.record_outcome(compared.outcome, nodes, syncer.clock.now(), &mut rng);
+        timer.schedule_next_full_sync(compared.outcome, nodes, syncer.clock.now(), &mut rng);
         syncer.progress.send_modify(|progress| {
             progress.attempted = generation;
             if compared.outcome == SyncOutcome::InSync {
@@ -174,12 +174,12 @@ impl CatalogSyncer {
         if node_registration.is_none() && commands.is_empty() && overflow_commands.is_empty() {
             return SyncReport { outcome: SyncOutcome::InSync, deferred_outputs, scope };
         }
-        if !self.proposer.leader_contact().has_leader && !self.proposer.is_view_obsolete() {
+        if !self.proposer.leader_contact().has_leader && !self.proposer.is_view_from_previous_cluster() {
             return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
         }
         let mut outcome = SyncOutcome::InSync;
         if let Some(command) = node_registration {
-            outcome = self.propose_one(command).await;
+            outcome = self.propose_and_log_command(command).await;
             // Continue if the node update was refused but the node is already in the catalog. A
             // token without `node:write` may still register services, and the servers register the
             // node once they see the agent.
@@ -189,16 +189,16 @@ impl CatalogSyncer {
                 return SyncReport { outcome, deferred_outputs, scope };
             }
         }
-        let mut result = self.propose_all(commands).await;
+        let mut result = self.propose_commands_concurrently(commands).await;
         // Register the checks that did not fit into their service's command even if an earlier
         // command was refused, since they may belong to other services.
         if result != SyncOutcome::NoLeader {
-            result = worst_outcome(result, self.propose_all(overflow_commands).await);
+            result = worst_outcome(result, self.propose_commands_concurrently(overflow_commands).await);
         }
         if result == SyncOutcome::InSync
             && let Some(compared) = &mut self.baseline
         {
-            compared.pending.clear_reregistered();
+            compared.pending.clear_reregistered_services();
         }
         let outcome = worst_outcome(outcome, result);
         SyncReport { outcome, deferred_outputs, scope }
@@ -212,8 +212,8 @@ impl CatalogSyncer {
         found.is_some_and(|found| found == own)
     }
 
-    async fn propose_all(&self, commands: Vec<Command>) -> SyncOutcome {
-        let outcomes = stream::iter(commands).map(|command| self.propose_one(command));
+    async fn propose_commands_concurrently(&self, commands: Vec<Command>) -> SyncOutcome {
+        let outcomes = stream::iter(commands).map(|command| self.propose_and_log_command(command));
         outcomes
             .buffer_unordered(SYNC_COMMANDS_MAX)
             .fold(SyncOutcome::InSync, |all, one| async move { worst_outcome(all, one) })
@@ -229,7 +229,7 @@ impl CatalogSyncer {
     ) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
         let entry =
-            view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_obsolete());
+            view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_from_previous_cluster());
         let local = LocalView::clone(&self.local.load());
         let compared = self.baseline.take();
         let mut scope = match (&compared, entry, extent) {
@@ -237,12 +237,12 @@ impl CatalogSyncer {
                 SyncScope::from_changes((&before.entry, &before.local), (entry, &local))
             }
             (Some(_) | None, _, SyncExtent::Incremental | SyncExtent::Full) => {
-                SyncScope::full(entry, &local)
+                SyncScope::all_services_and_checks(entry, &local)
             }
         };
         if let Some(before) = compared {
             lock(&self.log).set_previous_view(&before.local);
-            scope.mark_reregistered(&before.local, &local);
+            scope.mark_reregistered_services(&before.local, &local);
             scope.extend(before.pending);
         }
         scope.extend(SyncScope::from_checks(due));
@@ -260,7 +260,7 @@ impl CatalogSyncer {
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.overflow_commands));
-            pending.inherit_reregistered(&scope);
+            pending.copy_reregistered_services_from(&scope);
             Box::new(SyncBaseline { local: local.clone(), entry: Arc::clone(entry), pending })
         });
         (plan, scope)
@@ -285,10 +285,10 @@ impl CatalogSyncer {
         }
     }
 
-    async fn propose_one(&self, command: Command) -> SyncOutcome {
+    async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {
         let (result, subject) = (SyncedItem::from_command(&command), describe_command(&command));
-        let principal = self.principal_for(&command);
-        match self.propose_as(&principal, command).await {
+        let principal = self.select_acl_principal(&command);
+        match self.propose_with_agent_token_retry(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
                     if let Some(result) = result {
@@ -327,7 +327,7 @@ impl CatalogSyncer {
 
     /// Proposes a command as `principal`. If `Principal::Services` is denied, retries with the
     /// agent token for backward compatibility.
-    async fn propose_as(
+    async fn propose_with_agent_token_retry(
         &self,
         principal: &Principal,
         command: Command,
@@ -343,7 +343,7 @@ impl CatalogSyncer {
 
     /// Selects the principal for a command. As in Consul, a service or check is registered with its
     /// own token if it has one.
-    fn principal_for(&self, command: &Command) -> Principal {
+    fn select_acl_principal(&self, command: &Command) -> Principal {
         let registration = match command {
             Command::Register(registration) | Command::Welcome(registration) => registration,
             Command::Deregister(Deregistration { target: DeregistrationTarget::Node, .. }) => {

@@ -40,12 +40,12 @@ fn local_view(services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) ->
 
 fn plan_full_sync(view: &View, desired: &DesiredState<'_>) -> SyncPlan {
     let entry = view.node(desired.node.folded());
-    super::plan_sync(entry, desired, &SyncScope::full(entry, desired.local))
+    super::plan_sync(entry, desired, &SyncScope::all_services_and_checks(entry, desired.local))
 }
 
 fn apply_commands(catalog: &mut Catalog, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         apply::apply(catalog, revision, Now(0), &command);
     }
     assert_eq!(catalog.audit(), Vec::<String>::new());
@@ -332,8 +332,8 @@ fn tag_override_preserves_catalog_tags() {
     // After a re-registration the local tags win. Catalog tags that an earlier sync read must not
     // overwrite them.
     let entry = view.node("n1");
-    let mut scope = SyncScope::full(entry, &moved);
-    scope.mark_reregistered(&local, &moved);
+    let mut scope = SyncScope::all_services_and_checks(entry, &moved);
+    scope.mark_reregistered_services(&local, &moved);
     expect![[r#"register n1 service web ["mine"]"#]]
         .assert_eq(&format_plan(&super::plan_sync(entry, &by_agent, &scope)));
     let mut unmoved = moved.clone();

@@ -33,7 +33,7 @@ impl AgentTask {
             local::apply_catalog_tag_overrides(&mut self.local, &adopted);
             let now = self.clock.now();
             self.log.log_definition_changes(&before, &self.local, ChangeSource::Catalog, now);
-            return Ok(self.publish(PublishTo::Catalog));
+            return Ok(self.publish_local_view(PublishTo::Catalog));
         }
         let source = if let AgentAction::Reload(_) = action {
             ChangeSource::File
@@ -45,7 +45,7 @@ impl AgentTask {
     }
 
     /// Deregisters a service whose check has been critical for too long.
-    pub(super) async fn reap_service(
+    pub(super) async fn deregister_critical_service(
         &mut self,
         id: &ServiceId,
     ) -> Result<Option<Generation>, AgentError> {
@@ -84,7 +84,7 @@ impl AgentTask {
             AgentAction::NodeMaintenance(reason) => {
                 let id = maintenance::node_check_id().map_err(|error| id_too_long_error(&error))?;
                 let check = reason.map(|reason| maintenance::build_node_maintenance_check(&reason));
-                self.apply_maintenance(&mut after, &id, check)?;
+                self.set_or_remove_maintenance_check(&mut after, &id, check)?;
             }
             AgentAction::Reload(files) => {
                 warn_about_orphaned_checks(&local::apply_file_definitions(
@@ -117,9 +117,9 @@ impl AgentTask {
         let now = self.clock.now();
         self.log.log_definition_changes(&self.local, &after, source, now);
         self.local = after;
-        self.tracker.reconcile(&self.local, now);
-        self.update_aliases();
-        Ok(self.publish(PublishTo::Catalog))
+        self.tracker.reconcile_with_local_view(&self.local, now);
+        self.refresh_alias_checks();
+        Ok(self.publish_local_view(PublishTo::Catalog))
     }
 
     fn update_ttl(
@@ -140,7 +140,7 @@ impl AgentTask {
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );
         let change = self.apply_and_log_result(id, status, output);
-        let generation = self.publish_change(change);
+        let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.
         Ok(generation.filter(|_| change == CheckChange::Status))
     }
@@ -157,11 +157,11 @@ impl AgentTask {
         let check_id =
             maintenance::service_check_id(id).map_err(|error| id_too_long_error(&error))?;
         let check = reason.map(|reason| maintenance::build_service_maintenance_check(id, &reason));
-        self.apply_maintenance(after, &check_id, check)
+        self.set_or_remove_maintenance_check(after, &check_id, check)
     }
 
     /// Inserts the maintenance check, or removes the check `id` if `check` is `None`.
-    fn apply_maintenance(
+    fn set_or_remove_maintenance_check(
         &self,
         after: &mut LocalView,
         id: &CheckId,

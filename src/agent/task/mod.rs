@@ -114,7 +114,7 @@ impl AgentTask {
         clippy::too_many_arguments,
         reason = "called once, by the handle that creates the channels"
     )]
-    pub(crate) fn restore(
+    pub(crate) fn from_persisted_state(
         prober: Arc<dyn Prober>,
         options: Arc<AgentOptions>,
         files: FileDefinitions,
@@ -151,11 +151,11 @@ impl AgentTask {
             tasks,
             is_interrupted: false,
         };
-        task.tracker.reconcile(&task.local, now);
+        task.tracker.reconcile_with_local_view(&task.local, now);
         // Resume TTL checks before the first publish, so that readers never see an expired status.
         task.resume_ttl_checks(&states);
-        task.update_aliases();
-        task.publish(PublishTo::Catalog);
+        task.refresh_alias_checks();
+        task.publish_local_view(PublishTo::Catalog);
         Ok(task)
     }
 
@@ -173,7 +173,7 @@ impl AgentTask {
         let mut batch = Vec::new();
         let mut is_open = true;
         loop {
-            self.start_probes(&sender, stop);
+            self.spawn_due_check_runs(&sender, stop);
             let next = self.next_deadline();
             tokio::select! {
                 biased;
@@ -191,9 +191,9 @@ impl AgentTask {
                     None => is_open = false,
                 },
                 () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
-                () = self.clock.wait_until(next) => {}
+                () = self.clock.sleep_until_deadline(next) => {}
             }
-            self.handle_timeouts().await;
+            self.run_due_timers().await;
         }
     }
 
@@ -208,7 +208,7 @@ impl AgentTask {
         fixed.into_iter().flatten().min()
     }
 
-    fn start_probes(&mut self, sender: &mpsc::Sender<FinishedRun>, stop: &CancellationToken) {
+    fn spawn_due_check_runs(&mut self, sender: &mpsc::Sender<FinishedRun>, stop: &CancellationToken) {
         for (due, definition, cancel) in self.tracker.take_due_runs(self.clock.now(), stop) {
             let output_bytes_max = self.output_bytes_max(&definition);
             let running =
@@ -228,10 +228,10 @@ impl AgentTask {
 
     /// Handles the timers that are due: TTL expiry, service reaping, state persistence and log
     /// summaries.
-    async fn handle_timeouts(&mut self) {
+    async fn run_due_timers(&mut self) {
         let now = self.clock.now();
         let change = self.expire_ttl_checks(now);
-        self.publish_change(change);
+        self.publish_view_after_check_change(change);
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
             self.reap_critical_services(now).await;
@@ -240,16 +240,16 @@ impl AgentTask {
             self.start_persisting_check_states(now);
         }
         if self.log.next_deadline().is_some_and(|due| due <= now) {
-            self.log.flush_summaries(&self.local, now);
+            self.log.log_due_summaries(&self.local, now);
         }
     }
 
     async fn reap_critical_services(&mut self, now: Now) {
         let overdue =
-            reap::services_to_reap(&self.local, |id| self.tracker.critical_since(id), now);
+            reap::find_services_critical_too_long(&self.local, |id| self.tracker.critical_since(id), now);
         for id in overdue {
             let service = id.as_str();
-            match self.reap_service(&id).await {
+            match self.deregister_critical_service(&id).await {
                 Ok(_) => tracing::info!(
                     service,
                     "Check for service has been critical for too long; deregistered service"

@@ -41,12 +41,12 @@ impl AgentTask {
     pub(super) fn recover_from_panic(&mut self) {
         self.tracker.cancel_runs();
         self.tracker = CheckTracker::new(self.options.seed, self.options.check_concurrency);
-        self.tracker.reconcile(&self.local, self.clock.now());
+        self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
         self.alias_index = alias::AliasIndex::default();
         self.aliased_nodes = (BTreeSet::new(), None);
-        self.update_aliases();
+        self.refresh_alias_checks();
         self.schedule_persisting_check_states(STATES_WRITE_DELAY);
-        self.publish(PublishTo::Catalog);
+        self.publish_local_view(PublishTo::Catalog);
     }
 }
 

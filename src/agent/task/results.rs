@@ -36,7 +36,7 @@ impl AgentTask {
             change =
                 more_significant_change(change, self.apply_and_log_result(&due.id, status, output));
         }
-        self.publish_change(change);
+        self.publish_view_after_check_change(change);
     }
 
     /// Applies a check result, and logs a change of status.
@@ -47,10 +47,10 @@ impl AgentTask {
         output: String,
     ) -> CheckChange {
         let before = self.local.checks.get(id).map(|check| check.status);
-        let change = self.apply_result(id, status, output);
+        let change = self.apply_check_result(id, status, output);
         // A new check starts as critical, so its first failed run does not change its status. Log
         // that failure too.
-        let is_first = status != HealthStatus::Passing && self.tracker.record_failure(id);
+        let is_first = status != HealthStatus::Passing && self.tracker.record_first_failure(id);
         if (is_first || change == CheckChange::Status)
             && let Some(check) = self.local.checks.get(id)
         {
@@ -59,10 +59,10 @@ impl AgentTask {
         change
     }
 
-    fn apply_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
+    fn apply_check_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
         let hold = GoDuration(self.options.flap_hold);
         let (status, output) =
-            if self.tracker.record_and_should_hold(id, status, hold.0, self.clock.now()) {
+            if self.tracker.record_and_detect_flapping(id, status, hold.0, self.clock.now()) {
                 (
                     HealthStatus::Critical,
                     format!("Flapping: critical until it has passed for {hold}"),
@@ -90,7 +90,7 @@ impl AgentTask {
             };
             change = more_significant_change(
                 change,
-                self.apply_result(&id, HealthStatus::Critical, output),
+                self.apply_check_result(&id, HealthStatus::Critical, output),
             );
             if let Some(check) = self.local.checks.get(&id) {
                 self.log.log_ttl_expiry(&id, check, now);
@@ -106,12 +106,12 @@ impl AgentTask {
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
-                Some(until) => self.tracker.resume_ttl(id, Some(until.since(wall)), now),
+                Some(until) => self.tracker.resume_ttl_after_restart(id, Some(until.since(wall)), now),
                 // The check expired before the shutdown, and must not expire a second time.
                 None if (state.status, check.status)
                     == (HealthStatus::Critical, HealthStatus::Critical) =>
                 {
-                    self.tracker.resume_ttl(id, None, now);
+                    self.tracker.resume_ttl_after_restart(id, None, now);
                 }
                 // The expiry time is unknown, because the state file has an older format or the
                 // status came from the catalog. Allow a full TTL.
@@ -136,24 +136,24 @@ impl AgentTask {
 
     /// Publishes the view after a check result. Returns the new generation if the change triggers a
     /// catalog sync.
-    pub(super) fn publish_change(&mut self, change: CheckChange) -> Option<Generation> {
-        let is_alias_changed = change != CheckChange::Unchanged && self.update_aliases();
+    pub(super) fn publish_view_after_check_change(&mut self, change: CheckChange) -> Option<Generation> {
+        let is_alias_changed = change != CheckChange::Unchanged && self.refresh_alias_checks();
         match change {
             CheckChange::Unchanged => None,
             CheckChange::Output
                 if !is_alias_changed && self.options.check_update_interval != Duration::ZERO =>
             {
-                self.publish(PublishTo::Readers)
+                self.publish_local_view(PublishTo::Readers)
             }
             CheckChange::Output | CheckChange::FailureOutput | CheckChange::Status => {
-                self.publish(PublishTo::Catalog)
+                self.publish_local_view(PublishTo::Catalog)
             }
         }
     }
 
     /// Re-evaluates the alias checks, and returns whether any changed.
-    pub(super) fn update_aliases(&mut self) -> bool {
-        let nodes = alias::aliased_nodes(&self.local, &mut self.alias_index, &self.options.node);
+    pub(super) fn refresh_alias_checks(&mut self) -> bool {
+        let nodes = alias::collect_aliased_remote_nodes(&self.local, &mut self.alias_index, &self.options.node);
         if nodes != self.aliased_nodes.0 {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Register the waiter before reading the catalog, so that no change is missed in
@@ -162,26 +162,26 @@ impl AgentTask {
             self.aliased_nodes = (nodes, waiter);
         }
         let view = self.reader.load();
-        let is_changed = alias::update_aliases(
+        let is_changed = alias::reevaluate_alias_checks(
             &mut self.local,
             &mut self.alias_index,
             &view,
             &self.options.node,
         );
         if is_changed {
-            self.tracker.reconcile(&self.local, self.clock.now());
+            self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
         }
         is_changed
     }
 
     /// Re-evaluates the alias checks after a remote node changed in the catalog.
     pub(super) fn handle_aliased_node_change(&mut self) {
-        if self.update_aliases() {
-            self.publish(PublishTo::Catalog);
+        if self.refresh_alias_checks() {
+            self.publish_local_view(PublishTo::Catalog);
         }
     }
 
-    pub(super) fn publish(&self, target: PublishTo) -> Option<Generation> {
+    pub(super) fn publish_local_view(&self, target: PublishTo) -> Option<Generation> {
         let before = self.published.swap(Arc::new(self.local.clone()));
         match target {
             PublishTo::Readers => None,

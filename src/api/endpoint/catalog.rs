@@ -20,8 +20,8 @@ use crate::read::near;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::relay::forward_to_datacenter;
 use crate::request::authorize::authorize_catalog_write;
-use crate::request::body::read_json;
-use crate::request::call::{ApiCall, check_datacenter};
+use crate::request::body::read_json_body_bytes;
+use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::filter::FilterSchema;
 use crate::request::selection::{InstanceSelection, NodeSelection};
 use crate::response::{json, translate};
@@ -44,24 +44,24 @@ pub(crate) fn routes() -> Routes {
 
 /// Registers a node, and optionally a service and checks.
 async fn catalog_register(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    let body = read_json(body).await?;
-    propose_or_forward(&api, &call, registration::parse_registration(&body)?, body).await
+    let body = read_json_body_bytes(body).await?;
+    propose_or_forward_catalog_write(&api, &call, registration::parse_registration(&body)?, body).await
 }
 
 /// Deregisters a node, a service or a check.
 async fn catalog_deregister(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    let body = read_json(body).await?;
-    propose_or_forward(&api, &call, registration::parse_deregistration(&body)?, body).await
+    let body = read_json_body_bytes(body).await?;
+    propose_or_forward_catalog_write(&api, &call, registration::parse_deregistration(&body)?, body).await
 }
 
-async fn propose_or_forward(
+async fn propose_or_forward_catalog_write(
     api: &Api,
     call: &ApiCall,
     routed: DatacenterCommand,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     // Like Consul, use the datacenter from the body and ignore the one in the query string.
-    if check_datacenter(&routed.datacenter, &api.options).is_err() {
+    if require_local_datacenter(&routed.datacenter, &api.options).is_err() {
         return forward_to_datacenter(api, call, &routed.datacenter, Method::PUT, body).await;
     }
     authorize_catalog_write(&call.acl, &api.services.reader.load(), &routed.command)?;
@@ -75,20 +75,20 @@ async fn list_datacenters(api: Api, call: ApiCall) -> Result<Response, ApiError>
 }
 
 async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::NODE)?;
     let datacenter = api.options.datacenter.folded();
     let read_topics = BlockingQuery {
         topics: vec![Topic::Nodes],
-        revision_of: |view: &View| view.tables().nodes,
-        scope: TopicScope::partial_if(selection.is_active() || filter.is_active()),
+        revision_of: |view: &View| view.table_revisions().nodes,
+        scope: TopicScope::partial_if(selection.can_exclude_nodes() || filter.can_exclude_items()),
     };
     respond_json(&api, &call, options, read_topics, |view| {
         let selected = view.nodes().filter(|entry| selection.matches(&entry.node));
         let selected = selected.filter(|entry| call.can_see_node(&entry.node.name));
         let selected = near::sort_by_rtt(&api, &call, selected, |entry| &entry.node.name);
-        let nodes = selected.iter().map(|entry| translate::translate_node(&call, &entry.node));
+        let nodes = selected.iter().map(|entry| translate::translate_node_address(&call, &entry.node));
         let nodes: Vec<_> = nodes.collect();
         let output = nodes.iter().map(|node| NodeJson::new(node, datacenter));
         call.serialize_body(&filter.retain_matching(output)?)
@@ -99,19 +99,19 @@ async fn list_nodes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Lists all service names, each with the union of its instances' tags. `?filter` is evaluated
 /// against the instances.
 async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
     // A filter can match on node fields, so a filtered blocking query must also wake up when a node
     // changes.
-    let is_filtered = selection.is_active() || filter.is_active();
+    let is_filtered = selection.can_exclude_nodes() || filter.can_exclude_items();
     let mut topics = vec![Topic::Services];
     topics.extend(is_filtered.then_some(Topic::Nodes));
     let read_topics = BlockingQuery {
         topics,
         revision_of: |view: &View| {
-            let tables = view.tables();
+            let tables = view.table_revisions();
             if is_filtered { tables.services.max(tables.nodes) } else { tables.services }
         },
         // The response has only names and tags, so most service changes do not affect it.
@@ -134,7 +134,7 @@ async fn list_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Lists the instances of a service, regardless of their health.
 async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::CATALOG_SERVICE)?;
@@ -143,7 +143,7 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
     count_service_lookup("catalog", &target.folded, found.as_ref(), &call);
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_index(&target.folded),
+        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
         // Check updates advance the service's index, but checks are not in the response.
         scope: TopicScope::Partial,
     };
@@ -151,7 +151,7 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
         let mut buffer = Vec::new();
-        let translated = translate::translate_instances(&call, selected, &mut buffer);
+        let translated = translate::translate_instance_addresses(&call, selected, &mut buffer);
         let output =
             translated.iter().map(|instance| CatalogServiceJson::new(instance, datacenter));
         call.serialize_body(&filter.retain_matching(output)?)
@@ -161,27 +161,27 @@ async fn list_service_instances(api: Api, call: ApiCall) -> Result<Response, Api
 
 /// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_instances(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Validates a request for the service mesh (Connect) instances of a service, and responds with an
 /// empty list.
-pub(crate) async fn empty_mesh_response(
+pub(crate) async fn respond_without_mesh_instances(
     api: &Api,
     call: &ApiCall,
     schema: FilterSchema,
 ) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let target = service_from_path(call)?;
     call.parse_filter(schema)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_index(&target.folded),
+        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
         scope: TopicScope::Partial,
     };
     respond_json(api, call, options, read_topics, |_| call.serialize_body::<[u8; 0]>(&[])).await
@@ -212,7 +212,7 @@ async fn respond_with_node(
     call: &ApiCall,
     build_body: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(call, |text| resolve_node_name(api, text))?;
     let filter = call.parse_filter(FilterSchema::SERVICE)?;
     let read_topics = BlockingQuery {
@@ -227,7 +227,7 @@ async fn respond_with_node(
         let visible = services.filter(|service| call.can_see_service(&service.name));
         let output = visible.map(|service| ServiceJson::new(service));
         build_body(Some((
-            &translate::translate_node(call, &entry.node),
+            &translate::translate_node_address(call, &entry.node),
             filter.retain_matching(output)?,
         )))
     })

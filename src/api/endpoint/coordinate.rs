@@ -15,10 +15,10 @@ use crate::error::ApiError;
 use crate::json::coordinate::{self, DatacenterCoordinatesJson, NodeCoordinateJson};
 use crate::read::blocking::read_view;
 use crate::relay::forward_to_datacenter;
-use crate::request::body::read_json;
-use crate::request::call::{ApiCall, check_datacenter};
+use crate::request::body::read_json_body_bytes;
+use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::guard::PermissionExt as _;
-use crate::response::{empty_ok_response, json, json_with_headers, not_found};
+use crate::response::{empty_ok_response, json, json_response_with_headers, not_found_response};
 use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
@@ -48,22 +48,22 @@ async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
 }
 
 async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Coordinates];
-    let (view, index) = read_view(&api, options, topics, |view| view.tables().coordinates).await?;
-    let coordinates = view.coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
+    let (view, index) = read_view(&api, options, topics, |view| view.table_revisions().coordinates).await?;
+    let coordinates = view.nodes_with_coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
     let items: Vec<_> = coordinates
         .flat_map(|(entry, coordinates)| {
-            segment_coordinates(&call, entry.node.name.as_str(), coordinates)
+            coordinates_in_requested_segment(&call, entry.node.name.as_str(), coordinates)
         })
         .collect();
-    json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
+    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &items)
 }
 
 async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
-    let options = call.read_options(&api.options)?;
-    let Ok(name) = NodeName::new(&text) else { return Ok(not_found(HeaderMap::new())) };
+    let options = call.parse_read_options(&api.options)?;
+    let Ok(name) = NodeName::new(&text) else { return Ok(not_found_response(HeaderMap::new())) };
     let topics = vec![Topic::NodeCoordinates(name.clone())];
     let revision_of = |view: &View| view.node_coordinates_revision(name.folded());
     let (view, index) = read_view(&api, options, topics, revision_of).await?;
@@ -72,20 +72,20 @@ async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let items: Vec<_> = coordinates
         .into_iter()
         .flat_map(|(entry, coordinates)| {
-            segment_coordinates(&call, entry.node.name.as_str(), coordinates)
+            coordinates_in_requested_segment(&call, entry.node.name.as_str(), coordinates)
         })
         .collect();
     if items.is_empty() {
-        return Ok(not_found(index.headers(&call)));
+        return Ok(not_found_response(index.index_and_leader_headers(&call)));
     }
-    json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
+    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &items)
 }
 
 async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
-    let body = read_json(body).await?;
+    call.require_local_datacenter(&api.options)?;
+    let body = read_json_body_bytes(body).await?;
     let (datacenter, update) = coordinate::parse_coordinate_update(&body)?;
-    if check_datacenter(&datacenter, &api.options).is_err() {
+    if require_local_datacenter(&datacenter, &api.options).is_err() {
         return forward_to_datacenter(&api, &call, &datacenter, Method::PUT, body).await;
     }
     call.acl.can_write_node(&update.node).or_deny("node:write", update.node.as_str())?;
@@ -95,12 +95,12 @@ async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Respon
 }
 
 /// Returns a node's coordinates in the segment given by `?segment`, or in all segments.
-fn segment_coordinates<'a>(
+fn coordinates_in_requested_segment<'a>(
     call: &'a ApiCall,
     node: &'a str,
     coordinates: &'a NodeCoordinates,
 ) -> impl Iterator<Item = NodeCoordinateJson<'a>> {
-    let wanted = call.params.first("segment");
+    let wanted = call.params.first_value("segment");
     let segments = coordinates.segments.iter();
     let segments = segments.filter(move |(segment, _)| wanted.is_none_or(|w| w == *segment));
     segments.map(move |(segment, coordinate)| NodeCoordinateJson::new(node, segment, coordinate))

@@ -12,7 +12,7 @@ use lictor_base::model::transport::DnsTransport;
 use crate::Api;
 use crate::endpoint::drain;
 use crate::error::ApiError;
-use crate::relay::forward_dns_read;
+use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::json;
@@ -32,17 +32,17 @@ pub(crate) fn routes() -> Routes {
 /// - `dnssec`: whether DNSSEC records are requested
 /// - `client`: the source address
 async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let explain_request = parse_explain_request(&call)?;
     let permissions = call.agent().and_then(|agent| agent.dns_permissions.as_deref().cloned());
     let explanation =
         api.services.backend.explain_dns(&explain_request, &call.acl, permissions).await;
     match (explanation.map_err(ApiError::Invalid)?, &api.services.relay) {
-        (None, Some(servers)) => forward_dns_read(&api, &call, servers).await,
+        (None, Some(servers)) => forward_dns_api_request(&api, &call, servers).await,
         (mut explanation, _) => {
             if let Some(explanation) = &mut explanation {
-                annotate_failure_counts(&api, explanation).await;
+                annotate_check_failure_counts(&api, explanation).await;
             }
             json(call.pretty, &explanation)
         }
@@ -51,17 +51,17 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
 
 /// For each critical instance in the explanation, appends to its reason text how often its check
 /// failed in the last 24 hours, if more than once.
-async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
+async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
     let critical: Vec<_> = instances.filter(|it| it.verdict == InstanceVerdict::Critical).collect();
     if critical.is_empty() {
         return;
     }
     let backend = &api.services.backend;
-    let ((history, _), now) = (backend.collect_history().await, backend.now());
+    let ((history, _), now) = (backend.collect_change_history().await, backend.now());
     let mut counts: HashMap<_, usize> = HashMap::new();
     for entry in
-        history.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)
+        history.entries.into_iter().filter(|it| it.is_check_turning_critical() && now.since(it.time) < DAY)
     {
         *counts.entry((entry.node.to_string(), Some(entry.id))).or_default() += 1;
     }

@@ -18,7 +18,7 @@ use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::forward_dns_read;
+use crate::relay::forward_dns_api_request;
 use crate::request::call::ApiCall;
 use crate::request::guard::{PermissionExt as _, deny_unless};
 use crate::response::json;
@@ -26,12 +26,12 @@ use crate::response::json;
 /// Reports the effect of taking the instance `?service=ID` out of DNS, or all of this node's
 /// instances if that parameter is absent.
 pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
     let mut report = match &api.services.relay {
         None => build_drain_report(&api, &call, &settings).await?,
         Some(servers) => {
-            let response = forward_dns_read(&api, &call, servers).await?;
+            let response = forward_dns_api_request(&api, &call, servers).await?;
             if !response.status().is_success() {
                 return Ok(response);
             }
@@ -54,7 +54,7 @@ async fn build_drain_report(
     call: &ApiCall,
     settings: &DnsSettings,
 ) -> Result<DrainReport, ApiError> {
-    let node = call.agent_node(&api.options);
+    let node = call.origin_agent_node(&api.options);
     let id = call.params.non_empty_value("service").map(ServiceId::new).transpose();
     let id = id.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;

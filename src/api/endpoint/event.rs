@@ -12,12 +12,12 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::event::EventJson;
 use crate::read::blocking::wait_for_change;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{INDEX, acl_filter_headers, json, json_with_headers};
+use crate::response::{INDEX, acl_filter_headers, json, json_response_with_headers};
 use crate::router::{Routes, get, put};
-use crate::telemetry::count_event;
+use crate::telemetry::count_user_event;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -26,36 +26,36 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn fire_event(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let name = call.required_path_suffix("Missing name")?;
     call.acl.can_write_event(&name).or_deny("event:write", name.as_str())?;
-    let param = |key| call.params.first(key).unwrap_or_default();
+    let param = |key| call.params.first_value(key).unwrap_or_default();
     let filter = EventFilter::new(param("node"), param("service"), param("tag"));
-    let payload = read_json(body).await?;
+    let payload = read_json_body_bytes(body).await?;
     let id = Uuid::new_v4().as_u128();
     let event = filter
         .and_then(|filter| UserEvent::new(id, &name, payload.to_vec(), filter))
-        .map_err(|error| to_api_error(&error))?;
+        .map_err(|error| event_error_to_api_error(&error))?;
     let answer = json(call.pretty, &EventJson::new(&event));
     api.services.backend.fire_event(event).await.map_err(ApiError::Refused)?;
-    count_event(&name);
+    count_user_event(&name);
     answer
 }
 
 /// Lists the recent events that this agent has received, optionally filtered by `?name`.
 async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let name = call.params.non_empty_value("name");
     let agent = &api.services.agent;
     let find = || -> Vec<Arc<UserEvent>> {
         let mut events = agent.events();
         events.retain(|event| {
             name.is_none_or(|name| event.name == name)
-                && call.record_visibility(call.acl.can_read_event(&event.name))
+                && call.record_if_hidden_by_acl(call.acl.can_read_event(&event.name))
         });
         events
     };
-    let index = |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.index());
+    let index = |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.blocking_query_index());
     // Subscribe before the first read, so that no event is missed in between.
     let mut count = agent.watch_event_count();
     let mut events = find();
@@ -73,10 +73,10 @@ async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let mut headers = acl_filter_headers(&call);
     headers.insert(INDEX, HeaderValue::from(index(&events)));
     let items: Vec<_> = events.iter().map(|event| EventJson::new(event)).collect();
-    json_with_headers(call.pretty, StatusCode::OK, headers, &items)
+    json_response_with_headers(call.pretty, StatusCode::OK, headers, &items)
 }
 
-fn to_api_error(error: &EventError) -> ApiError {
+fn event_error_to_api_error(error: &EventError) -> ApiError {
     match error {
         EventError::NoName => ApiError::Invalid(error.to_string()),
         EventError::TagWithoutService

@@ -5,7 +5,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
-use crate::endpoint::catalog::empty_mesh_response;
+use crate::endpoint::catalog::respond_without_mesh_instances;
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
@@ -31,12 +31,12 @@ pub(crate) fn routes() -> Routes {
 
 /// Lists a node's checks, including those of its services.
 async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let target = node_from_path(&call, |name| name)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
-        revision_of: |view: &View| view.node_checks_index(&target.folded),
+        revision_of: |view: &View| view.node_checks_blocking_query_index(&target.folded),
         // Service updates advance the node's index, but services are not in the response.
         scope: TopicScope::Partial,
     };
@@ -51,13 +51,13 @@ async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError>
 
 /// Lists the checks of a service's instances, excluding node checks.
 async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_index(&target.folded),
+        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
         // Nodes and node checks advance the service's index, but are not in the response.
         scope: TopicScope::Partial,
     };
@@ -77,7 +77,7 @@ async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiErr
 
 /// Lists a service's instances, each with its node and checks.
 async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let selection = InstanceSelection::from_health_params(&call)?;
     let target = service_from_path(&call)?;
     let filter = call.parse_filter(FilterSchema::INSTANCE)?;
@@ -86,14 +86,14 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
     count_service_lookup("health", &target.folded, found.as_ref(), &call);
     let read_topics = BlockingQuery {
         topics: target.topics.clone(),
-        revision_of: |view: &View| view.service_index(&target.folded),
-        scope: TopicScope::partial_if(selection.is_active() || filter.is_active()),
+        revision_of: |view: &View| view.service_blocking_query_index(&target.folded),
+        scope: TopicScope::partial_if(selection.can_exclude_instances() || filter.can_exclude_items()),
     };
     respond_json(&api, &call, options, read_topics, |view| {
         let selected = selection.select_instances(&call, target.find_service(view, &call));
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
         let mut buffer = Vec::new();
-        let translated = translate::translate_instances(&call, selected, &mut buffer);
+        let translated = translate::translate_instance_addresses(&call, selected, &mut buffer);
         let items = translated.iter().map(|instance| InstanceJson::new(instance, datacenter));
         call.serialize_body(&filter.retain_matching(items)?)
     })
@@ -102,15 +102,15 @@ async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiErr
 
 /// Lists all checks that have the status given in the path.
 async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.discovery_read_options(&api.options)?;
+    let options = call.parse_catalog_read_options(&api.options)?;
     let state = call.required_path_suffix("Missing check state")?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let read_topics = BlockingQuery {
         topics: selection.topics_to_watch(Topic::Checks),
-        revision_of: |view: &View| selection.result_revision(view.tables().checks, view),
+        revision_of: |view: &View| selection.result_revision(view.table_revisions().checks, view),
         scope: TopicScope::partial_if(
-            state != ANY_STATE || selection.is_active() || filter.is_active(),
+            state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
     };
     respond_json(&api, &call, options, read_topics, |view| {
@@ -128,12 +128,12 @@ async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiEr
 
 /// Returns an empty list, because lictor has no service mesh.
 async fn list_connect_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
+    respond_without_mesh_instances(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// Returns an empty list, because lictor has no ingress gateways.
 async fn list_ingress_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
+    respond_without_mesh_instances(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// The wildcard that matches checks of every status.

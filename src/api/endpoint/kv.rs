@@ -14,7 +14,7 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 
 use crate::Api;
-use crate::endpoint::session::parse_lock_session;
+use crate::endpoint::session::parse_lock_session_id;
 use crate::error::ApiError;
 use crate::json::kv::{KvPairJson, LossyKey};
 use crate::read::blocking::{BlockingQuery, TopicScope, read_view, read_view_for_query};
@@ -23,7 +23,7 @@ use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
 use crate::request::params::parse_number;
 use crate::response::chunked::{self, ChunkedList};
-use crate::response::{json, json_with_headers, not_found};
+use crate::response::{json, json_response_with_headers, not_found_response};
 use crate::router::{self, Routes};
 
 pub(crate) fn routes() -> Routes {
@@ -34,22 +34,22 @@ pub(crate) fn routes() -> Routes {
 async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix_bytes()?;
     if call.params.has("keys") {
-        return list_keys(&api, &call, call.read_options(&api.options)?, &path).await;
+        return list_keys(&api, &call, call.parse_read_options(&api.options)?, &path).await;
     }
     if call.params.has("recurse") {
-        return get_kv_tree(&api, &call, call.read_options(&api.options)?, &path).await;
+        return get_kv_tree(&api, &call, call.parse_read_options(&api.options)?, &path).await;
     }
     let key = parse_key(&path)?;
     call.acl.can_read_key(&path).or_deny("key:read", &path)?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Key(key)];
     let (view, index) = read_view(&api, options, topics, |view| view.key_revision(&path)).await?;
-    let headers = index.headers(&call);
-    let Some(entry) = view.kv_pair(&path) else { return Ok(not_found(headers)) };
+    let headers = index.index_and_leader_headers(&call);
+    let Some(entry) = view.kv_pair(&path) else { return Ok(not_found_response(headers)) };
     if call.params.has("raw") {
         return Ok((headers, raw_value_headers(), Bytes::clone(&entry.value)).into_response());
     }
-    json_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
+    json_response_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
 }
 
 async fn get_kv_tree(
@@ -61,21 +61,21 @@ async fn get_kv_tree(
     call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     let topics = vec![Topic::KeyPrefix(KvPrefix::new(prefix))];
     let (view, index) =
-        read_view(api, options, topics, |view| view.prefix_revision(prefix)).await?;
-    let entries = view.pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
+        read_view(api, options, topics, |view| view.kv_prefix_revision(prefix)).await?;
+    let entries = view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
     let entries: Vec<&Arc<KvPair>> = entries.collect();
     if entries.is_empty() {
-        return Ok(not_found(index.headers(call)));
+        return Ok(not_found_response(index.index_and_leader_headers(call)));
     }
-    let headers = index.headers(call);
+    let headers = index.index_and_leader_headers(call);
     let bytes: usize = entries.iter().map(|e| e.key.as_bytes().len() + e.value.len()).sum();
     if bytes < BUFFERED_TREE_BYTES_MAX && entries.len() < BUFFERED_TREE_ENTRIES_MAX {
         let entries: Vec<_> = entries.into_iter().map(|e| KvPairJson::new(e)).collect();
-        return json_with_headers(call.pretty, StatusCode::OK, headers, &entries);
+        return json_response_with_headers(call.pretty, StatusCode::OK, headers, &entries);
     }
     let entries: Vec<Arc<KvPair>> = entries.into_iter().map(Arc::clone).collect();
-    let body = chunked::stream_list(call.pretty, entries, |pretty, e| {
-        chunked::serialize_item(pretty, KvPairJson::new(e))
+    let body = chunked::stream_json_list(call.pretty, entries, |pretty, e| {
+        chunked::serialize_as_one_element_list(pretty, KvPairJson::new(e))
     });
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     Ok((Extension(ChunkedList), headers, json, body).into_response())
@@ -95,31 +95,31 @@ async fn list_keys(
         .or_else(|| call.params.non_empty_value("seperator"));
     let read_topics = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
-        revision_of: |view: &View| view.prefix_revision(prefix),
+        revision_of: |view: &View| view.kv_prefix_revision(prefix),
         // Only keys are listed, so a changed value does not affect the response.
         scope: TopicScope::Partial,
     };
     let build_body =
-        |view: &View| call.serialize_body(&collect_keys(view, call, prefix, separator));
+        |view: &View| call.serialize_body(&collect_visible_keys(view, call, prefix, separator));
     let (view, index) = read_view_for_query(api, options, read_topics, build_body).await?;
-    let keys = collect_keys(&view, call, prefix, separator);
+    let keys = collect_visible_keys(&view, call, prefix, separator);
     // A prefix without matches is a 404, but listing an empty store is not.
     if keys.is_empty() && !prefix.is_empty() {
-        return Ok(not_found(index.headers(call)));
+        return Ok(not_found_response(index.index_and_leader_headers(call)));
     }
-    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), &keys)
+    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), &keys)
 }
 
 /// Returns the keys under `prefix` that the caller may read, each truncated after the first
 /// separator following the prefix.
-fn collect_keys<'v>(
+fn collect_visible_keys<'v>(
     view: &'v View,
     call: &ApiCall,
     prefix: &'v [u8],
     separator: Option<&str>,
 ) -> Vec<LossyKey<'v>> {
     let mut keys: Vec<LossyKey<'_>> = Vec::new();
-    for entry in view.pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key)) {
+    for entry in view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key)) {
         let key = LossyKey(truncate_at_separator(entry.key.as_bytes(), prefix.len(), separator));
         // Keys are sorted, so duplicates caused by truncation are adjacent.
         if keys.last() != Some(&key) {
@@ -147,15 +147,15 @@ fn truncate_at_separator<'a>(
 async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let key = parse_key(&call.path_suffix_bytes()?)?;
     call.acl.can_write_key(&key).or_deny("key:write", &key)?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     reject_conflicting_params(&call, &["cas", "acquire", "release"])?;
-    let flags = numeric_param(&call, "flags")?.unwrap_or(0);
-    let cas = numeric_param(&call, "cas")?.map(Revision);
+    let flags = parse_u64_param(&call, "flags")?.unwrap_or(0);
+    let cas = parse_u64_param(&call, "cas")?.map(Revision);
     let value = read_kv_value(body, api.options.kv_value_bytes_max).await?;
-    let command = if let Some(session) = call.params.first("acquire") {
-        Command::KvAcquire(KvLock { key, value, flags, session: parse_lock_session(session)? })
-    } else if let Some(text) = call.params.first("release") {
-        match parse_lock_session(text) {
+    let command = if let Some(session) = call.params.first_value("acquire") {
+        Command::KvAcquire(KvLock { key, value, flags, session: parse_lock_session_id(session)? })
+    } else if let Some(text) = call.params.first_value("release") {
+        match parse_lock_session_id(text) {
             Ok(session) => Command::KvRelease(KvLock { key, value, flags, session }),
             Err(error) if text.is_empty() => return Err(error),
             // A malformed session ID cannot hold the lock. Return `false` like Consul, which lock
@@ -165,27 +165,27 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
     } else {
         Command::KvSet(KvSet { key, value, flags, cas })
     };
-    propose_and_respond(&api, &call, command).await
+    propose_kv_write(&api, &call, command).await
 }
 
 /// Deletes a key, or all keys under a prefix (`?recurse`).
 async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     reject_conflicting_params(&call, &["recurse", "cas"])?;
     let path = call.path_suffix_bytes()?;
     if call.params.has("recurse") {
         call.acl.can_write_key_prefix(&path).or_deny("key:write", &path)?;
         let prefix = KvPrefix::new(path);
-        return propose_and_respond(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix }))
+        return propose_kv_write(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix }))
             .await;
     }
     let key = parse_key(&path)?;
     call.acl.can_write_key(&key).or_deny("key:write", &key)?;
-    let cas = numeric_param(&call, "cas")?.map(Revision);
-    propose_and_respond(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
+    let cas = parse_u64_param(&call, "cas")?.map(Revision);
+    propose_kv_write(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
 }
 
-async fn propose_and_respond(
+async fn propose_kv_write(
     api: &Api,
     call: &ApiCall,
     command: Command,
@@ -200,8 +200,8 @@ fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
     KvKey::new(path).map_err(|error| ApiError::Invalid(format!("Invalid key name: {error}")))
 }
 
-fn numeric_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
-    call.params.first(name).map(parse_number).transpose()
+fn parse_u64_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
+    call.params.first_value(name).map(parse_number).transpose()
 }
 
 fn reject_conflicting_params(call: &ApiCall, names: &[&str]) -> Result<(), ApiError> {

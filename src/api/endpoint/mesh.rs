@@ -20,13 +20,13 @@ use crate::error::ApiError;
 use crate::json::EmptyObject;
 use crate::read::blocking::read_view;
 use crate::request::call::ApiCall;
-use crate::response::{json, json_with_headers};
+use crate::response::{json, json_response_with_headers};
 use crate::router::{Routes, get, post, put};
 
 /// Returns the mesh routes, with the same HTTP methods as in Consul.
 pub(crate) fn routes() -> Routes {
     let intention =
-        get(intention_not_found).put(reject_connect_request).delete(intention_not_found);
+        get(respond_intention_not_found).put(reject_connect_request).delete(respond_intention_not_found);
     Routes::default()
         .route("/v1/agent/connect/ca/roots", get(reject_connect_request))
         .route("/v1/agent/connect/ca/leaf/", get(reject_connect_request))
@@ -54,22 +54,22 @@ async fn reject_connect_request(_: Api, _: ApiCall) -> Result<Response, ApiError
 
 /// Responds with a list that is always empty. A blocking query waits until its timeout.
 async fn respond_with_empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_with_constant::<[u8; 0]>(&api, &call, &[]).await
+    respond_with_unchanging_json::<[u8; 0]>(&api, &call, &[]).await
 }
 
 /// Responds with an empty map from datacenters to gateways.
 async fn list_mesh_gateways(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    respond_with_constant(&api, &call, &EmptyObject::default()).await
+    respond_with_unchanging_json(&api, &call, &EmptyObject::default()).await
 }
 
 /// Responds with `null` (no matching intentions) for each requested name.
 async fn match_intentions(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     let names: BTreeMap<&str, Option<()>> =
-        call.params.all("name").map(|name| (name, None)).collect();
+        call.params.all_values("name").map(|name| (name, None)).collect();
     json(call.pretty, &names)
 }
 
-async fn intention_not_found(_: Api, _: ApiCall) -> Result<Response, ApiError> {
+async fn respond_intention_not_found(_: Api, _: ApiCall) -> Result<Response, ApiError> {
     Err(ApiError::NotFound("Intention not found".to_owned()))
 }
 
@@ -77,7 +77,7 @@ async fn intention_not_found(_: Api, _: ApiCall) -> Result<Response, ApiError> {
 async fn get_config_entries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
     match path.split_once('/') {
-        None => respond_with_constant::<[u8; 0]>(&api, &call, &[]).await,
+        None => respond_with_unchanging_json::<[u8; 0]>(&api, &call, &[]).await,
         Some((kind, name)) => {
             let message = format!("Config entry not found for {kind:?} / {name:?}");
             Err(ApiError::NotFound(message))
@@ -90,12 +90,12 @@ async fn delete_config_entry(_: Api, call: ApiCall) -> Result<Response, ApiError
     json(call.pretty, &EmptyObject::default())
 }
 
-async fn respond_with_constant<T: Serialize>(
+async fn respond_with_unchanging_json<T: Serialize>(
     api: &Api,
     call: &ApiCall,
     value: &T,
 ) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let (_, index) = read_view(api, options, Vec::new(), |_| Revision(1)).await?;
-    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), value)
+    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), value)
 }

@@ -23,7 +23,7 @@ pub(crate) fn routes() -> Routes {
 async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let backend = &api.services.backend;
-    if call.params.first("format") == Some("prometheus") {
+    if call.params.first_value("format") == Some("prometheus") {
         if !api.options.prometheus_enabled {
             return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
         }
@@ -78,23 +78,23 @@ impl<'a> MetricsSnapshotJson<'a> {
     pub(crate) fn new(snapshot: &'a MetricsSnapshot) -> Self {
         Self {
             timestamp: &snapshot.timestamp,
-            gauges: snapshot.gauges.iter().map(gauge_json).collect(),
+            gauges: snapshot.gauges.iter().map(gauge_to_json).collect(),
             points: [],
-            counters: snapshot.counters.iter().map(counter_json).collect(),
-            samples: snapshot.samples.iter().map(sample_json).collect(),
+            counters: snapshot.counters.iter().map(counter_to_json).collect(),
+            samples: snapshot.samples.iter().map(sample_to_json).collect(),
         }
     }
 }
 
-fn gauge_json(metric: &Metric) -> GaugeJson<'_> {
+fn gauge_to_json(metric: &Metric) -> GaugeJson<'_> {
     GaugeJson {
         name: &metric.name,
         value: GoNumber(metric.value),
-        labels: label_map(&metric.labels),
+        labels: labels_to_map(&metric.labels),
     }
 }
 
-fn counter_json(metric: &Metric) -> SampleJson<'_> {
+fn counter_to_json(metric: &Metric) -> SampleJson<'_> {
     let one = if metric.value == 0.0 { 0.0 } else { 1.0 };
     SampleJson {
         name: &metric.name,
@@ -105,11 +105,11 @@ fn counter_json(metric: &Metric) -> SampleJson<'_> {
         max: GoNumber(one),
         mean: GoNumber(one),
         stddev: GoNumber(0.0),
-        labels: label_map(&metric.labels),
+        labels: labels_to_map(&metric.labels),
     }
 }
 
-fn sample_json(sample: &MetricSample) -> SampleJson<'_> {
+fn sample_to_json(sample: &MetricSample) -> SampleJson<'_> {
     #[expect(clippy::cast_precision_loss, reason = "the count for one interval is far below 2^53")]
     let count = sample.count as f64;
     SampleJson {
@@ -121,11 +121,11 @@ fn sample_json(sample: &MetricSample) -> SampleJson<'_> {
         max: GoNumber(sample.max),
         mean: GoNumber(sample.mean),
         stddev: GoNumber(sample.stddev),
-        labels: label_map(&sample.labels),
+        labels: labels_to_map(&sample.labels),
     }
 }
 
-fn label_map(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
+fn labels_to_map(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
     labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 

@@ -15,12 +15,12 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::session::{SessionCreatedJson, SessionJson, parse_session};
 use crate::read::blocking::read_view;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 use crate::request::guard::deny_unless;
-use crate::response::{QueryMeta, json, json_with_headers};
+use crate::response::{QueryMeta, json, json_response_with_headers};
 use crate::router::{Routes, get, put};
-use crate::telemetry::record_elapsed;
+use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -33,10 +33,10 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    let body = read_json(body).await?;
-    call.check_datacenter(&api.options)?;
+    let body = read_json_body_bytes(body).await?;
+    call.require_local_datacenter(&api.options)?;
     let id = SessionId::from_bits(Uuid::new_v4().as_u128());
-    let node = call.agent_node(&api.options);
+    let node = call.origin_agent_node(&api.options);
     let session = parse_session(&body, id, node, api.options.session_ttl_min)?;
     deny_unless(call.acl.can_write_session(&session.node))?;
     api.propose_unconditional(&call, Command::SessionCreate(Box::new(session))).await?;
@@ -47,7 +47,7 @@ async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response,
 /// callers get an error, because their ACL check needs the session's node.
 async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let id = session_id_from_path(&call)?.1;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let Some(id) = id else { return json(call.pretty, &true) };
     if !call.acl.allows_all() {
         let view = api.services.reader.load();
@@ -65,7 +65,7 @@ async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> 
 /// Resets a session's TTL.
 async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (text, id) = session_id_from_path(&call)?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let unknown = || ApiError::NotFound(format!("Session id '{text}' not found"));
     let id = id.ok_or_else(unknown)?;
     let options =
@@ -75,14 +75,14 @@ async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     deny_unless(call.acl.can_write_session(&session.node))?;
     let started = tokio::time::Instant::now();
     api.services.proposer.renew_session(&call.principal, id).await?;
-    record_elapsed("consul.session.renew", started);
+    record_elapsed_ms("consul.session.renew", started);
     json(call.pretty, &[SessionJson::new(session)])
 }
 
 /// Returns a list that contains the session, or an empty list if it is unknown.
 async fn get_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (_, id) = session_id_from_path(&call)?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let Some(id) = id else { return empty_sessions_response(&api, &call, options).await };
     let topics = vec![Topic::Session(id)];
     let (view, index) = read_view(&api, options, topics, |view| view.session_revision(id)).await?;
@@ -91,7 +91,7 @@ async fn get_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.required_path_suffix("Missing node name")?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let Ok(node) = NodeName::new(&text) else {
         // An invalid node name cannot have any sessions.
         return empty_sessions_response(&api, &call, options).await;
@@ -103,8 +103,8 @@ async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiErro
 }
 
 async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
-    let revision = |view: &View| view.tables().sessions;
+    let options = call.parse_read_options(&api.options)?;
+    let revision = |view: &View| view.table_revisions().sessions;
     let (view, index) = read_view(&api, options, vec![Topic::Sessions], revision).await?;
     sessions_response(&call, index, view.sessions())
 }
@@ -113,7 +113,7 @@ async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// # Errors
 /// Returns [`ApiError::Refused`] if the ID is missing or malformed, with the messages that lock
 /// libraries match on.
-pub(crate) fn parse_lock_session(text: &str) -> Result<SessionId, ApiError> {
+pub(crate) fn parse_lock_session_id(text: &str) -> Result<SessionId, ApiError> {
     if text.is_empty() {
         return Err(ApiError::Refused("missing session".to_owned()));
     }
@@ -122,20 +122,20 @@ pub(crate) fn parse_lock_session(text: &str) -> Result<SessionId, ApiError> {
 
 /// Parses a session ID. The session does not have to exist.
 /// # Errors
-/// Returns [`ApiError::Refused`] if the ID is malformed, like [`parse_lock_session`].
+/// Returns [`ApiError::Refused`] if the ID is malformed, like [`parse_lock_session_id`].
 pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, ApiError> {
-    parse_optional_id(text)?.ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
+    parse_session_id_leniently(text)?.ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
 }
 
 /// Returns the session ID in the path, both raw and parsed. The parsed ID is `None` if no session
 /// can have that ID.
 fn session_id_from_path(call: &ApiCall) -> Result<(String, Option<SessionId>), ApiError> {
     let text = call.required_path_suffix("Missing session")?;
-    let id = parse_optional_id(&text)?;
+    let id = parse_session_id_leniently(&text)?;
     Ok((text, id))
 }
 
-fn parse_optional_id(text: &str) -> Result<Option<SessionId>, ApiError> {
+fn parse_session_id_leniently(text: &str) -> Result<Option<SessionId>, ApiError> {
     match SessionId::parse(text) {
         Ok(id) => Ok(Some(id)),
         Err(SessionIdError::TooFewHyphens) => Ok(None),
@@ -151,7 +151,7 @@ async fn empty_sessions_response(
     call: &ApiCall,
     options: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let revision = |view: &View| view.tables().session_extinction;
+    let revision = |view: &View| view.table_revisions().session_extinction;
     let (_, index) = read_view(api, options, Vec::new(), revision).await?;
     sessions_response(call, index, None)
 }
@@ -163,7 +163,7 @@ fn sessions_response<'a>(
 ) -> Result<Response, ApiError> {
     let visible = sessions
         .into_iter()
-        .filter(|found| call.record_visibility(call.acl.can_read_session(&found.node)));
+        .filter(|found| call.record_if_hidden_by_acl(call.acl.can_read_session(&found.node)));
     let items: Vec<_> = visible.map(|session| SessionJson::new(session)).collect();
-    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), &items)
+    json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(call), &items)
 }

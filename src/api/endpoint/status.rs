@@ -16,14 +16,14 @@ pub(crate) fn routes() -> Routes {
 
 /// Returns the leader's RPC address, or an empty string if there is no leader.
 async fn get_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.read_options(&api.options)?;
+    call.parse_read_options(&api.options)?;
     let leader = api.services.proposer.cluster_status().leader_address();
     json(call.pretty, &leader.map(|address| address.to_string()).unwrap_or_default())
 }
 
 /// Returns the RPC addresses of all Raft peers.
 async fn list_peers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.read_options(&api.options)?;
+    call.parse_read_options(&api.options)?;
     let peers = api.services.proposer.cluster_status().peers;
     json(call.pretty, &peers.iter().map(|peer| peer.address.to_string()).collect::<Vec<_>>())
 }

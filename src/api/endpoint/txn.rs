@@ -15,19 +15,19 @@ use crate::json::transaction::{
 };
 use crate::read::blocking::read_view;
 use crate::request::authorize::find_denied_operations;
-use crate::request::body::read_transaction;
+use crate::request::body::read_transaction_body;
 use crate::request::call::{ApiCall, ReadOptions};
-use crate::response::{QueryMeta, acl_filter_headers, json_with_headers};
+use crate::response::{QueryMeta, acl_filter_headers, json_response_with_headers};
 use crate::router::{Routes, put};
-use crate::telemetry::record_elapsed;
+use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
     Routes::default().route("/v1/txn", put(execute_txn))
 }
 
 async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
-    let body = read_transaction(body, api.options.txn_bytes_max).await?;
+    let options = call.parse_read_options(&api.options)?;
+    let body = read_transaction_body(body, api.options.txn_bytes_max).await?;
     let mut failures = Vec::new();
     let (mut op_indexes, mut operations) = (Vec::new(), Vec::new());
     for ParsedTxnOp { position: op_index, operation } in parse_txn_ops(&body, &api.options)? {
@@ -46,7 +46,7 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     }
     if !failures.is_empty() {
         failures.sort_by_key(|failure| failure.op_index);
-        return txn_response(&api, &call, Err(failures), None);
+        return build_txn_response(&api, &call, Err(failures), None);
     }
     let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     if must_fail {
@@ -62,9 +62,9 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     let command = Command::Transact(Transaction { operations });
     let reply = api.services.proposer.propose(&call.principal, command).await?;
     match reply {
-        Reply::Transacted(found) => txn_response(&api, &call, Ok(&found), None),
+        Reply::Transacted(found) => build_txn_response(&api, &call, Ok(&found), None),
         Reply::Aborted(failed) => {
-            txn_response(&api, &call, Err(failures_to_json(&op_indexes, &failed)), None)
+            build_txn_response(&api, &call, Err(failures_to_json(&op_indexes, &failed)), None)
         }
         Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
@@ -89,17 +89,17 @@ async fn dry_run_txn(
     let options = ReadOptions { blocking: None, ..options };
     let (view, index) = read_view(api, options, Vec::new(), View::revision).await?;
     let result = view.dry_run_transaction(operations);
-    record_elapsed("consul.txn.read", started);
+    record_elapsed_ms("consul.txn.read", started);
     // Only a read-only transaction reports query metadata.
     let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
     match &result {
-        Ok(found) => txn_response(api, call, Ok(found), index),
-        Err(failed) => txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index),
+        Ok(found) => build_txn_response(api, call, Ok(found), index),
+        Err(failed) => build_txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index),
     }
 }
 
 /// Builds the response to a transaction. `index` is set only for read-only transactions.
-fn txn_response(
+fn build_txn_response(
     api: &Api,
     call: &ApiCall,
     result: Result<&[TxnOutcome], Vec<TxnErrorJson>>,
@@ -122,7 +122,7 @@ fn txn_response(
     });
     let headers =
         index.map_or_else(|| acl_filter_headers(call), |index| index.leader_contact_headers(call));
-    json_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
+    json_response_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
 }
 
 /// Returns whether the caller's token may read an operation's result.

@@ -9,7 +9,7 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::Api;
-use crate::endpoint::catalog::empty_mesh_response;
+use crate::endpoint::catalog::respond_without_mesh_instances;
 use crate::error::ApiError;
 use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
@@ -19,15 +19,15 @@ use crate::read::target::node_from_path;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{acl_filter_headers, json_bytes, json_list, json_with_headers, not_found};
+use crate::response::{acl_filter_headers, response_from_json_bytes, json_response_without_index, json_response_with_headers, not_found_response};
 use crate::router::{Routes, get};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route("/v1/internal/ui/overview", get(get_overview))
         .route("/v1/internal/ui/node-list", get(list_node_summaries))
-        .route("/v1/internal/ui/nodes", get(list_node_dumps))
-        .route("/v1/internal/ui/node/", get(get_node_dump))
+        .route("/v1/internal/ui/nodes", get(list_node_details))
+        .route("/v1/internal/ui/node/", get(get_node_details))
         .route("/v1/internal/ui/services", get(list_service_summaries))
         .route("/v1/internal/ui/service-topology/", get(get_service_topology))
         .route("/v1/internal/ui/gateway-services-nodes/", get(list_gateway_services))
@@ -38,12 +38,12 @@ async fn get_overview(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let mut overview = OverviewJson::default();
         for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
-            overview.add_node(entry);
+            overview.add_node_health(entry);
         }
         for entry in view.services() {
             let visible =
                 entry.instances.values().filter(|instance| call.can_see_instance(instance));
-            overview.add_service(&entry.name, visible.map(AsRef::as_ref));
+            overview.add_service_health(&entry.name, visible.map(AsRef::as_ref));
         }
         call.serialize_body(&overview.sort_and_truncate_failures())
     })
@@ -65,9 +65,9 @@ async fn list_node_summaries(api: Api, call: ApiCall) -> Result<Response, ApiErr
 }
 
 /// Lists all nodes with their services and checks.
-async fn list_node_dumps(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn list_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::NODE_DUMP)?;
-    let scope = if filter.is_active() { TopicScope::Summary } else { TopicScope::Full };
+    let scope = if filter.can_exclude_items() { TopicScope::Summary } else { TopicScope::Full };
     respond_from_catalog(&api, &call, scope, |view| {
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
         call.serialize_body(
@@ -78,9 +78,9 @@ async fn list_node_dumps(api: Api, call: ApiCall) -> Result<Response, ApiError> 
 }
 
 /// Returns one node with its services and checks.
-async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_node_details(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = node_from_path(&call, |name| name)?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let topics = target.topics.clone();
     let (view, index) =
         read_view(&api, options, topics, |view| view.node_revision(&target.folded)).await?;
@@ -89,9 +89,9 @@ async fn get_node_dump(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             // Build the body before the headers, because a header reports whether ACLs filtered
             // anything out of the body.
             let dump = build_node_dump(&call, entry);
-            json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &dump)
+            json_response_with_headers(call.pretty, StatusCode::OK, index.index_and_leader_headers(&call), &dump)
         }
-        None => Ok(not_found(acl_filter_headers(&call))),
+        None => Ok(not_found_response(acl_filter_headers(&call))),
     }
 }
 
@@ -123,13 +123,13 @@ async fn list_service_summaries(api: Api, call: ApiCall) -> Result<Response, Api
 async fn get_service_topology(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     let name = call.required_path_suffix("Missing service name")?;
     deny_unless(ServiceName::new(&name).is_ok_and(|name| call.acl.can_read_service(&name)))?;
-    json_list(&call, &TopologyJson::default())
+    json_response_without_index(&call, &TopologyJson::default())
 }
 
 /// Returns an empty list, because lictor has no mesh gateways.
 async fn list_gateway_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.required_path_suffix("Missing gateway name")?;
-    empty_mesh_response(&api, &call, FilterSchema::CATALOG_SERVICE).await
+    respond_without_mesh_instances(&api, &call, FilterSchema::CATALOG_SERVICE).await
 }
 
 /// Performs a possibly blocking read of nodes, services and checks, and responds with the JSON from
@@ -140,16 +140,16 @@ async fn respond_from_catalog(
     scope: TopicScope,
     build_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let revision_of = |view: &View| {
-        let tables = view.tables();
+        let tables = view.table_revisions();
         tables.nodes.max(tables.services).max(tables.checks)
     };
     let topics = vec![Topic::Nodes, Topic::Services, Topic::Checks];
     let read_topics = BlockingQuery { topics, revision_of, scope };
     let (view, index) = read_view_for_query(api, options, read_topics, &build_body).await?;
     let body = build_body(&view)?;
-    Ok(json_bytes(index.headers(call), body))
+    Ok(response_from_json_bytes(index.index_and_leader_headers(call), body))
 }
 
 /// Builds the JSON for a node with those of its services and checks that the caller may read.

@@ -29,7 +29,7 @@ pub(crate) fn parse_json(body: &[u8]) -> Result<Value, ApiError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(ApiError::Decode("EOF".to_owned()));
     }
-    let text = lictor_config::repair_unicode(body);
+    let text = lictor_config::replace_invalid_unicode(body);
     // serde_json stops at 128 levels, which is `limits::DOCUMENT_DEPTH_MAX`.
     Value::deserialize(&mut serde_json::Deserializer::from_str(&text)).map_err(|error| {
         let text = if error.is_eof() { "unexpected EOF".to_owned() } else { error.to_string() };
@@ -45,12 +45,12 @@ pub(crate) fn expect_array<'a>(value: &'a Value, name: &str) -> Result<&'a [Valu
     match value {
         Value::Array(items) => Ok(items),
         Value::Null => Ok(&[]),
-        other => Err(root_type_error(other, name)),
+        other => Err(top_level_type_error(other, name)),
     }
 }
 
 /// Builds the error for a top-level value of the wrong type.
-fn root_type_error(found: &Value, name: &str) -> ApiError {
+fn top_level_type_error(found: &Value, name: &str) -> ApiError {
     let kind = json_type_name(found);
     ApiError::Decode(format!("json: cannot unmarshal {kind} into Go value of type {name}"))
 }
@@ -61,7 +61,7 @@ impl<'a> JsonObject<'a> {
         match value {
             Value::Object(fields) => Ok(Self { fields, name }),
             Value::Null => Ok(Self { fields: empty_map(), name }),
-            other => Err(root_type_error(other, name)),
+            other => Err(top_level_type_error(other, name)),
         }
     }
 
@@ -73,7 +73,7 @@ impl<'a> JsonObject<'a> {
     /// Rejects any field that is not in `keys`, so that a misspelled field cannot silently change
     /// the request's meaning.
     pub(crate) fn reject_unknown_fields(self, keys: &[&str]) -> Result<Self, ApiError> {
-        let is_unknown = |found: &&String| !keys.iter().any(|key| is_same_key(found, key));
+        let is_unknown = |found: &&String| !keys.iter().any(|key| matches_field_name_loosely(found, key));
         match self.fields.keys().find(is_unknown) {
             None => Ok(self),
             Some(unknown) => Err(ApiError::Decode(format!("json: unknown field {unknown:?}"))),
@@ -85,7 +85,7 @@ impl<'a> JsonObject<'a> {
         match self.find_field(key) {
             None => Ok(""),
             Some(Value::String(text)) => Ok(text),
-            Some(other) => Err(self.type_error(key, other, "string")),
+            Some(other) => Err(self.field_type_error(key, other, "string")),
         }
     }
 
@@ -94,7 +94,7 @@ impl<'a> JsonObject<'a> {
         match self.find_field(key) {
             None => Ok(false),
             Some(Value::Bool(flag)) => Ok(*flag),
-            Some(other) => Err(self.type_error(key, other, "bool")),
+            Some(other) => Err(self.field_type_error(key, other, "bool")),
         }
     }
 
@@ -105,7 +105,7 @@ impl<'a> JsonObject<'a> {
                 let out_of_range = || self.unmarshal_error(key, &format!("number {number}"), "int");
                 number.as_i64().map(Some).ok_or_else(out_of_range)
             }
-            Some(other) => Err(self.type_error(key, other, "int")),
+            Some(other) => Err(self.field_type_error(key, other, "int")),
         }
     }
 
@@ -113,7 +113,7 @@ impl<'a> JsonObject<'a> {
     pub(crate) fn get_f64(&self, key: &str) -> Result<f64, ApiError> {
         match self.find_field(key) {
             None => Ok(0.0),
-            Some(value) => value.as_f64().ok_or_else(|| self.type_error(key, value, "float64")),
+            Some(value) => value.as_f64().ok_or_else(|| self.field_type_error(key, value, "float64")),
         }
     }
 
@@ -122,11 +122,11 @@ impl<'a> JsonObject<'a> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
             Some(Value::Array(list)) => list,
-            Some(other) => return Err(self.type_error(key, other, "[]float64")),
+            Some(other) => return Err(self.field_type_error(key, other, "[]float64")),
         };
         let number = |value: &Value| match value {
             Value::Null => Ok(0.0),
-            other => other.as_f64().ok_or_else(|| self.type_error(key, other, "float64")),
+            other => other.as_f64().ok_or_else(|| self.field_type_error(key, other, "float64")),
         };
         list.iter().map(number).collect()
     }
@@ -139,7 +139,7 @@ impl<'a> JsonObject<'a> {
                 Value::Number(number) => {
                     self.unmarshal_error(key, &format!("number {number}"), "uint64")
                 }
-                other => self.type_error(key, other, "uint64"),
+                other => self.field_type_error(key, other, "uint64"),
             }),
         }
     }
@@ -154,7 +154,7 @@ impl<'a> JsonObject<'a> {
                 .map_err(|_| ApiError::Decode(format!("time: invalid duration {text:?}"))),
             Some(value) => match value.as_u64() {
                 Some(nanos) => Ok(Duration::from_nanos(nanos)),
-                None => Err(self.type_error(key, value, "time.Duration")),
+                None => Err(self.field_type_error(key, value, "time.Duration")),
             },
         }
     }
@@ -168,7 +168,7 @@ impl<'a> JsonObject<'a> {
         match self.find_field(key) {
             None => Ok(None),
             Some(Value::Object(fields)) => Ok(Some(Self { fields, name })),
-            Some(other) => Err(self.type_error(key, other, name)),
+            Some(other) => Err(self.field_type_error(key, other, name)),
         }
     }
 
@@ -177,12 +177,12 @@ impl<'a> JsonObject<'a> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
             Some(Value::Array(list)) => list,
-            Some(other) => return Err(self.type_error(key, other, name)),
+            Some(other) => return Err(self.field_type_error(key, other, name)),
         };
         let object = |value: &'a Value| match value {
             Value::Object(fields) => Ok(Self { fields, name }),
             Value::Null => Ok(Self { fields: empty_map(), name }),
-            other => Err(self.type_error(key, other, name)),
+            other => Err(self.field_type_error(key, other, name)),
         };
         list.iter().map(object).collect()
     }
@@ -192,7 +192,7 @@ impl<'a> JsonObject<'a> {
         let list = match self.find_field(key) {
             None => return Ok(Vec::new()),
             Some(Value::Array(list)) => list,
-            Some(other) => return Err(self.type_error(key, other, "[]string")),
+            Some(other) => return Err(self.field_type_error(key, other, "[]string")),
         };
         list.iter().map(|value| self.element_as_str(key, value)).collect()
     }
@@ -211,7 +211,7 @@ impl<'a> JsonObject<'a> {
         match value {
             Value::String(text) => Ok(text),
             Value::Null => Ok(""),
-            other => Err(self.type_error(key, other, "string")),
+            other => Err(self.field_type_error(key, other, "string")),
         }
     }
 
@@ -224,7 +224,7 @@ impl<'a> JsonObject<'a> {
         match self.find_field(key) {
             None => Ok(None),
             Some(Value::Object(map)) => Ok(Some(map)),
-            Some(other) => Err(self.type_error(key, other, go_type)),
+            Some(other) => Err(self.field_type_error(key, other, go_type)),
         }
     }
 
@@ -235,11 +235,11 @@ impl<'a> JsonObject<'a> {
 
     /// Returns whether a field is present, even if it is `null`.
     pub(crate) fn has_field(&self, key: &str) -> bool {
-        self.fields.keys().any(|found| is_same_key(found, key))
+        self.fields.keys().any(|found| matches_field_name_loosely(found, key))
     }
 
     /// Builds the error for a field of the wrong type.
-    pub(crate) fn type_error(&self, key: &str, found: &Value, go_type: &str) -> ApiError {
+    pub(crate) fn field_type_error(&self, key: &str, found: &Value, go_type: &str) -> ApiError {
         self.unmarshal_error(key, json_type_name(found), go_type)
     }
 
@@ -255,12 +255,12 @@ impl<'a> JsonObject<'a> {
     /// counts as absent.
     fn find_field(&self, key: &str) -> Option<&'a Value> {
         let exact = self.fields.get(key);
-        let fuzzy = || self.fields.iter().find(|(found, _)| is_same_key(found, key));
+        let fuzzy = || self.fields.iter().find(|(found, _)| matches_field_name_loosely(found, key));
         exact.or_else(|| fuzzy().map(|(_, value)| value)).filter(|value| !value.is_null())
     }
 }
 
-fn is_same_key(found: &str, key: &str) -> bool {
+fn matches_field_name_loosely(found: &str, key: &str) -> bool {
     let normalized =
         found.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase());
     normalized.eq(key.bytes().map(|byte| byte.to_ascii_lowercase()))

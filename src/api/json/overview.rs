@@ -49,7 +49,7 @@ struct OverviewFailureJson<'a> {
 }
 
 impl<'a> OverviewJson<'a> {
-    pub(crate) fn add_node(&mut self, entry: &'a NodeEntry) {
+    pub(crate) fn add_node_health(&mut self, entry: &'a NodeEntry) {
         self.nodes.total += 1;
         if let Some(check) = most_severe_check(entry.node_checks.iter()) {
             self.nodes.failing += 1;
@@ -57,7 +57,7 @@ impl<'a> OverviewJson<'a> {
         }
     }
 
-    pub(crate) fn add_service(
+    pub(crate) fn add_service_health(
         &mut self,
         name: &'a ServiceName,
         instances: impl Iterator<Item = &'a Instance>,
@@ -74,7 +74,7 @@ impl<'a> OverviewJson<'a> {
         self.instances.total += total;
         self.instances.failing += failing.len();
         if let Some((instance, check)) =
-            failing.iter().min_by_key(|(_, check)| check_severity(check))
+            failing.iter().min_by_key(|(_, check)| severity_of_check(check))
         {
             self.services.failing += 1;
             self.urgent.push(OverviewFailureJson {
@@ -99,7 +99,7 @@ impl<'a> OverviewJson<'a> {
 
 impl<'a> OverviewFailureJson<'a> {
     fn new(check: &'a Check) -> Self {
-        let status = check_severity(check);
+        let status = severity_of_check(check);
         Self {
             service: "",
             instances: 0,
@@ -121,11 +121,11 @@ impl<'a> OverviewFailureJson<'a> {
 /// Returns the most severe check, or `None` if all are passing.
 fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
     checks
-        .min_by_key(|check| check_severity(check))
-        .filter(|check| check_severity(check) != HealthSeverity::Passing)
+        .min_by_key(|check| severity_of_check(check))
+        .filter(|check| severity_of_check(check) != HealthSeverity::Passing)
 }
 
-fn check_severity(check: &Check) -> HealthSeverity {
+fn severity_of_check(check: &Check) -> HealthSeverity {
     HealthSeverity::from(check.status).adjust_for_maintenance(check.id.as_str())
 }
 

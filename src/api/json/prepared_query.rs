@@ -29,7 +29,7 @@ pub(crate) struct PreparedQueryInput {
 /// Parses a prepared query from a request body and assigns `id` to it.
 /// # Errors
 /// Returns [`ApiError::Decode`] if the body is not JSON or a field has the wrong type.
-pub(crate) fn parse_query(
+pub(crate) fn parse_prepared_query(
     body: &[u8],
     id: PreparedQueryId,
 ) -> Result<PreparedQueryInput, ApiError> {
@@ -104,9 +104,9 @@ fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError
         service: object.get_str("Service")?.to_owned(),
         failover,
         only_passing: object.get_bool("OnlyPassing")?,
-        ignore_check_ids: owned_strings(object, "IgnoreCheckIDs")?,
+        ignore_check_ids: get_owned_string_list(object, "IgnoreCheckIDs")?,
         near: object.get_str("Near")?.to_owned(),
-        tags: owned_strings(object, "Tags")?,
+        tags: get_owned_string_list(object, "Tags")?,
         node_meta: object.get_string_map("NodeMeta")?,
         service_meta: object.get_string_map("ServiceMeta")?,
         connect: object.get_bool("Connect")?,
@@ -122,12 +122,12 @@ fn parse_failover(object: &JsonObject<'_>) -> Result<QueryFailover, ApiError> {
     let targets = object.get_objects("Targets", "QueryFailoverTarget")?;
     Ok(QueryFailover {
         nearest_n: object.get_i64("NearestN")?.unwrap_or_default(),
-        datacenters: owned_strings(object, "Datacenters")?,
+        datacenters: get_owned_string_list(object, "Datacenters")?,
         targets: targets.into_iter().map(target).collect::<Result<_, ApiError>>()?,
     })
 }
 
-fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
+fn get_owned_string_list(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
     Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
@@ -300,12 +300,12 @@ impl<'a> QueryResultJson<'a> {
         Self { service: &query.service.service, nodes, dns, datacenter, failovers: 0, freshness }
     }
 
-    pub(crate) fn with_failovers(self, failovers: usize) -> Self {
+    pub(crate) fn with_failover_count(self, failovers: usize) -> Self {
         Self { failovers, ..self }
     }
 
     /// Clears the service name, for callers that may not read the service.
-    pub(crate) fn without_service(self) -> Self {
+    pub(crate) fn without_service_name(self) -> Self {
         Self { service: "", ..self }
     }
 }

@@ -10,7 +10,7 @@ use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Revision, Weights, parse_port};
 use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
-use lictor_config::parse_mesh;
+use lictor_config::parse_service_mesh_config;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -74,9 +74,9 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
     let node = parse_node_name(&root)?;
     let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {
-        DeregistrationTarget::Service(require_valid(ServiceId::new(service_id), "service ID")?)
+        DeregistrationTarget::Service(map_to_invalid_error(ServiceId::new(service_id), "service ID")?)
     } else if !check_id.is_empty() {
-        DeregistrationTarget::Check(require_valid(CheckId::new(check_id), "check ID")?)
+        DeregistrationTarget::Check(map_to_invalid_error(CheckId::new(check_id), "check ID")?)
     } else {
         DeregistrationTarget::Node
     };
@@ -95,7 +95,7 @@ pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiErro
     if text.is_empty() {
         return Err(ApiError::Refused("Must provide node".to_owned()));
     }
-    require_valid(NodeName::new(text), "node name")
+    map_to_invalid_error(NodeName::new(text), "node name")
 }
 
 /// Parses a node's ID, addresses and metadata. `meta_key` is the name of the metadata field.
@@ -113,9 +113,9 @@ pub(crate) fn parse_node_attributes(
     validate_entry_count("TaggedAddresses", tagged_addresses.len())?;
     Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
-        address: require_valid(Address::parse_lenient(root.get_str("Address")?), "node address")?,
+        address: map_to_invalid_error(Address::parse_lenient(root.get_str("Address")?), "node address")?,
         tagged_addresses,
-        meta: require_valid(meta::parse_lenient(root.get_string_map(meta_key)?), meta_key)?,
+        meta: map_to_invalid_error(meta::parse_lenient(root.get_string_map(meta_key)?), meta_key)?,
     })
 }
 
@@ -139,14 +139,14 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         return Err(ApiError::Refused("Must provide service name with ID".to_owned()));
     }
     let id = if id.is_empty() { service } else { id };
-    let id = require_valid(ServiceId::new(id), "service ID")?;
+    let id = map_to_invalid_error(ServiceId::new(id), "service ID")?;
     let text = object.get_str("Address")?;
     let address = match Address::parse_optional(text) {
         Ok(address) => address,
         Err(AddressError::Unspecified) => {
             return Err(ApiError::Refused("Invalid service address".to_owned()));
         }
-        Err(_) => Some(require_valid(Address::parse_lenient(text), "service address")?),
+        Err(_) => Some(map_to_invalid_error(Address::parse_lenient(text), "service address")?),
     };
     let meta = meta::parse(object.get_string_map("Meta")?).map_err(|error| {
         let context = format!("node {} and serviceID {id}", node.as_str());
@@ -156,8 +156,8 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
     })?;
     Ok(Service {
         id,
-        name: require_valid(ServiceName::new(service), "service name")?,
-        tags: require_valid(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
+        name: map_to_invalid_error(ServiceName::new(service), "service name")?,
+        tags: map_to_invalid_error(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
         address,
         tagged_addresses: parse_tagged_addresses(object)?,
         meta,
@@ -166,8 +166,8 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         enable_tag_override: object.get_bool("EnableTagOverride")?,
         mesh: {
             let part = |key| object.get_value(key).cloned();
-            require_valid(
-                parse_mesh(object.get_str("Kind")?, part("Proxy"), part("Connect")),
+            map_to_invalid_error(
+                parse_service_mesh_config(object.get_str("Kind")?, part("Proxy"), part("Connect")),
                 "Proxy",
             )?
         },
@@ -250,10 +250,10 @@ pub(crate) fn parse_check(
     let service_id = if service_id.is_empty() {
         None
     } else {
-        Some(require_valid(ServiceId::new(service_id), "service ID")?)
+        Some(map_to_invalid_error(ServiceId::new(service_id), "service ID")?)
     };
     Ok(CheckRegistration {
-        id: require_valid(CheckId::new(id), "check ID")?,
+        id: map_to_invalid_error(CheckId::new(id), "check ID")?,
         name: check_name.to_owned(),
         status,
         notes: object.get_str("Notes")?.to_owned(),
@@ -292,7 +292,7 @@ fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefini
         let values: &[Value] = match values {
             Value::Array(values) => values,
             Value::Null => &[],
-            other => return Err(object.type_error("Header", other, "[]string")),
+            other => return Err(object.field_type_error("Header", other, "[]string")),
         };
         let text = |value| object.element_as_str("Header", value).map(str::to_owned);
         header
@@ -322,7 +322,7 @@ fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {
 }
 
 /// Converts a parse error into an `Invalid {what}: …` API error.
-pub(crate) fn require_valid<T, F: std::fmt::Display>(
+pub(crate) fn map_to_invalid_error<T, F: std::fmt::Display>(
     parsed: Result<T, F>,
     what: &str,
 ) -> Result<T, ApiError> {

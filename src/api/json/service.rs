@@ -316,7 +316,7 @@ impl<'a> AgentServiceJson<'a> {
         }
     }
 
-    pub(crate) fn with_hash(self, hash: String) -> Self {
+    pub(crate) fn with_content_hash(self, hash: String) -> Self {
         Self { content_hash: Some(hash), ..self }
     }
 }

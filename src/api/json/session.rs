@@ -175,9 +175,9 @@ fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
     let Some(value) = root.get_value(key) else { return Ok(LOCK_DELAY_DEFAULT_NS) };
     if let Value::String(text) = value {
         return match parse_duration(text) {
-            Ok(lock_delay) => Ok(saturating_nanos(lock_delay)),
+            Ok(lock_delay) => Ok(duration_to_nanos_saturating(lock_delay)),
             Err(DurationError::Negative) => Ok(0),
-            Err(error) => Err(ApiError::Decode(go_duration_error(text, &error))),
+            Err(error) => Err(ApiError::Decode(go_duration_error_message(text, &error))),
         };
     }
     let number = value.as_u64().or_else(|| value.as_f64().and_then(truncate_to_u64)).unwrap_or(0);
@@ -214,14 +214,14 @@ fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
             refuse(&format!("-{}", positive.as_nanos()))
         }
         Err(error) => {
-            let reason = go_duration_error(text, &error);
+            let reason = go_duration_error_message(text, &error);
             Err(ApiError::Refused(format!("Session TTL '{text}' invalid: {reason}")))
         }
     }
 }
 
 /// Returns Go's error message for an invalid duration string.
-fn go_duration_error(text: &str, error: &DurationError) -> String {
+fn go_duration_error_message(text: &str, error: &DurationError) -> String {
     match error {
         DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
         DurationError::UnknownUnit(unit) => {
@@ -234,7 +234,7 @@ fn go_duration_error(text: &str, error: &DurationError) -> String {
     }
 }
 
-fn saturating_nanos(duration: Duration) -> u64 {
+fn duration_to_nanos_saturating(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 

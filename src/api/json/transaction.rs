@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::ApiOptions;
-use crate::endpoint::session::{parse_lock_session, parse_session_id};
+use crate::endpoint::session::{parse_lock_session_id, parse_session_id};
 use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::kv::KvPairJson;
@@ -103,9 +103,9 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
         return Ok(TxnOperation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
     }
     if path.is_empty() {
-        return Err(refusal_error("Must provide key"));
+        return Err(validation_error("Must provide key"));
     }
-    let key = registration::require_valid(KvKey::new(path), "key name")?;
+    let key = registration::map_to_invalid_error(KvKey::new(path), "key name")?;
     let set = |cas| {
         let (key, value) = (key.clone(), decode_kv_value(object, options)?);
         Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.get_u64("Flags")?, cas }))
@@ -118,13 +118,13 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
         "set" => set(None),
         "cas" => set(Some(revision)),
         "lock" => {
-            lock(parse_lock_session(object.get_str("Session")?)?).map(TxnOperation::KvAcquire)
+            lock(parse_lock_session_id(object.get_str("Session")?)?).map(TxnOperation::KvAcquire)
         }
-        "unlock" => match parse_lock_session(object.get_str("Session")?) {
+        "unlock" => match parse_lock_session_id(object.get_str("Session")?) {
             Ok(session) => lock(session).map(TxnOperation::KvRelease),
             Err(error) if object.get_str("Session")?.is_empty() => Err(error),
             // A malformed session ID cannot hold the lock.
-            Err(_) => Err(refusal_error(&TxnConflict::LockNotHeld(key).to_string())),
+            Err(_) => Err(validation_error(&TxnConflict::LockNotHeld(key).to_string())),
         },
         "get" => Ok(TxnOperation::KvGet { key }),
         "get-or-empty" => Ok(TxnOperation::KvGetOrEmpty { key }),
@@ -169,7 +169,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
 /// Parses a node operation. Its `Datacenter` field is ignored, as in Consul.
 fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = require_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
+    let input = get_required_object(object, "Node", "api.Node")?.reject_unknown_fields(NODE_KEYS)?;
     let id = input.get_str("ID")?;
     if verb == "get" && !id.is_empty() {
         return Ok(TxnOperation::GetNodeById { id: id.to_ascii_lowercase() });
@@ -187,10 +187,10 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
     let node = object.get_str("Node")?;
     if node.is_empty() {
-        return Err(refusal_error("Missing node registration"));
+        return Err(validation_error("Missing node registration"));
     }
-    let node = registration::require_valid(NodeName::new(node), "node name")?;
-    let input = require_object(object, "Service", "api.AgentService")?
+    let node = registration::map_to_invalid_error(NodeName::new(node), "node name")?;
+    let input = get_required_object(object, "Service", "api.AgentService")?
         .reject_unknown_fields(SERVICE_KEYS)?;
     // The ID defaults to the service name.
     let id = match input.get_str("ID")? {
@@ -198,9 +198,9 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
         id => id,
     };
     if id.is_empty() {
-        return Err(refusal_error("Must provide service ID"));
+        return Err(validation_error("Must provide service ID"));
     }
-    let id = registration::require_valid(ServiceId::new(id), "service ID")?;
+    let id = registration::map_to_invalid_error(ServiceId::new(id), "service ID")?;
     let register = || {
         let service = Some(registration::parse_service(&input, &node)?);
         let node = node.clone();
@@ -212,20 +212,20 @@ fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
 fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
     let input =
-        require_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
+        get_required_object(object, "Check", "api.HealthCheck")?.reject_unknown_fields(CHECK_KEYS)?;
     let node = input.get_str("Node")?;
     if node.is_empty() {
-        return Err(refusal_error("Missing node registration"));
+        return Err(validation_error("Missing node registration"));
     }
-    let node = registration::require_valid(NodeName::new(node), "node name")?;
+    let node = registration::map_to_invalid_error(NodeName::new(node), "node name")?;
     let id = match input.get_str("CheckID")? {
         "" => input.get_str("Name")?,
         id => id,
     };
     if id.is_empty() {
-        return Err(refusal_error("Must provide check ID"));
+        return Err(validation_error("Must provide check ID"));
     }
-    let id = registration::require_valid(CheckId::new(id), "check ID")?;
+    let id = registration::map_to_invalid_error(CheckId::new(id), "check ID")?;
     let register = || {
         let checks = vec![registration::parse_check(&input, &node)?];
         Ok(Registration { node: node.clone(), node_info: None, service: None, checks })
@@ -259,29 +259,29 @@ fn build_catalog_op(
 
 fn parse_session_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
     let verb = object.get_str("Verb")?;
-    let input = require_object(object, "Session", "api.Session")?;
+    let input = get_required_object(object, "Session", "api.Session")?;
     match verb {
         "delete" => {
-            let id = parse_lock_session(input.get_str("ID")?)?;
+            let id = parse_lock_session_id(input.get_str("ID")?)?;
             Ok(TxnOperation::SessionDestroy(SessionDestroy { id, is_expired: false }))
         }
         other => Err(unknown_verb_error("Session", other)),
     }
 }
 
-fn require_object<'a>(
+fn get_required_object<'a>(
     object: &JsonObject<'a>,
     key: &'static str,
     name: &'static str,
 ) -> Result<JsonObject<'a>, ApiError> {
-    object.get_object(key, name)?.ok_or_else(|| refusal_error(&format!("Must provide {key}")))
+    object.get_object(key, name)?.ok_or_else(|| validation_error(&format!("Must provide {key}")))
 }
 
 fn unknown_verb_error(kind: &str, verb: &str) -> ApiError {
-    refusal_error(&format!("unknown {kind} verb {verb:?}"))
+    validation_error(&format!("unknown {kind} verb {verb:?}"))
 }
 
-fn refusal_error(text: &str) -> ApiError {
+fn validation_error(text: &str) -> ApiError {
     ApiError::Refused(text.to_owned())
 }
 

@@ -68,7 +68,7 @@ impl<'a> NodeSummaryJson<'a> {
         services: usize,
         checks: impl Iterator<Item = &'a Arc<Check>>,
     ) -> Self {
-        let checks = checks.fold(CheckCounts::default(), CheckCounts::count_check);
+        let checks = checks.fold(CheckCounts::default(), CheckCounts::count_check_by_status);
         Self { node: node.name.as_str(), address: AsDisplay(&node.address), services, checks }
     }
 }
@@ -84,7 +84,7 @@ struct CheckCounts {
 }
 
 impl CheckCounts {
-    fn count_check(mut self, check: &Arc<Check>) -> Self {
+    fn count_check_by_status(mut self, check: &Arc<Check>) -> Self {
         match check.status {
             HealthStatus::Passing => self.passing += 1,
             HealthStatus::Warning => self.warning += 1,
@@ -127,7 +127,7 @@ impl<'a> ServiceSummaryJson<'a> {
             nodes.push(instance.node.name.as_str());
             tags.extend(instance.service.tags.iter().map(Tag::as_str));
             external_sources.extend(instance.service.meta.get(EXTERNAL_SOURCE).map(String::as_str));
-            checks = instance.checks().fold(checks, CheckCounts::count_check);
+            checks = instance.checks().fold(checks, CheckCounts::count_check_by_status);
         }
         let non_empty = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
         (!nodes.is_empty()).then(|| Self {

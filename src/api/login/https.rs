@@ -16,7 +16,7 @@ pub(in crate::login) struct HttpsClient {
     ca_certs: Vec<CertificateDer<'static>>,
     redirects_max: usize,
     /// Built lazily, because loading the system roots is slow.
-    client: OnceCell<Client>,
+    get_or_build_client: OnceCell<Client>,
 }
 
 pub(in crate::login) struct JsonRequest<'a> {
@@ -41,7 +41,7 @@ impl From<&str> for FetchError {
     }
 }
 
-fn unavailable_error(reason: String) -> FetchError {
+fn provider_unavailable_error(reason: String) -> FetchError {
     FetchError { reason, is_unavailable: true }
 }
 
@@ -52,7 +52,7 @@ impl HttpsClient {
         let ca_certs = CertificateDer::pem_slice_iter(pem.as_bytes());
         let ca_certs = ca_certs.collect::<Result<Vec<_>, _>>().ok()?;
         let is_valid = pem.trim().is_empty() || !ca_certs.is_empty();
-        is_valid.then(|| Self { ca_certs, redirects_max, client: OnceCell::new() })
+        is_valid.then(|| Self { ca_certs, redirects_max, get_or_build_client: OnceCell::new() })
     }
 
     /// Sends the request and parses the JSON response.
@@ -64,7 +64,7 @@ impl HttpsClient {
         &self,
         request: &JsonRequest<'_>,
     ) -> Result<Value, FetchError> {
-        let client = self.client().await.map_err(unavailable_error)?;
+        let client = self.get_or_build_client().await.map_err(provider_unavailable_error)?;
         let method = if request.body.is_some() { Method::POST } else { Method::GET };
         let mut builder = client.request(method, request.url).header("Accept", "application/json");
         if !request.bearer.is_empty() {
@@ -74,7 +74,7 @@ impl HttpsClient {
             builder = builder.header("Content-Type", "application/json").body(body.to_string());
         }
         let mut response =
-            builder.send().await.map_err(|error| unavailable_error(root_cause(&error)))?;
+            builder.send().await.map_err(|error| provider_unavailable_error(root_cause_message(&error)))?;
         let status = response.status();
         if !status.is_success() {
             let reason = format!("the server returned {status}");
@@ -82,7 +82,7 @@ impl HttpsClient {
         }
         let mut body = Vec::new();
         while let Some(chunk) =
-            response.chunk().await.map_err(|error| unavailable_error(root_cause(&error)))?
+            response.chunk().await.map_err(|error| provider_unavailable_error(root_cause_message(&error)))?
         {
             body.extend_from_slice(&chunk);
             if RESPONSE_BYTES_MAX < body.len() {
@@ -93,7 +93,7 @@ impl HttpsClient {
         serde_json::from_slice(&body).map_err(|_| "the response is not valid JSON".into())
     }
 
-    async fn client(&self) -> Result<&Client, String> {
+    async fn get_or_build_client(&self) -> Result<&Client, String> {
         let init = || async {
             let (ca_certs, redirects_max) = (self.ca_certs.clone(), self.redirects_max);
             // Loading the system roots reads from disk, so it must not run on an async thread.
@@ -101,7 +101,7 @@ impl HttpsClient {
                 tokio::task::spawn_blocking(move || build_client(ca_certs, redirects_max)).await;
             built.map_err(|error| error.to_string())?
         };
-        self.client.get_or_try_init(init).await
+        self.get_or_build_client.get_or_try_init(init).await
     }
 }
 
@@ -114,13 +114,13 @@ fn build_client(
     let _ = rustls::crypto::ring::default_provider().install_default();
     let policy = if redirects_max == 0 { Policy::none() } else { Policy::limited(redirects_max) };
     let roots = if ca_certs.is_empty() { TrustRoots::System } else { TrustRoots::Custom(ca_certs) };
-    let config = client_config(roots, None).map_err(|error| root_cause(&error))?;
+    let config = client_config(roots, None).map_err(|error| root_cause_message(&error))?;
     let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(policy);
-    builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause(&error))
+    builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause_message(&error))
 }
 
 /// Returns the innermost error message, because the outer ones repeat the URL.
-fn root_cause(error: &dyn std::error::Error) -> String {
+fn root_cause_message(error: &dyn std::error::Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;

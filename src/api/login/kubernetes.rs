@@ -55,7 +55,7 @@ impl KubernetesVerifier {
             "spec": { "token": bearer },
         });
         let path = "/apis/authentication.k8s.io/v1/tokenreviews";
-        let review = self.call_api(path, Some(&review)).await?;
+        let review = self.call_kubernetes_api(path, Some(&review)).await?;
         let text = |pointer| review.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
         let error = text("/status/error");
         if !error.is_empty() {
@@ -67,12 +67,12 @@ impl KubernetesVerifier {
         let name = text("/status/user/username");
         let name =
             name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
-        let Some((namespace, name)) = name.filter(|(a, b)| is_valid_name(a) && is_valid_name(b))
+        let Some((namespace, name)) = name.filter(|(a, b)| is_valid_kubernetes_name(a) && is_valid_kubernetes_name(b))
         else {
             return Err(rejected("unexpected username format"));
         };
         let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{name}");
-        let account = self.call_api(&path, None).await?;
+        let account = self.call_kubernetes_api(&path, None).await?;
         let annotations = account.pointer("/metadata/annotations");
         let alias =
             annotations.and_then(|all| all.get(SERVICE_NAME_ANNOTATION)).and_then(Value::as_str);
@@ -84,7 +84,7 @@ impl KubernetesVerifier {
         Ok(VerifiedIdentity::ServiceAccount { serviceaccount })
     }
 
-    async fn call_api(&self, path: &str, body: Option<&Value>) -> Result<Value, LoginError> {
+    async fn call_kubernetes_api(&self, path: &str, body: Option<&Value>) -> Result<Value, LoginError> {
         let url = format!("{}{path}", self.host);
         let response = self
             .client
@@ -98,7 +98,7 @@ impl KubernetesVerifier {
 }
 
 /// Returns whether `name` looks like a Kubernetes name, and so is safe to put in a URL path.
-fn is_valid_name(name: &str) -> bool {
+fn is_valid_kubernetes_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(is_allowed)
 }

@@ -126,10 +126,10 @@ impl LoginVerifier {
     /// Returns whether identities can have this string field, e.g. `value.team` or
     /// `serviceaccount.name`.
     #[must_use]
-    pub fn has_field(&self, name: &str) -> bool {
+    pub fn provides_identity_field(&self, name: &str) -> bool {
         match &self.0 {
             VerifierKind::Jwt(jwt) => {
-                name.strip_prefix("value.").is_some_and(|name| jwt.has_field(name))
+                name.strip_prefix("value.").is_some_and(|name| jwt.provides_identity_field(name))
             }
             VerifierKind::Kubernetes(_) => {
                 ["serviceaccount.namespace", "serviceaccount.name", "serviceaccount.uid"]

@@ -18,7 +18,7 @@ impl AuthMethodSettings {
         match serde_json::from_str(text) {
             Ok(Value::Object(fields)) => Ok(Self(fields)),
             Ok(Value::Null) => Ok(Self(Map::new())),
-            Ok(_) | Err(_) => Err(decode_error("it is not a JSON object")),
+            Ok(_) | Err(_) => Err(settings_decode_error("it is not a JSON object")),
         }
     }
 
@@ -29,7 +29,7 @@ impl AuthMethodSettings {
             return Ok(());
         }
         let unknown = unknown.join(", ");
-        Err(decode_error(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
+        Err(settings_decode_error(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
     }
 
     /// Takes a string setting; returns an empty string if it is absent.
@@ -37,7 +37,7 @@ impl AuthMethodSettings {
         match self.take_value(key) {
             None => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
-            Some(_) => Err(decode_error(&format!("'{key}' is not a string"))),
+            Some(_) => Err(settings_decode_error(&format!("'{key}' is not a string"))),
         }
     }
 
@@ -54,8 +54,8 @@ impl AuthMethodSettings {
         };
         let text = |value| match value {
             Value::String(text) if !text.trim().is_empty() => Ok(text),
-            Value::String(_) => Err(decode_error(&format!("'{key}' contains an empty string"))),
-            _ => Err(decode_error(&format!("'{key}' is not a list of strings"))),
+            Value::String(_) => Err(settings_decode_error(&format!("'{key}' contains an empty string"))),
+            _ => Err(settings_decode_error(&format!("'{key}' is not a list of strings"))),
         };
         values.into_iter().map(text).collect()
     }
@@ -64,7 +64,7 @@ impl AuthMethodSettings {
         &mut self,
         key: &str,
     ) -> Result<BTreeMap<String, String>, LoginError> {
-        let invalid = || decode_error(&format!("'{key}' is not a map of strings"));
+        let invalid = || settings_decode_error(&format!("'{key}' is not a map of strings"));
         let fields = match self.take_value(key) {
             None => Map::new(),
             Some(Value::Object(fields)) => fields,
@@ -79,12 +79,12 @@ impl AuthMethodSettings {
 
     /// Removes and returns a tolerance for a JWT's time claims, given in nanoseconds or as a string
     /// such as `30s`. Zero selects `default`, and a negative value means no tolerance.
-    pub(in crate::login) fn take_leeway(
+    pub(in crate::login) fn take_leeway_duration(
         &mut self,
         key: &str,
         default: Duration,
     ) -> Result<Duration, LoginError> {
-        let invalid = || decode_error(&format!("'{key}' is not a duration"));
+        let invalid = || settings_decode_error(&format!("'{key}' is not a duration"));
         let nanos = match self.take_value(key) {
             None => 0,
             Some(Value::Number(number)) => number.as_i64().ok_or_else(invalid)?,
@@ -108,6 +108,6 @@ impl AuthMethodSettings {
     }
 }
 
-fn decode_error(reason: &str) -> LoginError {
+fn settings_decode_error(reason: &str) -> LoginError {
     LoginError::InvalidConfig(format!("error decoding config: {reason}"))
 }

@@ -28,12 +28,12 @@ pub(super) static ASSETS_DIR: LazyLock<String> = LazyLock::new(|| {
 
 /// Extracts `main.js` from `assets/HASH/main.js`. Any hash is accepted, because during an upgrade a
 /// proxy sends requests to both old and new agents.
-fn asset_name(path: &str) -> Option<&str> {
+fn asset_name_from_path(path: &str) -> Option<&str> {
     Some(path.strip_prefix("assets/")?.split_once('/')?.1)
 }
 
-pub(super) fn embedded_asset(path: &str) -> Option<&'static str> {
-    let wanted = asset_name(path)?;
+pub(super) fn find_embedded_asset(path: &str) -> Option<&'static str> {
+    let wanted = asset_name_from_path(path)?;
     EMBEDDED.iter().find(|(name, _)| *name == wanted).map(|(_, text)| *text)
 }
 
@@ -48,7 +48,7 @@ fn read_file_blocking(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
     if path.split('/').any(|segment| segment.is_empty() || segment.starts_with('.')) {
         return Ok(None);
     }
-    for file in [Some(path), asset_name(path)].into_iter().flatten().map(|name| dir.join(name)) {
+    for file in [Some(path), asset_name_from_path(path)].into_iter().flatten().map(|name| dir.join(name)) {
         match fs_err::metadata(&file) {
             Ok(metadata) if UI_FILE_BYTES_MAX < metadata.len() => {
                 return Err(io::ErrorKind::FileTooLarge.into());
@@ -62,7 +62,7 @@ fn read_file_blocking(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
 
 /// Returns the MIME type for a file extension. Browsers detect fonts and most images by their
 /// content.
-pub(super) fn content_type(path: &str) -> &'static str {
+pub(super) fn content_type_for_path(path: &str) -> &'static str {
     match path.rsplit('.').next().unwrap_or_default().to_ascii_lowercase().as_str() {
         "html" => "text/html; charset=utf-8",
         "js" | "mjs" => "text/javascript; charset=utf-8",

@@ -17,7 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Api;
-use crate::request::params::decode_lossy;
+use crate::request::params::decode_percent_lossy;
 use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
 use crate::serve::check_access_restrictions;
@@ -31,7 +31,7 @@ pub(crate) fn is_ui_path(api: &Api, path: &str) -> bool {
 
 /// Rewrites `/consul/v1/…` to `/v1/…` if the UI is at `/consul/ui/`, because the UI expects the API
 /// next to its own path.
-pub(crate) fn rewrite_api_uri(api: &Api, uri: &Uri) -> Option<Uri> {
+pub(crate) fn strip_api_path_prefix(api: &Api, uri: &Uri) -> Option<Uri> {
     let ui = &api.options.ui;
     let (parent, _) = ui.content_path.trim_end_matches('/').rsplit_once('/')?;
     let target = uri.path_and_query()?.as_str().strip_prefix(parent)?;
@@ -49,7 +49,7 @@ pub(crate) async fn serve_web_ui(api: Api, request: Request, client: IpAddr) -> 
     let accepts_gzip = gzip::client_accepts_gzip(&head.headers);
     budget::reserve_response_memory(
         client,
-        if accepts_gzip { gzip::compress(response).await } else { response },
+        if accepts_gzip { gzip::compress_response(response).await } else { response },
     )
 }
 
@@ -61,11 +61,11 @@ async fn route_ui_request(api: &Api, head: &Parts) -> Response {
         _ => return method_not_allowed(&head.method, METHODS),
     }
     match path.strip_prefix(&ui.content_path) {
-        _ if path == "/" => root_response(api, head),
+        _ if path == "/" => respond_to_root_path(api, head),
         _ if !ui.is_enabled => {
             (StatusCode::NOT_FOUND, format!("{UI_DISABLED_MESSAGE}\n")).into_response()
         }
-        None => redirect(&format!("{}/", path.rsplit('/').next().unwrap_or_default())),
+        None => relative_redirect(&format!("{}/", path.rsplit('/').next().unwrap_or_default())),
         Some(subpath) => serve_file_or_index(api, subpath).await.unwrap_or_else(|error| {
             let text = format!(
                 "cannot read this file or index.html in `ui_config.dir`: {}\n",
@@ -78,11 +78,11 @@ async fn route_ui_request(api: &Api, head: &Parts) -> Response {
 
 /// Redirects browsers to the web UI. Other clients get 200, which load balancer health checks rely
 /// on.
-fn root_response(api: &Api, head: &Parts) -> Response {
+fn respond_to_root_path(api: &Api, head: &Parts) -> Response {
     let ui = &api.options.ui;
     let accepted = head.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if ui.is_enabled && accepted.is_some_and(|types| types.contains("text/html")) {
-        return redirect(ui.content_path.trim_start_matches('/'));
+        return relative_redirect(ui.content_path.trim_start_matches('/'));
     }
     let hint = if ui.is_enabled {
         &format!("the web UI is at {}", ui.content_path)
@@ -94,13 +94,13 @@ fn root_response(api: &Api, head: &Parts) -> Response {
 }
 
 /// Redirects to a relative location, so that a reverse proxy's path prefix is preserved.
-fn redirect(location: &str) -> Response {
+fn relative_redirect(location: &str) -> Response {
     let headers = [(header::LOCATION, location), (header::CACHE_CONTROL, NO_CACHE)];
     (StatusCode::MOVED_PERMANENTLY, headers).into_response()
 }
 
 async fn serve_file_or_index(api: &Api, subpath: &str) -> io::Result<Response> {
-    let path = decode_lossy(subpath);
+    let path = decode_percent_lossy(subpath);
     if let Some(dir) = &api.options.ui.dir {
         if path != INDEX
             && let Some(bytes) = files::read_file(dir, &path).await?
@@ -110,7 +110,7 @@ async fn serve_file_or_index(api: &Api, subpath: &str) -> io::Result<Response> {
         let template = files::read_file(dir, INDEX).await?.ok_or(io::ErrorKind::NotFound)?;
         return Ok(render_index(api, &String::from_utf8_lossy(&template), subpath));
     }
-    Ok(match files::embedded_asset(&path) {
+    Ok(match files::find_embedded_asset(&path) {
         Some(text) if path.starts_with(&*files::ASSETS_DIR) => {
             file_response(&path, CACHE_FOREVER, text.into())
         }
@@ -153,7 +153,7 @@ fn render_index(api: &Api, template: &str, subpath: &str) -> Response {
 
 fn file_response(path: &str, cache_control: &'static str, body: Body) -> Response {
     let headers = [
-        (header::CONTENT_TYPE, files::content_type(path)),
+        (header::CONTENT_TYPE, files::content_type_for_path(path)),
         (header::CACHE_CONTROL, cache_control),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),

@@ -15,8 +15,8 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::request::cache_control::{CacheControl, CacheStatus};
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
-use crate::response::{QueryMeta, json_bytes};
-use crate::telemetry::count_read;
+use crate::response::{QueryMeta, response_from_json_bytes};
+use crate::telemetry::count_read_request;
 
 /// Describes the data that a read depends on.
 pub(crate) struct BlockingQuery<R> {
@@ -61,7 +61,7 @@ pub(crate) async fn respond_json(
     let (view, index) = read_view_for_query(api, options, query, &render_body).await?;
     let body = render_body(&view)?;
     // Build the headers last: only rendering reveals whether ACLs filtered any results.
-    Ok(json_bytes(index.headers_with_consistency(call), body))
+    Ok(response_from_json_bytes(index.headers_with_consistency(call), body))
 }
 
 /// Returns a View with the requested consistency. A blocking query first waits until `revision_of`
@@ -94,9 +94,9 @@ pub(crate) async fn read_view_for_query(
     query: BlockingQuery<impl Fn(&View) -> Revision>,
     render_body: impl Fn(&View) -> Result<Vec<u8>, ApiError>,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
-    count_read();
+    count_read_request();
     let BlockingQuery { topics, revision_of, scope } = query;
-    let (consistency, cache) = ensure_freshness(api, options.freshness).await?;
+    let (consistency, cache) = wait_for_read_consistency(api, options.freshness).await?;
     let acl_changed_at = options.blocking.as_ref().and_then(|block| block.acl_changed_at);
     if let Some(block) = options.blocking.filter(|_| acl_changed_at.is_none()) {
         // Register before loading the View, so that no change between the two is missed.
@@ -177,12 +177,12 @@ fn hash_response_body(body: &[u8]) -> u64 {
 /// Returns the index to report to clients. It is never 0, which would make blocking queries spin,
 /// and never older than the last snapshot restore, because an index must not decrease.
 fn revision_to_report(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
-    revision_of(view).max(view.tables().restored).max(Revision(1))
+    revision_of(view).max(view.table_revisions().restored).max(Revision(1))
 }
 
 /// Waits until the local View meets `freshness`. Returns the consistency achieved and, for
 /// `?cached` reads, the cache status.
-pub(crate) async fn ensure_freshness(
+pub(crate) async fn wait_for_read_consistency(
     api: &Api,
     freshness: ReadFreshness,
 ) -> Result<(ReadConsistency, Option<CacheStatus>), ApiError> {
@@ -193,7 +193,7 @@ pub(crate) async fn ensure_freshness(
         ReadFreshness::StaleUpTo(age_max) if age() <= age_max => ReadConsistency::Stale,
         ReadFreshness::StaleUpTo(_) => ReadConsistency::Lease,
         ReadFreshness::Cached(control) => {
-            let (consistency, cache) = ensure_cached_freshness(api, control).await?;
+            let (consistency, cache) = enforce_cache_control_age(api, control).await?;
             return Ok((consistency, Some(cache)));
         }
     };
@@ -207,7 +207,7 @@ pub(crate) async fn ensure_freshness(
     Ok((consistency, None))
 }
 
-async fn ensure_cached_freshness(
+async fn enforce_cache_control_age(
     api: &Api,
     control: CacheControl,
 ) -> Result<(ReadConsistency, CacheStatus), ApiError> {
@@ -225,7 +225,7 @@ async fn ensure_cached_freshness(
     }
     match proposer.read_barrier(ReadConsistency::Lease).await {
         Ok(()) => Ok((ReadConsistency::Lease, CacheStatus::Miss)),
-        Err(_) if control.allows_age_on_error(proposer.leader_contact().last_contact) => Ok(hit()),
+        Err(_) if control.allows_age_if_leader_unreachable(proposer.leader_contact().last_contact) => Ok(hit()),
         Err(error) => Err(ApiError::Propose(error)),
     }
 }
@@ -244,7 +244,7 @@ pub(crate) async fn wait_for_change(
         biased;
         () = api.services.stop.cancelled() => Ok(()),
         result = changed => result,
-        () = tokio::time::sleep(with_jitter(wait)) => Ok(()),
+        () = tokio::time::sleep(add_jitter(wait)) => Ok(()),
     }
 }
 
@@ -253,7 +253,7 @@ pub(crate) async fn wait_for_change(
     clippy::disallowed_methods,
     reason = "the jitter only spreads out clients; no response depends on it"
 )]
-fn with_jitter(wait: Duration) -> Duration {
+fn add_jitter(wait: Duration) -> Duration {
     wait + (wait / JITTER_FRACTION).mul_f64(fastrand::f64())
 }
 

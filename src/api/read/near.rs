@@ -20,14 +20,14 @@ pub(crate) fn sort_by_rtt<T>(
     let mut items: Vec<T> = items.collect();
     let Some(text) = call.params.non_empty_value("near") else { return items };
     let view = api.services.reader.load();
-    let near = view.resolve_near(text, &near_context(api, call));
-    if let Some(near) = near.and_then(|node| view.rtt_sorter(node.folded())) {
+    let near = view.resolve_near_parameter(text, &build_near_context(api, call));
+    if let Some(near) = near.and_then(|node| view.rtt_sorter_from_node(node.folded())) {
         near.sort(&mut items, node_of);
     }
     items
 }
 
 /// Returns the agent and client address that `_agent` and `_ip` refer to.
-pub(crate) fn near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
-    NearContext { agent: call.agent_node(&api.options), client: call.client }
+pub(crate) fn build_near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
+    NearContext { agent: call.origin_agent_node(&api.options), client: call.client }
 }

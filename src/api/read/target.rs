@@ -8,7 +8,7 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 
 use crate::error::ApiError;
-use crate::read::topics::{node_topics, service_topics};
+use crate::read::topics::{node_key_and_topics, service_key_and_topics};
 use crate::request::call::ApiCall;
 
 /// A service or node named in a request path.
@@ -24,7 +24,7 @@ pub(crate) struct PathTarget {
 /// # Errors
 /// Returns an error if the name is missing.
 pub(crate) fn service_from_path(call: &ApiCall) -> Result<PathTarget, ApiError> {
-    let (folded, topics) = service_topics(&call.required_path_suffix("Missing service name")?);
+    let (folded, topics) = service_key_and_topics(&call.required_path_suffix("Missing service name")?);
     Ok(PathTarget { folded, topics })
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn node_from_path(
     call: &ApiCall,
     resolve: impl FnOnce(String) -> String,
 ) -> Result<PathTarget, ApiError> {
-    let (folded, topics) = node_topics(&resolve(call.required_path_suffix("Missing node name")?));
+    let (folded, topics) = node_key_and_topics(&resolve(call.required_path_suffix("Missing node name")?));
     Ok(PathTarget { folded, topics })
 }
 

@@ -6,7 +6,7 @@ use lictor_state::catalog::reply::Topic;
 
 /// Returns the lookup key and topics for a service. An invalid name matches nothing and has no
 /// topics, so its query waits until the timeout.
-pub(crate) fn service_topics(name: &str) -> (String, Vec<Topic>) {
+pub(crate) fn service_key_and_topics(name: &str) -> (String, Vec<Topic>) {
     match ServiceName::new(name) {
         Ok(name) => (name.folded().to_owned(), vec![Topic::Service(name)]),
         Err(_) => (name.to_owned(), Vec::new()),
@@ -14,7 +14,7 @@ pub(crate) fn service_topics(name: &str) -> (String, Vec<Topic>) {
 }
 
 /// Returns the lookup key and topics for a node.
-pub(crate) fn node_topics(name: &str) -> (String, Vec<Topic>) {
+pub(crate) fn node_key_and_topics(name: &str) -> (String, Vec<Topic>) {
     match NodeName::new(name) {
         Ok(name) => (name.folded().to_owned(), vec![Topic::Node(name)]),
         Err(_) => (name.to_owned(), Vec::new()),

@@ -23,7 +23,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ApiError;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, FORWARDED_FOR};
 use crate::request::cross_site::FETCH_SITE;
 use crate::request::principal::{TOKEN_HEADER, has_token};
@@ -38,10 +38,10 @@ pub trait Relay: Send + Sync {
 /// Lists the datacenters that a server knows, and provides relays that forward requests to them.
 pub trait DatacenterDirectory: Send + Sync {
     /// Returns all datacenters: the local one first, then by distance.
-    fn list(&self) -> Vec<DatacenterServers>;
+    fn list_datacenters(&self) -> Vec<DatacenterServers>;
     /// Returns a relay to another datacenter, given its case-folded name. Returns `None` if none of
     /// its servers is alive.
-    fn relay_to(&self, datacenter: &str) -> Option<Arc<dyn Relay>>;
+    fn relay_to_datacenter(&self, datacenter: &str) -> Option<Arc<dyn Relay>>;
 }
 
 /// A datacenter and its servers in the WAN pool.
@@ -173,7 +173,7 @@ pub(crate) async fn relay_request(
     let bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let is_small = bytes.is_some_and(|bytes| bytes <= HTTP_BODY_EXEMPT_BYTES);
     let relay_body = if is_small {
-        RelayBody::Buffered(read_json(body).await?)
+        RelayBody::Buffered(read_json_body_bytes(body).await?)
     } else {
         RelayBody::Streaming(body)
     };
@@ -181,14 +181,14 @@ pub(crate) async fn relay_request(
 }
 
 /// Describes this agent for the servers that it forwards requests to.
-pub(crate) fn local_relaying_agent(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
+pub(crate) fn describe_agent_for_forwarding(api: &Api, rules: Arc<HttpRules>) -> RelayingAgent {
     RelayingAgent {
         node: Some(api.options.node.clone()),
         discovery_stale_max: api.options.discovery_stale_max,
         rules,
         translates_wan: api.options.translate_wan_addrs,
         is_cross_dc: false,
-        default_secret: api.services.tokens.secret_for(&Principal::Anonymous),
+        default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
         uses_default_secret: false,
         dns_permissions: None,
     }
@@ -199,14 +199,14 @@ pub(crate) fn local_relaying_agent(api: &Api, rules: Arc<HttpRules>) -> Relaying
 ///
 /// Returns `None` if the datacenter is unknown or unreachable, or if the request already came from
 /// another datacenter: two datacenters could otherwise forward it to each other in a loop.
-pub(crate) fn relay_for_datacenter(
+pub(crate) fn prepare_cross_datacenter_forward(
     api: &Api,
     caller: Option<&RelayingAgent>,
     rules: Arc<HttpRules>,
     datacenter: &str,
 ) -> Option<(Arc<dyn Relay>, RelayingAgent)> {
-    let relay = api.services.datacenters.as_ref()?.relay_to(datacenter)?;
-    let agent = caller.cloned().unwrap_or_else(|| local_relaying_agent(api, rules));
+    let relay = api.services.datacenters.as_ref()?.relay_to_datacenter(datacenter)?;
+    let agent = caller.cloned().unwrap_or_else(|| describe_agent_for_forwarding(api, rules));
     (!agent.is_cross_dc).then_some((relay, RelayingAgent { is_cross_dc: true, ..agent }))
 }
 
@@ -218,7 +218,7 @@ pub(crate) async fn forward_to_datacenter(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let rules = api.services.rules.load_full();
-    let relay = relay_for_datacenter(api, call.agent(), rules, datacenter)
+    let relay = prepare_cross_datacenter_forward(api, call.agent(), rules, datacenter)
         .ok_or(ApiError::NoPathToDatacenter)?;
     forward_via_relay(call, relay, method, body).await
 }
@@ -235,24 +235,24 @@ pub(crate) async fn forward_to_primary(
         return Err(ApiError::Refused(text.to_owned()));
     }
     let directory = api.services.datacenters.as_ref().zip(api.options.primary_datacenter.as_ref());
-    let relay = directory.and_then(|(directory, primary)| directory.relay_to(primary.folded()));
+    let relay = directory.and_then(|(directory, primary)| directory.relay_to_datacenter(primary.folded()));
     let agent = call.agent().cloned();
-    let agent = agent.unwrap_or_else(|| local_relaying_agent(api, api.services.rules.load_full()));
+    let agent = agent.unwrap_or_else(|| describe_agent_for_forwarding(api, api.services.rules.load_full()));
     let relay =
         (relay.ok_or(ApiError::NoPathToDatacenter)?, RelayingAgent { is_cross_dc: true, ..agent });
     let mut target = format!("{}?{FOR_PRIMARY}", call.path());
     for name in ["index", "wait", "stale", "consistent", "pretty"] {
-        if let Some(value) = call.params.first(name) {
+        if let Some(value) = call.params.first_value(name) {
             target.extend(["&", name, "="]);
             target.extend(utf8_percent_encode(value, NON_ALPHANUMERIC));
         }
     }
-    send_request(call, relay, (method, &target), body).await
+    forward_with_caller_token(call, relay, (method, &target), body).await
 }
 
 /// Forwards a `/v1/dns/*` GET request to a server, along with the ACL permissions of this agent's
 /// DNS server.
-pub(crate) async fn forward_dns_read(
+pub(crate) async fn forward_dns_api_request(
     api: &Api,
     call: &ApiCall,
     servers: &Arc<dyn Relay>,
@@ -261,9 +261,9 @@ pub(crate) async fn forward_dns_read(
     let dns_rights = Some(Arc::new(DnsPermissions::from_token_resolver(&*api.services.tokens)));
     let agent = RelayingAgent {
         dns_permissions: dns_rights,
-        ..local_relaying_agent(api, api.services.rules.load_full())
+        ..describe_agent_for_forwarding(api, api.services.rules.load_full())
     };
-    send_request(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
+    forward_with_caller_token(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
 }
 
 /// Forwards the request through `relay` to the same path, with the given method and body.
@@ -273,10 +273,10 @@ pub(crate) async fn forward_via_relay(
     method: Method,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    send_request(call, relay, (method, call.path()), body).await
+    forward_with_caller_token(call, relay, (method, call.path()), body).await
 }
 
-async fn send_request(
+async fn forward_with_caller_token(
     call: &ApiCall,
     (relay, agent): (Arc<dyn Relay>, RelayingAgent),
     (method, target): (Method, &str),
@@ -288,13 +288,13 @@ async fn send_request(
     if let Some(secret) = call.principal.secret().and_then(|secret| secret.parse().ok()) {
         request.headers_mut().insert(TOKEN_HEADER, secret);
     }
-    let head = build_relay_head(&agent, call.client, &request.into_parts().0);
+    let head = build_forwarded_request_head(&agent, call.client, &request.into_parts().0);
     Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
 }
 
 /// Builds the request head to forward to a server. It is a deep copy, because slices of the
 /// client's head would keep its whole read buffer alive while a query blocks.
-pub(crate) fn build_relay_head(agent: &RelayingAgent, client: IpAddr, head: &Parts) -> Request<()> {
+pub(crate) fn build_forwarded_request_head(agent: &RelayingAgent, client: IpAddr, head: &Parts) -> Request<()> {
     let mut request = Request::new(());
     *request.method_mut() = head.method.clone();
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
@@ -302,7 +302,7 @@ pub(crate) fn build_relay_head(agent: &RelayingAgent, client: IpAddr, head: &Par
     *request.uri_mut() = Uri::try_from(target).unwrap_or_default();
     let headers = request.headers_mut();
     let is_stripped = |name: &HeaderName| {
-        UNFORWARDED_HEADERS.contains(name) || is_connection_option(&head.headers, name)
+        UNFORWARDED_HEADERS.contains(name) || is_listed_in_connection_header(&head.headers, name)
     };
     for (name, value) in head.headers.iter().filter(|(name, _)| !is_stripped(name)) {
         // Cannot fail: the bytes come from a valid header value.
@@ -341,7 +341,7 @@ pub(crate) fn build_relay_head(agent: &RelayingAgent, client: IpAddr, head: &Par
 }
 
 /// Returns whether the `Connection` header lists `name` as hop-by-hop (RFC 9110 §7.6.1).
-fn is_connection_option(headers: &HeaderMap, name: &HeaderName) -> bool {
+fn is_listed_in_connection_header(headers: &HeaderMap, name: &HeaderName) -> bool {
     let options = headers.get_all(header::CONNECTION).iter();
     let mut names = options.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
     names.any(|option| option.trim().eq_ignore_ascii_case(name.as_str()))

@@ -22,7 +22,7 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         uses_default_secret: false,
         dns_permissions: None,
     };
-    let relayed = build_relay_head(&agent, [127, 0, 0, 1].into(), &head);
+    let relayed = build_forwarded_request_head(&agent, [127, 0, 0, 1].into(), &head);
     let mut output = format!("{} {}\n", relayed.method(), relayed.uri());
     for (name, value) in relayed.headers() {
         writeln!(output, "{name}: {}", value.to_str().unwrap()).unwrap();

@@ -77,7 +77,7 @@ pub(crate) fn authorize_registration(
     }
     let node = &registration.node;
     let entry = view.node(node.folded());
-    if modifies_node(entry.map(|entry| &**entry), registration, skip_node_update) {
+    if registration_modifies_node(entry.map(|entry| &**entry), registration, skip_node_update) {
         acl.can_write_node(node).or_deny("node:write", node.as_str())?;
     }
     if let Some(service) = &registration.service {
@@ -105,7 +105,7 @@ pub(crate) fn authorize_registration(
 
 /// Returns whether a registration creates or modifies the node. With `skip_node_update`, an
 /// existing node is never modified.
-fn modifies_node(
+fn registration_modifies_node(
     entry: Option<&NodeEntry>,
     registration: &Registration,
     skip_node_update: bool,
@@ -163,14 +163,14 @@ pub(crate) fn find_denied_operations(
     }
     let authorize = |(index, operation)| {
         let before = operations.get(..index).unwrap_or_default();
-        authorize_operation(acl, view, before, operation).err().map(|error| (index, error))
+        authorize_txn_operation(acl, view, before, operation).err().map(|error| (index, error))
     };
     operations.iter().enumerate().filter_map(authorize).collect()
 }
 
 /// Checks one transaction operation, given the operations `before` it. Single-item reads are always
 /// allowed here; their results are filtered instead.
-fn authorize_operation(
+fn authorize_txn_operation(
     acl: &Authorizer,
     view: &View,
     before: &[TxnOperation],
@@ -203,7 +203,7 @@ fn authorize_operation(
             // The check may belong to a service that is registered earlier in this transaction.
             let id = registration.checks.first().and_then(|check| check.service_id.as_ref());
             if let Some(service) =
-                id.and_then(|id| find_registered_service(before, &registration.node, id))
+                id.and_then(|id| find_service_registered_in_txn(before, &registration.node, id))
             {
                 registration.service = Some(service.clone());
             }
@@ -221,7 +221,7 @@ fn authorize_operation(
 }
 
 /// Finds the latest registration of this service among the earlier operations.
-fn find_registered_service<'a>(
+fn find_service_registered_in_txn<'a>(
     before: &'a [TxnOperation],
     node: &NodeName,
     id: &ServiceId,
@@ -276,7 +276,7 @@ pub(crate) fn authorize_check_registration(
     node: &NodeName,
     definition: &CheckDefinition,
 ) -> Result<(), ApiError> {
-    match checked_service_name(local, definition) {
+    match service_name_of_check(local, definition) {
         Some(service) => {
             acl.can_write_service(service).or_deny("service:write", service.as_str())?;
         }
@@ -311,12 +311,12 @@ fn can_write_check(
     node: &NodeName,
     definition: &CheckDefinition,
 ) -> bool {
-    checked_service_name(local, definition)
+    service_name_of_check(local, definition)
         .map_or_else(|| acl.can_write_node(node), |service| acl.can_write_service(service))
 }
 
 /// Returns the name of the service that a check belongs to, if any.
-fn checked_service_name<'a>(
+fn service_name_of_check<'a>(
     local: &'a LocalView,
     check: &CheckDefinition,
 ) -> Option<&'a ServiceName> {

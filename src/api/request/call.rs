@@ -22,7 +22,7 @@ use crate::relay::RelayingAgent;
 use crate::request::cache_control::CacheControl;
 use crate::request::filter::{Filter, FilterSchema};
 use crate::request::params::{QueryParams, decode_percent_bytes};
-use crate::request::principal::{is_token_exempt, principal_from_params};
+use crate::request::principal::{path_ignores_invalid_token, principal_from_params};
 use crate::response::to_json_bytes;
 use crate::{Api, ApiOptions, HttpCaller};
 
@@ -102,12 +102,12 @@ impl ApiCall {
         let params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
         let principal = principal_from_params(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
-            Err(TokenError::Unknown | TokenError::Denied) if is_token_exempt(head.uri.path()) => {
+            Err(TokenError::Unknown | TokenError::Denied) if path_ignores_invalid_token(head.uri.path()) => {
                 Authorizer::deny_all()
             }
             result => result?,
         };
-        let rules = caller.rules(api);
+        let rules = caller.effective_http_rules(api);
         let accepted = head.headers.get(header::ACCEPT);
         Ok(Self {
             pretty: api.options.pretty || params.has("pretty"),
@@ -194,7 +194,7 @@ impl ApiCall {
 
     /// Returns the token secret that the client itself sent, ignoring a forwarding agent's default
     /// token.
-    pub(crate) fn client_secret(&self) -> Option<&str> {
+    pub(crate) fn token_sent_by_client(&self) -> Option<&str> {
         let is_agent_default = self.agent().is_some_and(|agent| agent.uses_default_secret);
         self.principal.secret().filter(|_| !is_agent_default)
     }
@@ -211,34 +211,34 @@ impl ApiCall {
     }
 
     /// Returns the node of the agent that originally received the request.
-    pub(crate) fn agent_node<'a>(&'a self, options: &'a ApiOptions) -> &'a NodeName {
+    pub(crate) fn origin_agent_node<'a>(&'a self, options: &'a ApiOptions) -> &'a NodeName {
         self.agent.as_ref().and_then(|agent| agent.node.as_ref()).unwrap_or(&options.node)
     }
 
     /// Fails if `?dc` names another datacenter.
-    pub(crate) fn check_datacenter(&self, options: &ApiOptions) -> Result<(), ApiError> {
+    pub(crate) fn require_local_datacenter(&self, options: &ApiOptions) -> Result<(), ApiError> {
         match self.params.non_empty_value("dc") {
-            Some(dc) => check_datacenter(dc, options),
+            Some(dc) => require_local_datacenter(dc, options),
             None => Ok(()),
         }
     }
 
     /// Parses the consistency and blocking parameters of a read.
-    pub(crate) fn read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
+    pub(crate) fn parse_read_options(&self, options: &ApiOptions) -> Result<ReadOptions, ApiError> {
         let freshness = ReadFreshness::Mode(self.parse_consistency_mode()?);
         let freshness = self.parse_max_stale()?.unwrap_or(freshness);
-        let blocking = self.blocking_options(options)?;
-        self.check_datacenter(options)?;
+        let blocking = self.parse_blocking_options(options)?;
+        self.require_local_datacenter(options)?;
         Ok(ReadOptions { freshness, blocking })
     }
 
     /// Parses the options of a read that supports `?cached`.
-    pub(crate) fn cacheable_read_options(
+    pub(crate) fn parse_cacheable_read_options(
         &self,
         options: &ApiOptions,
     ) -> Result<ReadOptions, ApiError> {
-        let requested = self.read_options(options)?;
-        if !self.wants_cached() {
+        let requested = self.parse_read_options(options)?;
+        if !self.wants_cached_read() {
             return Ok(requested);
         }
         Ok(ReadOptions { freshness: ReadFreshness::Cached(self.cache_control()?), ..requested })
@@ -246,11 +246,11 @@ impl ApiCall {
 
     /// Parses the options of a catalog read, which supports `?cached` and applies
     /// `discovery_max_stale` if the client chose no consistency mode.
-    pub(crate) fn discovery_read_options(
+    pub(crate) fn parse_catalog_read_options(
         &self,
         options: &ApiOptions,
     ) -> Result<ReadOptions, ApiError> {
-        let requested = self.cacheable_read_options(options)?;
+        let requested = self.parse_cacheable_read_options(options)?;
         let has_consistency_param =
             ["consistent", "leader", "stale"].iter().any(|p| self.params.has(p));
         let stale_max = match &self.agent {
@@ -276,7 +276,7 @@ impl ApiCall {
         Ok(Filter::parse(text, schema)?)
     }
 
-    fn wants_cached(&self) -> bool {
+    fn wants_cached_read(&self) -> bool {
         self.allows_cached && self.params.has("cached")
     }
 
@@ -305,7 +305,7 @@ impl ApiCall {
         if params.has("stale") || self.parse_max_stale()?.is_some() {
             return conflict("?stale");
         }
-        if self.wants_cached() {
+        if self.wants_cached_read() {
             return conflict("?cached");
         }
         Ok(ReadConsistency::Linearizable)
@@ -328,18 +328,18 @@ impl ApiCall {
     }
 
     /// Parses `?hash` and `?wait`, for a query that blocks until the content hash changes.
-    pub(crate) fn hash_blocking_options(
+    pub(crate) fn parse_hash_blocking_options(
         &self,
         options: &ApiOptions,
     ) -> Result<Option<(&str, Duration)>, ApiError> {
         // `?index` is not used here, but must still be valid.
-        self.blocking_options(options)?;
+        self.parse_blocking_options(options)?;
         let wait =
             self.parse_wait_time(options)?.unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
         Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
     }
 
-    fn blocking_options(&self, options: &ApiOptions) -> Result<Option<BlockingOptions>, ApiError> {
+    fn parse_blocking_options(&self, options: &ApiOptions) -> Result<Option<BlockingOptions>, ApiError> {
         let wait = self.parse_wait_time(options)?.unwrap_or(options.wait_default);
         let Some(index) = self.params.non_empty_value("index") else { return Ok(None) };
         // Rust's parser accepts a leading plus sign, but Go's does not.
@@ -365,7 +365,7 @@ impl ApiCall {
 
     /// Parses a boolean query parameter. A parameter without a value is true.
     pub(crate) fn bool_param(&self, name: &str) -> Result<bool, ApiError> {
-        match self.params.first(name) {
+        match self.params.first_value(name) {
             None => Ok(false),
             Some("") => Ok(true),
             Some(value) => parse_bool(value)
@@ -375,7 +375,7 @@ impl ApiCall {
 }
 
 /// Fails if `requested` names another datacenter. An empty string means the local one.
-pub(crate) fn check_datacenter(requested: &str, options: &ApiOptions) -> Result<(), ApiError> {
+pub(crate) fn require_local_datacenter(requested: &str, options: &ApiOptions) -> Result<(), ApiError> {
     if requested.is_empty() || requested == options.datacenter.folded() {
         Ok(())
     } else {

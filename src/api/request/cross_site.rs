@@ -53,13 +53,13 @@ fn is_cross_site(head: &Parts) -> bool {
         return site == "cross-site" || site == "same-site";
     }
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let Some(origin) = text(ORIGIN).filter(|_| is_simple_request(head)) else { return false };
+    let Some(origin) = text(ORIGIN).filter(|_| is_post_without_preflight(head)) else { return false };
     let origin_host = origin.split_once("://").map_or(origin, |(_, origin_host)| origin_host);
     !origin_host.eq_ignore_ascii_case(text(HOST).unwrap_or_default())
 }
 
 /// Returns whether an HTML form on any website could send this request.
-fn is_simple_request(head: &Parts) -> bool {
+fn is_post_without_preflight(head: &Parts) -> bool {
     let content_type =
         head.headers.get(CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
     let is_form = content_type.is_none_or(|content_type| {

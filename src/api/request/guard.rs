@@ -48,7 +48,7 @@ pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
 
 impl ApiCall {
     /// Returns `is_allowed`, and marks the response as ACL-filtered if it is false.
-    pub(crate) fn record_visibility(&self, is_allowed: bool) -> bool {
+    pub(crate) fn record_if_hidden_by_acl(&self, is_allowed: bool) -> bool {
         if !is_allowed {
             self.is_filtered.store(true, Ordering::Relaxed);
         }
@@ -59,24 +59,24 @@ impl ApiCall {
     /// its own token must not learn that hidden items exist.
     pub(crate) fn is_filtered(&self) -> bool {
         self.is_filtered.load(Ordering::Relaxed)
-            && self.client_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
+            && self.token_sent_by_client().is_some_and(|secret| secret != ANONYMOUS_SECRET)
     }
 
     pub(crate) fn can_see_node(&self, name: &NodeName) -> bool {
-        self.record_visibility(self.acl.can_read_node(name))
+        self.record_if_hidden_by_acl(self.acl.can_read_node(name))
     }
 
     pub(crate) fn can_see_service(&self, name: &ServiceName) -> bool {
-        self.record_visibility(self.acl.can_read_service(name))
+        self.record_if_hidden_by_acl(self.acl.can_read_service(name))
     }
 
     pub(crate) fn can_see_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.record_visibility(self.acl.can_read_key(key))
+        self.record_if_hidden_by_acl(self.acl.can_read_key(key))
     }
 
     /// Returns whether the caller may read both the instance's node and its service.
     pub(crate) fn can_see_instance(&self, instance: &Instance) -> bool {
-        self.record_visibility(
+        self.record_if_hidden_by_acl(
             self.acl.can_read_instance(&instance.node.name, &instance.service.name),
         )
     }
@@ -88,7 +88,7 @@ impl ApiCall {
             Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),
             None => self.acl.can_write_acl(),
         };
-        self.record_visibility(is_allowed)
+        self.record_if_hidden_by_acl(is_allowed)
     }
 
     /// Checks that the caller may modify a prepared query.
@@ -104,6 +104,6 @@ impl ApiCall {
     pub(crate) fn can_see_check(&self, check: &Check) -> bool {
         let has_service =
             check.service.as_ref().is_none_or(|service| self.acl.can_read_service(&service.name));
-        self.record_visibility(has_service && self.acl.can_read_node(&check.node))
+        self.record_if_hidden_by_acl(has_service && self.acl.can_read_node(&check.node))
     }
 }

@@ -16,12 +16,12 @@ pub(crate) fn principal_from_head(head: &Parts) -> Principal {
 }
 
 pub(crate) fn principal_from_params(params: &QueryParams, headers: &HeaderMap) -> Principal {
-    Principal::from_secret(find_secret(params, headers))
+    Principal::from_secret(find_token_secret(params, headers))
 }
 
 /// Returns the token secret from `?token`, `X-Consul-Token` or `Authorization: Bearer` (RFC 6750 §2.1),
 /// in that order of precedence.
-fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'a str> {
+fn find_token_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'a str> {
     let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || {
         let (scheme, secret) = header(header::AUTHORIZATION)?.split_once(' ')?;
@@ -33,7 +33,7 @@ fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'
 }
 
 /// Returns whether an endpoint responds even if the token is invalid.
-pub(crate) fn is_token_exempt(path: &str) -> bool {
+pub(crate) fn path_ignores_invalid_token(path: &str) -> bool {
     TOKEN_EXEMPT_PATHS.contains(&path)
 }
 

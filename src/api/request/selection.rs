@@ -28,12 +28,12 @@ impl NodeSelection {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
             (key.to_owned(), value.to_owned())
         };
-        let meta = call.params.all("node-meta").map(pair).collect();
+        let meta = call.params.all_values("node-meta").map(pair).collect();
         Self { meta, targets_peer: call.has_peer_param() }
     }
 
     /// Returns whether the selection can exclude any node.
-    pub(crate) fn is_active(&self) -> bool {
+    pub(crate) fn can_exclude_nodes(&self) -> bool {
         self.targets_peer || !self.meta.is_empty()
     }
 
@@ -46,7 +46,7 @@ impl NodeSelection {
     /// Returns the revision of a query's result: `base`, or the node table's revision if that is
     /// newer and the query filters by node metadata.
     pub(crate) fn result_revision(&self, base: Revision, view: &View) -> Revision {
-        if self.meta.is_empty() { base } else { base.max(view.tables().nodes) }
+        if self.meta.is_empty() { base } else { base.max(view.table_revisions().nodes) }
     }
 
     pub(crate) fn matches(&self, node: &Node) -> bool {
@@ -74,14 +74,14 @@ impl InstanceSelection {
         Self {
             nodes: NodeSelection::new(call),
             // As in Consul, an empty `tag` parameter matches no instance.
-            tags: call.params.all("tag").map(str::to_lowercase).collect(),
+            tags: call.params.all_values("tag").map(str::to_lowercase).collect(),
             health: HealthSelection::Any,
         }
     }
 
     /// Returns whether the selection can exclude any instance.
-    pub(crate) fn is_active(&self) -> bool {
-        self.nodes.is_active() || !self.tags.is_empty() || self.health == HealthSelection::Passing
+    pub(crate) fn can_exclude_instances(&self) -> bool {
+        self.nodes.can_exclude_nodes() || !self.tags.is_empty() || self.health == HealthSelection::Passing
     }
 
     /// Parses the `node-meta`, `tag` and `passing` parameters.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::Level;
 
 use crate::not_found::collapse_slashes;
-use crate::request::params::decode_lossy;
+use crate::request::params::decode_percent_lossy;
 use crate::router::ResponseFuture;
 
 /// Logs a request when dropped. The log line has no HTTP status if the client disconnected first,
@@ -39,7 +39,7 @@ impl RequestLog {
     }
 
     /// Awaits the response and records its status.
-    pub(crate) async fn record_status(mut self, responding: ResponseFuture) -> Response {
+    pub(crate) async fn await_and_record_status(mut self, responding: ResponseFuture) -> Response {
         let response = responding.await;
         self.status = Some(response.status().as_u16());
         response
@@ -56,7 +56,7 @@ impl Drop for RequestLog {
 
 /// Returns the path and query string with tokens redacted. The logger redacts other credentials.
 fn redact_uri(uri: &Uri) -> String {
-    let path = collapse_slashes(&decode_lossy(uri.path()));
+    let path = collapse_slashes(&decode_percent_lossy(uri.path()));
     // In Consul's legacy ACL API, token IDs are secrets.
     let acl = path.strip_prefix("/v1").and_then(|rest| rest.strip_prefix("/acl/"));
     let acl = acl.and_then(|rest| rest.split_once('/'));
@@ -71,7 +71,7 @@ fn redact_uri(uri: &Uri) -> String {
         let text = pair.trim_end_matches(['&', ';']);
         let separator = pair.get(text.len()..).unwrap_or_default();
         match text.split_once('=') {
-            Some((name, _)) if decode_lossy(name).to_lowercase().contains("token") => {
+            Some((name, _)) if decode_percent_lossy(name).to_lowercase().contains("token") => {
                 url.extend([name, "=", HIDDEN]);
             }
             Some(_) | None => url.push_str(text),

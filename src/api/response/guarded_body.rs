@@ -12,7 +12,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 
 /// Keeps `guard` alive until the body has been fully written or abandoned.
-pub fn attach_guard<T: Send + Sync + 'static>(body: Body, guard: T) -> Body {
+pub fn hold_guard_until_sent<T: Send + Sync + 'static>(body: Body, guard: T) -> Body {
     Body::new(GuardedBody { body, guard: Arc::new(guard) })
 }
 

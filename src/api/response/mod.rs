@@ -38,7 +38,7 @@ pub(crate) struct QueryMeta {
 
 impl QueryMeta {
     /// Returns the index, leader contact and ACL filter headers.
-    pub(crate) fn headers(&self, call: &ApiCall) -> HeaderMap {
+    pub(crate) fn index_and_leader_headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.leader_contact_headers(call);
         headers.insert(INDEX, HeaderValue::from(self.revision.0));
         headers
@@ -57,7 +57,7 @@ impl QueryMeta {
     /// Returns `headers` plus the effective consistency and cache status, which Consul omits for KV
     /// reads.
     pub(crate) fn headers_with_consistency(&self, call: &ApiCall) -> HeaderMap {
-        let mut headers = self.headers(call);
+        let mut headers = self.index_and_leader_headers(call);
         let consistency = HeaderValue::from_static(self.consistency_name());
         headers.insert(EFFECTIVE_CONSISTENCY, consistency);
         match self.cache {
@@ -88,19 +88,19 @@ impl QueryMeta {
         call: &ApiCall,
         value: &T,
     ) -> Result<Response, ApiError> {
-        json_with_headers(call.pretty, StatusCode::OK, self.headers_with_consistency(call), value)
+        json_response_with_headers(call.pretty, StatusCode::OK, self.headers_with_consistency(call), value)
     }
 }
 
 /// Builds a JSON response: on one line, or if `pretty`, indented by four spaces with a trailing
 /// newline.
 pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, ApiError> {
-    json_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
+    json_response_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
 }
 
 /// Builds a JSON response for a list that does not come from a View, and so has no index headers.
-pub(crate) fn json_list<T: Serialize>(call: &ApiCall, value: &T) -> Result<Response, ApiError> {
-    json_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
+pub(crate) fn json_response_without_index<T: Serialize>(call: &ApiCall, value: &T) -> Result<Response, ApiError> {
+    json_response_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
 }
 
 /// Returns the header with which newer Consul versions report ACL-filtered results, if it applies.
@@ -112,20 +112,20 @@ pub(crate) fn acl_filter_headers(call: &ApiCall) -> HeaderMap {
     headers
 }
 
-pub(crate) fn json_with_headers<T: Serialize>(
+pub(crate) fn json_response_with_headers<T: Serialize>(
     pretty: bool,
     status: StatusCode,
     headers: HeaderMap,
     value: &T,
 ) -> Result<Response, ApiError> {
     let bytes = to_json_bytes(pretty, value)?;
-    let mut response = json_bytes(headers, bytes);
+    let mut response = response_from_json_bytes(headers, bytes);
     *response.status_mut() = status;
     Ok(response)
 }
 
 /// Builds a response from already serialized JSON.
-pub(crate) fn json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
+pub(crate) fn response_from_json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     let mut response = Response::new(Body::from(bytes));
     *response.headers_mut() = headers;
@@ -150,7 +150,7 @@ pub(crate) fn to_json_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec
 }
 
 /// Builds a `text/plain` response without a charset, as Consul does for health statuses.
-pub(crate) fn plain_text(status: StatusCode, text: &str) -> Response {
+pub(crate) fn plain_text_response(status: StatusCode, text: &str) -> Response {
     let plain = [(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))];
     (status, plain, text.to_owned()).into_response()
 }
@@ -160,7 +160,7 @@ pub(crate) fn empty_ok_response() -> Response {
     StatusCode::OK.into_response()
 }
 
-pub(crate) fn not_found(headers: HeaderMap) -> Response {
+pub(crate) fn not_found_response(headers: HeaderMap) -> Response {
     (StatusCode::NOT_FOUND, headers).into_response()
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn add_translate_addresses_header(api: &Api, response: &mut Response)
 
 /// Returns the instances with WAN addresses if the client needs them. `storage` owns the translated
 /// copies.
-pub(crate) fn translate_instances<'a>(
+pub(crate) fn translate_instance_addresses<'a>(
     call: &ApiCall,
     instances: Vec<&'a Arc<Instance>>,
     storage: &'a mut Vec<Arc<Instance>>,
@@ -34,18 +34,18 @@ pub(crate) fn translate_instances<'a>(
         return instances;
     }
     storage.extend(instances.into_iter().map(|instance| {
-        let (node, service) = (wan_node(&instance.node), wan_service(&instance.service));
+        let (node, service) = (node_with_wan_address(&instance.node), service_with_wan_address(&instance.service));
         Arc::new(Instance { node, service, ..(**instance).clone() })
     }));
     storage.iter().collect()
 }
 
 /// Returns the node with its WAN address if the client needs it.
-pub(crate) fn translate_node(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
-    if call.wants_wan_addresses() { wan_node(node) } else { Arc::clone(node) }
+pub(crate) fn translate_node_address(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
+    if call.wants_wan_addresses() { node_with_wan_address(node) } else { Arc::clone(node) }
 }
 
-fn wan_node(node: &Arc<Node>) -> Arc<Node> {
+fn node_with_wan_address(node: &Arc<Node>) -> Arc<Node> {
     let tagged =
         |key: &&str| node.tagged_addresses.get(*key).and_then(|text| Address::new(text).ok());
     match WAN_TAGS.iter().find_map(tagged) {
@@ -54,7 +54,7 @@ fn wan_node(node: &Arc<Node>) -> Arc<Node> {
     }
 }
 
-fn wan_service(service: &Arc<Service>) -> Arc<Service> {
+fn service_with_wan_address(service: &Arc<Service>) -> Arc<Service> {
     let tagged = WAN_TAGS.iter().find_map(|key| service.tagged_addresses.get(*key));
     match tagged.and_then(|tagged| Some((Address::new(&tagged.address).ok()?, tagged))) {
         Some((address, TaggedAddress { port, .. })) => {

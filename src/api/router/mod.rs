@@ -16,7 +16,7 @@ use foldhash::fast::FixedState;
 use futures_util::FutureExt as _;
 
 use crate::error::ApiError;
-use crate::not_found::{handle_unknown_path, redirect};
+use crate::not_found::{handle_unknown_path, redirect_keeping_query};
 use crate::request::call::ApiCall;
 use crate::request_log::RequestLog;
 use crate::serve::serve_request;
@@ -29,7 +29,7 @@ pub trait HttpService: Send + Sync {
 
     /// Returns whether `http_config.block_endpoints` covers `path`. Used for DNS over HTTPS, which
     /// can share a port with the API.
-    fn is_blocked(&self, _path: &str) -> bool {
+    fn is_endpoint_blocked(&self, _path: &str) -> bool {
         false
     }
 }
@@ -96,7 +96,7 @@ where
 impl Route {
     /// Returns whether every agent serves this route itself. Client agents forward all other routes
     /// to a server.
-    pub(crate) fn is_agent_local(&self) -> bool {
+    pub(crate) fn is_served_by_every_agent(&self) -> bool {
         self.first_segment_after_v1().is_none_or(|family| AGENT_LOCAL_FAMILIES.contains(&family))
     }
 
@@ -139,13 +139,13 @@ impl Router {
 }
 
 impl HttpService for Router {
-    fn is_blocked(&self, path: &str) -> bool {
-        self.api.services.rules.load().is_blocked(path)
+    fn is_endpoint_blocked(&self, path: &str) -> bool {
+        self.api.services.rules.load().is_endpoint_blocked(path)
     }
 
     fn respond(&self, mut request: Request, caller: HttpCaller) -> ResponseFuture {
         if !request.uri().path().starts_with("/v1/")
-            && let Some(uri) = page::rewrite_api_uri(&self.api, request.uri())
+            && let Some(uri) = page::strip_api_path_prefix(&self.api, request.uri())
         {
             *request.uri_mut() = uri;
         }
@@ -158,7 +158,7 @@ impl HttpService for Router {
             }
             Some(RouteMatch::MissingSlash) => {
                 let location = format!("{path}/");
-                Box::pin(redirect(request, StatusCode::MOVED_PERMANENTLY, location))
+                Box::pin(redirect_keeping_query(request, StatusCode::MOVED_PERMANENTLY, location))
             }
             None if caller.agent.is_none() && page::is_ui_path(&self.api, path) => Box::pin(
                 page::serve_web_ui(self.api.clone(), request, caller.client.to_canonical()),
@@ -166,7 +166,7 @@ impl HttpService for Router {
             None => Box::pin(handle_unknown_path(request)),
         };
         match log {
-            Some(log) => Box::pin(log.record_status(future)),
+            Some(log) => Box::pin(log.await_and_record_status(future)),
             None => future,
         }
     }

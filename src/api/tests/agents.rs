@@ -6,7 +6,7 @@ use lictor_state::cluster::ClusterStatus;
 
 use super::{check, check_on};
 use crate::endpoint::metrics;
-use crate::fixture::{sample_metrics, test_api_in_cluster};
+use crate::fixture::{sample_metrics, test_api_with_cluster_status};
 
 #[tokio::test]
 async fn agent_service_lifecycle() {
@@ -78,7 +78,7 @@ fn metrics_render_as_prometheus_text() {
 #[tokio::test]
 async fn prometheus_format_can_be_disabled() {
     let server =
-        test_api_in_cluster(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
+        test_api_with_cluster_status(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
             options.prometheus_enabled = false;
         });
     check_on(

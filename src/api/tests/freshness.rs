@@ -11,7 +11,7 @@ use expect_test::{Expect, expect};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::ClusterStatus;
 
-use crate::fixture::test_api_in_cluster;
+use crate::fixture::test_api_with_cluster_status;
 
 /// Sends requests to a follower whose last leader contact was seven seconds ago, and checks the
 /// freshness headers. `leader` is `None` if it has since lost the leader.
@@ -23,7 +23,7 @@ async fn check(
 ) {
     let cluster =
         ClusterStatus { leader, last_contact: Duration::from_secs(7), ..ClusterStatus::default() };
-    let server = test_api_in_cluster(&cluster, Arc::new(AclsDisabled), &[], |options| {
+    let server = test_api_with_cluster_status(&cluster, Arc::new(AclsDisabled), &[], |options| {
         options.discovery_stale_max = discovery_stale_max;
     });
     let mut output = String::new();

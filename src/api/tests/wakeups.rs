@@ -24,7 +24,7 @@ async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
         assert_eq!(server.request(line).await.status(), 200, "{line}");
         assert!(poll!(&mut waiting).is_pending(), "{query} is woken by {line}");
     }
-    assert_eq!(server.reader.waiter_count(), 1);
+    assert_eq!(server.reader.blocking_query_count(), 1);
     assert_eq!(server.request(waking_write).await.status(), 200, "{waking_write}");
     let started = tokio::time::Instant::now();
     let after = waiting.await;

@@ -80,7 +80,7 @@ impl ConnectionLimiter {
 
     /// Returns a permit to send an error response on a refused connection, or `None` if too many
     /// refusals are in progress.
-    pub fn try_acquire_refusal(&self) -> Option<OwnedSemaphorePermit> {
+    pub fn try_acquire_error_response_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.refusal_permits).try_acquire_owned().ok()
     }
 
@@ -127,10 +127,10 @@ mod tests {
     fn concurrent_refusals_are_limited() {
         let limiter = ConnectionLimiter::new(METRICS, 2, 0);
         let refused =
-            [limiter.try_acquire_refusal().unwrap(), limiter.try_acquire_refusal().unwrap()];
-        assert!(limiter.try_acquire_refusal().is_none());
+            [limiter.try_acquire_error_response_permit().unwrap(), limiter.try_acquire_error_response_permit().unwrap()];
+        assert!(limiter.try_acquire_error_response_permit().is_none());
         drop(refused);
-        assert!(limiter.try_acquire_refusal().is_some());
+        assert!(limiter.try_acquire_error_response_permit().is_some());
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::model::limits::HTTP_LINGER_BYTES_MAX;
 
 /// Shuts down the write half, then discards incoming data until the client closes the connection,
 /// `linger_time` elapses or `stop` is cancelled.
-pub async fn lingering_close(
+pub async fn shutdown_and_discard_input(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     linger_time: Duration,
     stop: &CancellationToken,

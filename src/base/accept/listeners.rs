@@ -38,7 +38,7 @@ impl Accept for TcpListeners {
     type Stream = TcpStream;
     type Peer = SocketAddr;
 
-    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+    fn accept_connection(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         let count = self.listeners.len();
         let first = self.next_index.fetch_add(1, Ordering::Relaxed) % count.max(1);
         poll_fn(move |context| {

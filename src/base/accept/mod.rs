@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::limiter::{ConnectionLimiter, ConnectionMetrics};
 pub use self::limiter::{ConnectionPermit, PeerAddress};
-pub use self::linger::lingering_close;
+pub use self::linger::shutdown_and_discard_input;
 pub use self::listeners::TcpListeners;
 use crate::supervise::TaskSupervisor;
 
@@ -41,7 +41,7 @@ pub trait Accept {
     /// Identifies the remote end of a connection.
     type Peer;
     /// Waits for the next incoming connection.
-    fn run_accept_loop(
+    fn accept_connection(
         &self,
     ) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
 }
@@ -50,7 +50,7 @@ impl Accept for TcpListener {
     type Stream = TcpStream;
     type Peer = SocketAddr;
 
-    fn run_accept_loop(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
+    fn accept_connection(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         TcpListener::accept(self)
     }
 }
@@ -94,7 +94,7 @@ async fn run_accept_loop<L: Accept>(
             biased;
             () = stop.cancelled() => return,
             Some(_) = connections.join_next() => continue,
-            accepted = listener.run_accept_loop() => accepted,
+            accepted = listener.accept_connection() => accepted,
         };
         match accepted {
             Ok((stream, peer)) => on_connection(connections, stream, peer),
@@ -116,7 +116,7 @@ async fn run_accept_loop<L: Accept>(
 }
 
 /// Waits up to `DRAIN_TIMEOUT` for the connections to close. Returns `true` if all of them did.
-pub async fn drain_connections(connections: &mut JoinSet<()>) -> bool {
+pub async fn wait_for_connections_to_close(connections: &mut JoinSet<()>) -> bool {
     let all_closed = async { while connections.join_next().await.is_some() {} };
     tokio::time::timeout(DRAIN_TIMEOUT, all_closed).await.is_ok()
 }

@@ -10,7 +10,7 @@ impl Accept for ScriptedListener {
     type Stream = u32;
     type Peer = ();
 
-    async fn run_accept_loop(&self) -> io::Result<(u32, ())> {
+    async fn accept_connection(&self) -> io::Result<(u32, ())> {
         let next = self.0.lock().unwrap().pop_front();
         match next {
             Some(next) => next.map(|stream| (stream, ())),

@@ -69,7 +69,7 @@ impl Check {
 
     /// Returns whether the node was restored from a snapshot and its agent has not joined yet.
     #[must_use]
-    pub fn is_awaiting_agent(&self) -> bool {
+    pub fn is_restored_node_awaiting_agent(&self) -> bool {
         self.is_leader_managed() && self.output.starts_with(AWAITING_AGENT_PREFIX)
     }
 

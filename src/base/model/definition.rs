@@ -54,7 +54,7 @@ pub struct ServiceDefinition {
 impl ServiceDefinition {
     /// Returns whether two definitions are equal, including the case of the ID and name.
     #[must_use]
-    pub fn is_identical(&self, other: &Self) -> bool {
+    pub fn eq_case_sensitive(&self, other: &Self) -> bool {
         let has_same_case =
             self.id.is_spelled_like(&other.id) && self.name.is_spelled_like(&other.name);
         has_same_case && self == other
@@ -245,7 +245,7 @@ impl Probe {
 
     /// Returns whether the probe spawns a local process.
     #[must_use]
-    pub fn starts_process(&self) -> bool {
+    pub fn spawns_local_process(&self) -> bool {
         matches!(self, Self::Script { .. } | Self::OsService { .. })
     }
 

@@ -37,7 +37,7 @@ pub enum MetaPairError {
 /// # Errors
 /// Returns an error if there are too many pairs or a pair is invalid.
 pub fn parse(meta: Meta) -> Result<Meta, MetaError> {
-    validate_pairs(meta, find_key_error)
+    validate_keys_and_sizes(meta, find_key_error)
 }
 
 /// Validates node metadata in a catalog registration. Like Consul, this accepts any key, since
@@ -46,7 +46,7 @@ pub fn parse(meta: Meta) -> Result<Meta, MetaError> {
 /// # Errors
 /// Returns an error if the metadata exceeds a size limit.
 pub fn parse_lenient(meta: Meta) -> Result<Meta, MetaError> {
-    validate_pairs(meta, |_| None)
+    validate_keys_and_sizes(meta, |_| None)
 }
 
 /// Validates the node metadata filter of a prepared query. Keys may start with `consul-`, since
@@ -55,7 +55,7 @@ pub fn parse_lenient(meta: Meta) -> Result<Meta, MetaError> {
 /// # Errors
 /// Returns an error if there are too many pairs or a pair is invalid.
 pub fn parse_node_meta_filter(meta: Meta) -> Result<Meta, MetaError> {
-    validate_pairs(meta, |key| {
+    validate_keys_and_sizes(meta, |key| {
         find_key_error(key).filter(|reason| *reason != MetaPairError::ReservedKey)
     })
 }
@@ -74,7 +74,7 @@ fn find_key_error(key: &str) -> Option<MetaPairError> {
     }
 }
 
-fn validate_pairs(
+fn validate_keys_and_sizes(
     meta: Meta,
     key_error: impl Fn(&str) -> Option<MetaPairError>,
 ) -> Result<Meta, MetaError> {

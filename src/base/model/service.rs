@@ -126,7 +126,7 @@ impl Service {
 
     /// Returns whether two instances are equal, including the case of the ID and name.
     #[must_use]
-    pub fn is_identical(&self, other: &Self) -> bool {
+    pub fn eq_case_sensitive(&self, other: &Self) -> bool {
         let has_same_case =
             self.id.is_spelled_like(&other.id) && self.name.is_spelled_like(&other.name);
         has_same_case && self == other

@@ -28,7 +28,7 @@ impl Default for TelemetryConfig {
 impl TelemetryConfig {
     /// Returns whether the filters allow reporting the metric `name`.
     #[must_use]
-    pub fn is_enabled(&self, name: &str) -> bool {
+    pub fn is_metric_enabled(&self, name: &str) -> bool {
         let matching = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix));
         matching.max_by_key(|(prefix, _)| prefix.len()).map_or(self.filter_default, |it| it.1)
     }

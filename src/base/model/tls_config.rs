@@ -43,7 +43,7 @@ pub struct TlsFiles {
 
 impl TlsConfig {
     /// Iterates over the settings for RPC, HTTPS and, if enabled, DNS.
-    pub fn files(&self) -> impl Iterator<Item = &TlsFiles> {
+    pub fn settings_per_protocol(&self) -> impl Iterator<Item = &TlsFiles> {
         [&self.rpc, &self.https].into_iter().chain(&self.dns)
     }
 }

@@ -69,7 +69,7 @@ impl UuidText {
         self.0.eq_ignore_ascii_case(text)
     }
 
-    fn folded(&self) -> impl Iterator<Item = u8> {
+    fn lowercase_bytes(&self) -> impl Iterator<Item = u8> {
         self.0.bytes().map(|byte| byte.to_ascii_lowercase())
     }
 }
@@ -90,13 +90,13 @@ impl PartialOrd for UuidText {
 
 impl Ord for UuidText {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.folded().cmp(other.folded())
+        self.lowercase_bytes().cmp(other.lowercase_bytes())
     }
 }
 
 impl Hash for UuidText {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.folded().for_each(|byte| byte.hash(state));
+        self.lowercase_bytes().for_each(|byte| byte.hash(state));
     }
 }
 

@@ -26,7 +26,7 @@ use crate::model::lock::lock;
 use crate::model::time::GoDuration;
 
 pub use self::panic::{CaughtPanic, catch_panic, catch_panic_async, intercept_panic};
-pub use self::process::{in_current_process, spawn_blocking};
+pub use self::process::{in_current_sim_process, spawn_blocking};
 
 /// Tracks the panics of a long-running component and paces its restarts.
 pub struct TaskSupervisor {
@@ -73,7 +73,7 @@ impl TaskSupervisor {
     pub async fn should_restart_after(&mut self, work: impl Future<Output = ()>) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic_async(work).await else { return false };
-        let backoff = self.record_panic(&panic, started.elapsed());
+        let backoff = self.log_panic_and_compute_backoff(&panic, started.elapsed());
         let is_stopping = self.stop.is_cancelled();
         self.stop.run_until_cancelled(sleep(backoff)).await;
         !is_stopping
@@ -84,12 +84,12 @@ impl TaskSupervisor {
     pub fn should_restart_after_blocking(&mut self, work: impl FnOnce()) -> bool {
         let started = Instant::now();
         let Err(panic) = catch_panic(work) else { return false };
-        thread::park_timeout(self.record_panic(&panic, started.elapsed()));
+        thread::park_timeout(self.log_panic_and_compute_backoff(&panic, started.elapsed()));
         true
     }
 
     /// Logs a panic and returns the delay before the restart.
-    fn record_panic(&mut self, panic: &CaughtPanic, uptime: Duration) -> Duration {
+    fn log_panic_and_compute_backoff(&mut self, panic: &CaughtPanic, uptime: Duration) -> Duration {
         let backoff = if BACKOFF_RESET_AFTER <= uptime { BACKOFF_MIN } else { self.backoff };
         self.backoff = (backoff * 2).min(BACKOFF_MAX);
         self.task.panics.fetch_add(1, Ordering::Relaxed);

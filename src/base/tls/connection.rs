@@ -45,7 +45,7 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if the handshake fails or the peer cannot be authenticated.
-    pub async fn accept(
+    pub async fn accept_rpc(
         &self,
         stream: TcpStream,
     ) -> io::Result<(AgentConnection, PeerRestriction)> {
@@ -70,7 +70,7 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if the handshake fails or the server cannot be authenticated.
-    pub async fn connect(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
+    pub async fn connect_rpc(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
         let contexts = self.0.contexts.load_full();
         let Some(config) = &contexts.outgoing else {
             return Ok(AgentConnection::Plaintext(stream));
@@ -96,7 +96,7 @@ impl AgentTls {
         &self,
         stream: TcpStream,
     ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-        let config = require_config(self.0.contexts.load().https.as_ref())?;
+        let config = config_or_no_certificate_error(self.0.contexts.load().https.as_ref())?;
         TlsAcceptor::from(config).accept(stream).await
     }
 
@@ -108,7 +108,7 @@ impl AgentTls {
         &self,
         stream: TcpStream,
     ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-        let config = require_config(self.0.contexts.load().dns_tls.as_ref())?;
+        let config = config_or_no_certificate_error(self.0.contexts.load().dns_tls.as_ref())?;
         TlsAcceptor::from(config).accept(stream).await
     }
 
@@ -117,11 +117,11 @@ impl AgentTls {
     /// # Errors
     /// Returns an error if no port is configured for encrypted DNS.
     pub fn quic_config(&self) -> io::Result<Arc<ServerConfig>> {
-        require_config(self.0.contexts.load().dns_quic.as_ref())
+        config_or_no_certificate_error(self.0.contexts.load().dns_quic.as_ref())
     }
 }
 
-fn require_config(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
+fn config_or_no_certificate_error(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
     config.cloned().ok_or_else(|| io::Error::other("this agent has no certificate"))
 }
 

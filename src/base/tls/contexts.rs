@@ -58,7 +58,7 @@ impl TlsContexts {
             checks: Arc::new(CheckTlsContext::new(config)?),
             verifies_incoming: config.rpc.verify_incoming,
             names: config.verify_server_hostname.then_some(names),
-            expiries: expiry::read_expiries(config)?,
+            expiries: expiry::read_all_certificate_expiries(config)?,
         })
     }
 }
@@ -66,7 +66,7 @@ impl TlsContexts {
 /// Builds the configuration for incoming connections, or returns `None` if no certificate is
 /// configured.
 fn server_config(files: &TlsFiles) -> Result<Option<ServerConfig>, TlsError> {
-    files::load_identity(files)?
+    files::load_configured_certificate_and_key(files)?
         .map(|identity| server_config_with_identity(files, identity))
         .transpose()
 }
@@ -79,7 +79,7 @@ fn dns_server_config(files: &TlsFiles) -> Result<ServerConfig, TlsError> {
         let CertifiedKey { cert, signing_key } = generated.map_err(TlsError::unusable)?;
         Ok((vec![cert.into()], signing_key.into()))
     };
-    server_config_with_identity(files, files::load_identity(files)?.map_or_else(self_signed, Ok)?)
+    server_config_with_identity(files, files::load_configured_certificate_and_key(files)?.map_or_else(self_signed, Ok)?)
 }
 
 fn with_alpn(protocols: &[&[u8]], mut config: ServerConfig) -> Arc<ServerConfig> {
@@ -118,7 +118,7 @@ fn rpc_client_config(config: &TlsConfig) -> Result<ClientConfig, TlsError> {
         .map_err(TlsError::unusable)?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    match files::load_identity(files)? {
+    match files::load_configured_certificate_and_key(files)? {
         Some((certificates, key)) => builder
             .with_client_auth_cert(certificates, key)
             .map_err(|error| key_mismatch_error(files, &error)),

@@ -41,12 +41,12 @@ impl TlsFinding {
 /// Checks the local agent's certificate against the locally configured CA, assuming that other
 /// agents trust the same CA.
 #[must_use]
-pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
+pub fn diagnose_local_certificate(files: &TlsFiles) -> Vec<TlsFinding> {
     let authorities = match files::load_ca_certificates(files) {
         Ok(authorities) => authorities,
         Err(error) => return vec![TlsFinding::new("authority", Err(error.to_string()))],
     };
-    let identity = match files::load_identity(files) {
+    let identity = match files::load_configured_certificate_and_key(files) {
         Ok(Some(identity)) => identity,
         Ok(None) => {
             let message = "this agent has no certificate: agents with `verify_incoming` refuse it";
@@ -54,7 +54,7 @@ pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
         }
         Err(error) => return vec![TlsFinding::new("certificate", Err(error.to_string()))],
     };
-    let mut findings = inspect_chain(&identity.0, authorities, None);
+    let mut findings = diagnose_certificate_chain(&identity.0, authorities, None);
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map(|builder| builder.with_root_certificates(RootCertStore::empty()))
@@ -72,7 +72,7 @@ pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
 ///
 /// # Errors
 /// Returns an error if the local certificate files cannot be read.
-pub async fn check_peer(
+pub async fn diagnose_peer_connection(
     files: &TlsFiles,
     address: SocketAddr,
     name: Option<&str>,
@@ -84,7 +84,7 @@ pub async fn check_peer(
         .map_err(TlsError::unusable)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::clone(&recorder) as Arc<dyn ServerCertVerifier>);
-    let config = match files::load_identity(files)? {
+    let config = match files::load_configured_certificate_and_key(files)? {
         Some((certificates, key)) => {
             builder.with_client_auth_cert(certificates, key).map_err(TlsError::unusable)?
         }
@@ -105,15 +105,15 @@ pub async fn check_peer(
             format!("it does not use TLS: {reason}. Does it have `cert_file` and `key_file`?");
         return Ok(vec![TlsFinding::new("connection", Err(message))]);
     }
-    let mut findings = inspect_chain(&chain, authorities, name);
-    findings.push(TlsFinding::new("its answer", check_client_auth(connected).await));
+    let mut findings = diagnose_certificate_chain(&chain, authorities, name);
+    findings.push(TlsFinding::new("its answer", check_peer_accepts_certificate(connected).await));
     Ok(findings)
 }
 
 /// Checks whether the peer accepts the local certificate. With TLS 1.3, a rejection may arrive
 /// after the handshake, so acceptance shows only as the peer closing the connection without an
 /// error.
-async fn check_client_auth(
+async fn check_peer_accepts_certificate(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {
     let refused = |error: io::Error| {
@@ -137,11 +137,11 @@ async fn check_client_auth(
 pub fn inspect_self_signed(certificate: &[u8], name: &str) -> Vec<TlsFinding> {
     let certificate = CertificateDer::from(certificate.to_vec());
     let trusted = vec![certificate.clone()];
-    inspect_chain(&[certificate], trusted, Some(name))
+    diagnose_certificate_chain(&[certificate], trusted, Some(name))
 }
 
 /// Checks a certificate's issuer, validity period and names.
-fn inspect_chain(
+fn diagnose_certificate_chain(
     chain: &[CertificateDer<'static>],
     authorities: Vec<CertificateDer<'static>>,
     name: Option<&str>,

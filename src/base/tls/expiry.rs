@@ -19,16 +19,16 @@ pub(in crate::tls) struct CertificateExpiry {
 }
 
 /// Reads the expiry time of every certificate file in `config`.
-pub(in crate::tls) fn read_expiries(
+pub(in crate::tls) fn read_all_certificate_expiries(
     config: &TlsConfig,
 ) -> Result<Vec<CertificateExpiry>, TlsError> {
     let mut expiries = BTreeMap::new();
-    for TlsFiles { ca_file, ca_path, cert_file, .. } in config.files() {
+    for TlsFiles { ca_file, ca_path, cert_file, .. } in config.settings_per_protocol() {
         let dir = ca_path.as_deref().map(files::list_files).transpose()?;
         let authorities = ca_file.iter().cloned().chain(dir.into_iter().flatten());
         let identities = cert_file.iter().map(|path| (path.clone(), true));
         for (path, is_identity) in identities.chain(authorities.map(|path| (path, false))) {
-            if let Some(not_after) = read_expiry(&path, is_identity)? {
+            if let Some(not_after) = read_certificate_file_expiry(&path, is_identity)? {
                 // If a file is used as both identity and CA, the identity entry wins.
                 let expiry = CertificateExpiry { path: path.clone(), is_identity, not_after };
                 expiries.entry(path).or_insert(expiry);
@@ -40,7 +40,7 @@ pub(in crate::tls) fn read_expiries(
 
 /// Returns when a file's certificates expire: the earliest expiry for the agent's own certificate
 /// chain, and the latest for a CA bundle.
-fn read_expiry(path: &Path, is_identity: bool) -> Result<Option<ASN1Time>, TlsError> {
+fn read_certificate_file_expiry(path: &Path, is_identity: bool) -> Result<Option<ASN1Time>, TlsError> {
     let certificates = files::read_certificates(path)?;
     let parsed =
         certificates.iter().filter_map(|one| x509_parser::parse_x509_certificate(one).ok());

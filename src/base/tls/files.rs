@@ -41,18 +41,18 @@ pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, Tl
 }
 
 /// Loads the agent's certificate and key, or returns `None` if they are not configured.
-pub(in crate::tls) fn load_identity(files: &TlsFiles) -> Result<Option<TlsIdentity>, TlsError> {
+pub(in crate::tls) fn load_configured_certificate_and_key(files: &TlsFiles) -> Result<Option<TlsIdentity>, TlsError> {
     let (Some(certificate), Some(key)) = (&files.cert_file, &files.key_file) else {
         return Ok(None);
     };
-    read_identity(certificate, key).map(Some)
+    read_certificate_and_key(certificate, key).map(Some)
 }
 
 /// Reads a certificate chain and its private key.
 ///
 /// # Errors
 /// Returns an error that names the unreadable or invalid file.
-pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsError> {
+pub fn read_certificate_and_key(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsError> {
     let certificates = read_certificates(certificate)?;
     if let Some(reason) = certificates.first().and_then(explain_unsupported_certificate) {
         return Err(TlsError::invalid_content(certificate, reason));

@@ -27,7 +27,7 @@ impl AgentTls {
             let context = Arc::clone(&context);
             // Building the configuration blocks, since it reads the system's root certificates from
             // disk.
-            let built = tokio::task::spawn_blocking(move || context.build(skip_verify)).await;
+            let built = tokio::task::spawn_blocking(move || context.build_client_config(skip_verify)).await;
             built.map_err(TlsError::unusable)?
         });
         config.await.cloned()
@@ -57,12 +57,12 @@ impl CheckTlsContext {
         Ok(Self {
             settings: config.rpc.clone(),
             authorities: files::load_ca_certificates(&config.rpc)?,
-            identity: files::load_identity(&config.rpc)?,
+            identity: files::load_configured_certificate_and_key(&config.rpc)?,
             ..Self::default()
         })
     }
 
-    fn build(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
+    fn build_client_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
         let provider = contexts::crypto_provider(&self.settings);
         let verifier: Arc<dyn ServerCertVerifier> = if skip_verify {
             Arc::new(AnyCertVerifier::default())

@@ -46,7 +46,7 @@ pub use self::connection::{AgentConnection, PeerRestriction};
 pub use self::contexts::ALPN_HTTP2;
 use self::contexts::TlsContexts;
 pub use self::error::TlsError;
-pub use self::files::{TlsIdentity, read_ca_certificates, read_identity};
+pub use self::files::{TlsIdentity, read_ca_certificates, read_certificate_and_key};
 pub use self::names::{AnyCertVerifier, ServerCertNames};
 use crate::model::name::Datacenter;
 use crate::model::tls_config::TlsConfig;

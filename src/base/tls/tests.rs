@@ -91,9 +91,9 @@ fn server_names() -> ServerCertNames {
 async fn describe_handshake(client: &AgentTls, server: &AgentTls) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
-    let serve = async { server.accept(listener.accept().await.unwrap().0).await };
+    let serve = async { server.accept_rpc(listener.accept().await.unwrap().0).await };
     let call = async {
-        let mut stream = client.connect(TcpStream::connect(to).await?, to).await?;
+        let mut stream = client.connect_rpc(TcpStream::connect(to).await?, to).await?;
         stream.write_all(b"hello").await?;
         stream.flush().await
     };
@@ -164,8 +164,8 @@ async fn server_name_depends_on_datacenter() {
     let to = listener.local_addr().unwrap();
     near.set_server_datacenters([(to, Datacenter::new("dc2").unwrap())].into());
     let stream = TcpStream::connect(to).await.unwrap();
-    let serve = async { far.accept(listener.accept().await.unwrap().0).await };
-    let (served, called) = tokio::join!(serve, near.connect(stream, to));
+    let serve = async { far.accept_rpc(listener.accept().await.unwrap().0).await };
+    let (served, called) = tokio::join!(serve, near.connect_rpc(stream, to));
     assert!(served.is_ok() && called.is_ok());
 }
 
@@ -199,7 +199,7 @@ fn consul_ca_can_issue_certificates() {
         key_file: Some(own_key.clone()),
         ..TlsFiles::default()
     };
-    let findings = diagnose::check_local(&files);
+    let findings = diagnose::diagnose_local_certificate(&files);
     // The issuer check passes for as long as the test CA itself is valid.
     assert!(findings.iter().any(|finding| finding.subject == "issued by" && finding.is_ok));
     let error = CertificateAuthority::read(&ca, &own_key).err().unwrap().to_string();
@@ -226,26 +226,26 @@ async fn peer_check_reports_certificate_problems() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let to = listener.local_addr().unwrap();
         let serve = async {
-            let accepted = server.accept(listener.accept().await.unwrap().0).await;
+            let accepted = server.accept_rpc(listener.accept().await.unwrap().0).await;
             // Like a real agent, do not respond if the client closes without sending anything.
             if let Ok((mut stream, _)) = accepted {
                 let _ = tokio::io::AsyncReadExt::read_u8(&mut stream).await;
             }
         };
-        let checking = diagnose::check_peer(&files, to, Some("server.dc1.consul"));
+        let checking = diagnose::diagnose_peer_connection(&files, to, Some("server.dc1.consul"));
         let ((), findings) = tokio::join!(serve, checking);
         write!(all, "{name}\n{}", format_findings(&findings.unwrap())).unwrap();
     }
     let (server, without_identity) = (fixture.agent("server", "in"), fixture.files(""));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
-    let serve = async { server.accept(listener.accept().await.unwrap().0).await.map(drop) };
-    let (served, findings) = tokio::join!(serve, diagnose::check_peer(&without_identity, to, None));
+    let serve = async { server.accept_rpc(listener.accept().await.unwrap().0).await.map(drop) };
+    let (served, findings) = tokio::join!(serve, diagnose::diagnose_peer_connection(&without_identity, to, None));
     assert!(served.is_err());
     write!(all, "without a certificate\n{}", format_findings(&findings.unwrap())).unwrap();
     let other_key = Some(fixture.path("server-key"));
     let mixed = TlsFiles { key_file: other_key, ..fixture.files("client") };
-    write!(all, "own\n{}", format_findings(&diagnose::check_local(&mixed))).unwrap();
+    write!(all, "own\n{}", format_findings(&diagnose::diagnose_local_certificate(&mixed))).unwrap();
     expect![[r#"
         server
         ok issued by: CN=ca

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_auth_method, format_auth_methods};
 use crate::cli::acl::{
-    AclOutputFlags, initial_fields_for_update, read_file_or_literal, save_acl_object, set_field,
+    AclOutputFlags, initial_fields_for_update, read_file_stdin_or_literal, save_acl_object, set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
 use crate::cli::error::CliError;
@@ -93,7 +93,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             require_flag(flags.kind.as_ref(), "type")?;
             let name = require_flag(flags.name.as_ref(), "name")?;
             let client = flags.listing.open_client(output)?;
-            flags.save_with_changes(
+            flags.apply_save_and_print(
                 &client,
                 "Failed to create new auth method",
                 name,
@@ -102,7 +102,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             )
         }
         AuthMethodCommand::Delete(flags) => {
-            let name = require_name(flags.name.as_ref())?;
+            let name = require_name_flag(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
             let context = format!("Error deleting auth method {name:?}");
             client.fetch(&ApiRequest::delete(&context, auth_method_path(name)))?;
@@ -115,16 +115,16 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
             flags.print(&client.fetch_json(&request)?, output, format_auth_methods)
         }
         AuthMethodCommand::Read(flags) => {
-            let name = require_name(flags.name.as_ref())?;
+            let name = require_name_flag(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
             flags.listing.print(&read_auth_method(&client, name)?, output, format_auth_method)
         }
         AuthMethodCommand::Update(flags) => {
-            let name = require_name(flags.name.as_ref())?;
+            let name = require_name_flag(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
             let existing =
                 initial_fields_for_update(read_auth_method(&client, name)?, flags.no_merge);
-            flags.save_with_changes(&client, "Error updating auth method", name, existing, output)
+            flags.apply_save_and_print(&client, "Error updating auth method", name, existing, output)
         }
     }
 }
@@ -132,7 +132,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
 impl AuthMethodFlags {
     /// Applies the flags to `method`, sends it to the agent with a PUT request, and prints the
     /// stored auth method.
-    fn save_with_changes(
+    fn apply_save_and_print(
         &self,
         client: &AgentClient,
         context: &str,
@@ -140,16 +140,16 @@ impl AuthMethodFlags {
         mut method: Map<String, Value>,
         output: &mut Output,
     ) -> Result<(), CliError> {
-        set_field(&mut method, "Name", Some(name));
-        set_field(&mut method, "Type", self.kind.clone());
-        set_field(&mut method, "DisplayName", self.display_name.clone());
-        set_field(&mut method, "Description", self.description.clone());
-        set_field(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
-        set_field(&mut method, "TokenLocality", self.token_locality.clone());
+        set_field_if_some(&mut method, "Name", Some(name));
+        set_field_if_some(&mut method, "Type", self.kind.clone());
+        set_field_if_some(&mut method, "DisplayName", self.display_name.clone());
+        set_field_if_some(&mut method, "Description", self.description.clone());
+        set_field_if_some(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
+        set_field_if_some(&mut method, "TokenLocality", self.token_locality.clone());
         if let Some(config) = &self.config {
-            let config: Value = serde_json::from_str(&read_file_or_literal(config)?)
+            let config: Value = serde_json::from_str(&read_file_stdin_or_literal(config)?)
                 .map_err(|error| CliError::Message(format!("Error parsing JSON: {error}")))?;
-            set_field(&mut method, "Config", Some(config));
+            set_field_if_some(&mut method, "Config", Some(config));
         }
         let config = method.entry("Config").or_insert_with(|| json!({}));
         for (key, value) in [
@@ -158,7 +158,7 @@ impl AuthMethodFlags {
             ("ServiceAccountJWT", &self.kubernetes_service_account_jwt),
         ] {
             if let (Some(config), Some(value)) = (config.as_object_mut(), value) {
-                config.insert(key.to_owned(), read_file_or_literal(value)?.trim().into());
+                config.insert(key.to_owned(), read_file_stdin_or_literal(value)?.trim().into());
             }
         }
         let stored = save_acl_object(client, context, &auth_method_path(name), method)?;
@@ -168,7 +168,7 @@ impl AuthMethodFlags {
 
 fn read_auth_method(client: &AgentClient, name: &str) -> Result<Value, CliError> {
     let context = format!("Error reading auth method {name:?}");
-    let found = client.fetch_optional(&ApiRequest::get(&context, auth_method_path(name)))?;
+    let found = client.fetch_if_exists(&ApiRequest::get(&context, auth_method_path(name)))?;
     let not_found = || CliError::Message(format!("Auth method not found with name {name:?}"));
     decode_json(&context, &found.ok_or_else(not_found)?)
 }
@@ -177,7 +177,7 @@ fn auth_method_path(name: &str) -> String {
     format!("/v1/acl/auth-method/{}", endpoint::percent_encode(name))
 }
 
-fn require_name(name: Option<&String>) -> Result<&String, CliError> {
+fn require_name_flag(name: Option<&String>) -> Result<&String, CliError> {
     name.ok_or_else(|| CliError::Message("Must specify the -name parameter".to_owned()))
 }
 

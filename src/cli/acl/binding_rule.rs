@@ -7,7 +7,7 @@ use crate::cli::acl::auth_method::require_flag;
 use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
 use crate::cli::acl::token::AclIdFlags;
 use crate::cli::acl::{
-    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object, set_field,
+    AclOutputFlags, initial_fields_for_update, resolve_id_prefix, save_acl_object, set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
@@ -86,7 +86,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
             let client = flags.listing.open_client(output)?;
             let context = "Failed to create new binding rule";
             let service = Map::from_iter([("BindType".to_owned(), "service".into())]);
-            flags.save_with_changes(&client, context, "/v1/acl/binding-rule", service, output)
+            flags.apply_save_and_print(&client, context, "/v1/acl/binding-rule", service, output)
         }
         BindingRuleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
@@ -113,7 +113,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
             let id = resolve_rule_id(&client, flags.id.as_ref())?;
             let existing =
                 initial_fields_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
-            flags.save_with_changes(
+            flags.apply_save_and_print(
                 &client,
                 "Error updating binding rule",
                 &binding_rule_path(&id),
@@ -127,7 +127,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
 impl BindingRuleFlags {
     /// Applies the flags to `rule`, sends it to the agent with a PUT request, and prints the stored
     /// binding rule.
-    fn save_with_changes(
+    fn apply_save_and_print(
         &self,
         client: &AgentClient,
         context: &str,
@@ -135,11 +135,11 @@ impl BindingRuleFlags {
         mut rule: Map<String, Value>,
         output: &mut Output,
     ) -> Result<(), CliError> {
-        set_field(&mut rule, "AuthMethod", self.method.clone());
-        set_field(&mut rule, "BindType", self.bind_type.clone());
-        set_field(&mut rule, "BindName", self.bind_name.clone());
-        set_field(&mut rule, "Selector", self.selector.clone());
-        set_field(&mut rule, "Description", self.description.clone());
+        set_field_if_some(&mut rule, "AuthMethod", self.method.clone());
+        set_field_if_some(&mut rule, "BindType", self.bind_type.clone());
+        set_field_if_some(&mut rule, "BindName", self.bind_name.clone());
+        set_field_if_some(&mut rule, "Selector", self.selector.clone());
+        set_field_if_some(&mut rule, "Description", self.description.clone());
         self.listing.print(
             &save_acl_object(client, context, path, rule)?,
             output,
@@ -150,7 +150,7 @@ impl BindingRuleFlags {
 
 fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Value, CliError> {
     let context = format!("Error reading binding rule {id:?}");
-    let found = client.fetch_optional(&ApiRequest::get(&context, binding_rule_path(id)))?;
+    let found = client.fetch_if_exists(&ApiRequest::get(&context, binding_rule_path(id)))?;
     let not_found = || CliError::Message(format!("Binding rule not found with ID {id:?}"));
     decode_json(&context, &found.ok_or_else(not_found)?)
 }

@@ -14,15 +14,15 @@ pub(super) fn format_token(token: &Value) -> String {
 /// Formats a token. In a listing (`is_listed`), the secret is omitted.
 fn format_token_entry(token: &Value, is_listed: bool) -> String {
     let mut text = String::new();
-    write_field(&mut text, "AccessorID", token, "AccessorID");
+    write_labeled_field(&mut text, "AccessorID", token, "AccessorID");
     if !is_listed {
-        write_field(&mut text, "SecretID", token, "SecretID");
+        write_labeled_field(&mut text, "SecretID", token, "SecretID");
     }
-    write_field(&mut text, "Description", token, "Description");
+    write_labeled_field(&mut text, "Description", token, "Description");
     let is_local = token.get("Local").and_then(Value::as_bool).unwrap_or(false);
     let _ = writeln!(text, "{:<18}{is_local}", "Local:");
     if token.get("AuthMethod").is_some() {
-        write_field(&mut text, "Auth Method", token, "AuthMethod");
+        write_labeled_field(&mut text, "Auth Method", token, "AuthMethod");
     }
     let _ = writeln!(
         text,
@@ -43,9 +43,9 @@ fn format_token_entry(token: &Value, is_listed: bool) -> String {
         let _ = writeln!(text, "{:<18}{is_legacy}", "Legacy:");
     }
     write_hash_and_indexes(&mut text, token, "", 18);
-    write_references(&mut text, "Policies", token, "");
-    write_references(&mut text, "Roles", token, "");
-    write_identities(&mut text, token, "");
+    write_policy_or_role_links(&mut text, "Policies", token, "");
+    write_policy_or_role_links(&mut text, "Roles", token, "");
+    write_service_and_node_identities(&mut text, token, "");
     text.trim_end().to_owned()
 }
 
@@ -81,8 +81,8 @@ pub(super) fn format_role(role: &Value) -> String {
         string_field(role, "Description")
     );
     write_hash_and_indexes(&mut text, role, "", 14);
-    write_references(&mut text, "Policies", role, "");
-    write_identities(&mut text, role, "");
+    write_policy_or_role_links(&mut text, "Policies", role, "");
+    write_service_and_node_identities(&mut text, role, "");
     text.trim_end().to_owned()
 }
 
@@ -95,8 +95,8 @@ pub(super) fn format_roles(roles: &Value) -> String {
             string_field(role, "Description")
         );
         write_hash_and_indexes(&mut text, role, "   ", 14);
-        write_references(&mut text, "Policies", role, "   ");
-        write_identities(&mut text, role, "   ");
+        write_policy_or_role_links(&mut text, "Policies", role, "   ");
+        write_service_and_node_identities(&mut text, role, "   ");
         text.trim_end().to_owned()
     })
 }
@@ -148,19 +148,19 @@ pub(super) fn format_auth_methods(methods: &Value) -> String {
 
 pub(super) fn format_binding_rule(rule: &Value) -> String {
     let mut text = format!("{:<14}{}\n", "ID:", string_field(rule, "ID"));
-    write_binding_fields(&mut text, rule, "");
+    write_binding_rule_fields(&mut text, rule, "");
     text.strip_suffix('\n').unwrap_or_default().to_owned()
 }
 
 pub(super) fn format_binding_rules(rules: &Value) -> String {
     format_list(rules, |rule| {
         let mut text = format!("{}:\n", string_field(rule, "ID"));
-        write_binding_fields(&mut text, rule, "   ");
+        write_binding_rule_fields(&mut text, rule, "   ");
         text.strip_suffix('\n').unwrap_or_default().to_owned()
     })
 }
 
-fn write_binding_fields(text: &mut String, rule: &Value, indent: &str) {
+fn write_binding_rule_fields(text: &mut String, rule: &Value, indent: &str) {
     for key in ["AuthMethod", "Description", "BindType", "BindName", "Selector"] {
         let _ = writeln!(text, "{indent}{:<14}{}", format!("{key}:"), string_field(rule, key));
     }
@@ -190,7 +190,7 @@ fn format_list(list: &Value, format_item: impl Fn(&Value) -> String) -> String {
     blocks.collect::<Vec<_>>().join("\n")
 }
 
-fn write_field(text: &mut String, name: &str, object: &Value, key: &str) {
+fn write_labeled_field(text: &mut String, name: &str, object: &Value, key: &str) {
     let _ = writeln!(text, "{:<18}{}", format!("{name}:"), string_field(object, key));
 }
 
@@ -204,7 +204,7 @@ fn format_datacenters(policy: &Value) -> String {
     list.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }
 
-fn write_references(text: &mut String, key: &str, object: &Value, indent: &str) {
+fn write_policy_or_role_links(text: &mut String, key: &str, object: &Value, indent: &str) {
     let list = object.get(key).and_then(Value::as_array).filter(|list| !list.is_empty());
     let Some(list) = list else { return };
     let _ = writeln!(text, "{indent}{key}:");
@@ -218,7 +218,7 @@ fn write_references(text: &mut String, key: &str, object: &Value, indent: &str) 
     }
 }
 
-fn write_identities(text: &mut String, object: &Value, indent: &str) {
+fn write_service_and_node_identities(text: &mut String, object: &Value, indent: &str) {
     let list = |key: &str| object.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let (services, nodes) = (list("ServiceIdentities"), list("NodeIdentities"));
     if !services.is_empty() {

@@ -116,7 +116,7 @@ impl IdOrNameFlags {
     /// Returns the object's API path and the ID or name that the user gave.
     ///
     /// `kind` is `policy` or `role`. `list` is the request that lists all objects of that kind.
-    fn resolve_path(
+    fn resolve_api_path(
         &self,
         client: &AgentClient,
         kind: &str,
@@ -248,7 +248,7 @@ fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), Cl
     let mut request = ApiRequest::put(
         "Error translating the rules",
         "/v1/acl/rules/translate",
-        read_file_or_literal(rules)?.into_bytes(),
+        read_file_stdin_or_literal(rules)?.into_bytes(),
     );
     request.method = reqwest::Method::POST;
     output.print_bytes(&client.fetch(&request)?)
@@ -305,7 +305,7 @@ fn resolve_id_prefix(
 }
 
 /// Deletes an ACL object. `kind` is `Policy`, `Role` or `Token`.
-fn delete_object(
+fn delete_acl_object(
     client: &AgentClient,
     kind: &str,
     id: &str,
@@ -319,7 +319,7 @@ fn delete_object(
 
 /// Returns the contents of the file for `@FILE`, standard input for `-`, and otherwise the argument
 /// itself.
-fn read_file_or_literal(text: &str) -> Result<String, CliError> {
+fn read_file_stdin_or_literal(text: &str) -> Result<String, CliError> {
     match text.strip_prefix('@') {
         Some(path) => file::read_text(OsStr::new(path)),
         None if text == "-" => file::read_text(OsStr::new(text)),
@@ -328,7 +328,7 @@ fn read_file_or_literal(text: &str) -> Result<String, CliError> {
 }
 
 /// Builds the JSON references to policies or roles from their IDs and names.
-fn build_references(ids: &[String], names: &[String]) -> Vec<Value> {
+fn build_policy_or_role_links(ids: &[String], names: &[String]) -> Vec<Value> {
     let ids = ids.iter().map(|id| json!({ "ID": id }));
     ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
 }
@@ -352,15 +352,15 @@ fn parse_node_identity(text: &str) -> Value {
 }
 
 /// Sets a field, unless `new_value` is `None`.
-fn set_field(object: &mut Map<String, Value>, key: &str, new_value: Option<impl Into<Value>>) {
+fn set_field_if_some(object: &mut Map<String, Value>, key: &str, new_value: Option<impl Into<Value>>) {
     if let Some(value) = new_value {
         object.insert(key.to_owned(), value.into());
     }
 }
 
 /// Sets a list field, unless `new_value` is empty.
-fn set_list_field(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
-    set_field(object, key, (!new_value.is_empty()).then_some(new_value));
+fn set_list_unless_empty(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
+    set_field_if_some(object, key, (!new_value.is_empty()).then_some(new_value));
 }
 
 /// Length of a UUID, including hyphens.

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 
 use crate::cli::acl::format::{format_policies, format_policy, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_object, initial_fields_for_update,
-    read_file_or_literal, save_acl_object, set_field,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, initial_fields_for_update,
+    read_file_stdin_or_literal, save_acl_object, set_field_if_some,
 };
 use crate::cli::client::{AgentClient, ApiRequest};
 use crate::cli::error::CliError;
@@ -65,7 +65,7 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
         PolicyCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let policy = read_policy(&client, &flags.object)?;
-            delete_object(&client, "Policy", string_field(&policy, "ID"), output)
+            delete_acl_object(&client, "Policy", string_field(&policy, "ID"), output)
         }
         PolicyCommand::List(flags) => {
             let client = flags.open_client(output)?;
@@ -85,7 +85,7 @@ fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     }
     let client = flags.listing.open_client(output)?;
     let mut policy = Map::new();
-    flags.apply_to(&mut policy)?;
+    flags.apply_to_policy(&mut policy)?;
     let stored = save_acl_object(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
@@ -95,26 +95,26 @@ fn update(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     let existing = read_policy(&client, &flags.policy)?;
     let path = format!("/v1/acl/policy/{}", string_field(&existing, "ID"));
     let mut policy = initial_fields_for_update(existing, flags.no_merge);
-    flags.apply_to(&mut policy)?;
+    flags.apply_to_policy(&mut policy)?;
     let stored = save_acl_object(&client, "Error updating policy", &path, policy)?;
     flags.listing.print(&stored, output, format_policy)
 }
 
 impl PolicyFlags {
     /// Sets the fields of `policy` for which a flag was given.
-    fn apply_to(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
-        set_field(policy, "Name", self.policy.name.clone());
-        set_field(policy, "Description", self.description.clone());
-        set_field(policy, "Rules", self.rules.as_deref().map(read_file_or_literal).transpose()?);
+    fn apply_to_policy(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
+        set_field_if_some(policy, "Name", self.policy.name.clone());
+        set_field_if_some(policy, "Description", self.description.clone());
+        set_field_if_some(policy, "Rules", self.rules.as_deref().map(read_file_stdin_or_literal).transpose()?);
         let datacenters =
             (!self.valid_datacenter.is_empty()).then(|| self.valid_datacenter.clone());
-        set_field(policy, "Datacenters", datacenters);
+        set_field_if_some(policy, "Datacenters", datacenters);
         Ok(())
     }
 }
 
 fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Value, CliError> {
-    let (path, _) = policy.resolve_path(client, "policy", &list_policies_request())?;
+    let (path, _) = policy.resolve_api_path(client, "policy", &list_policies_request())?;
     client.fetch_json(&ApiRequest::get("Error reading policy", path))
 }
 

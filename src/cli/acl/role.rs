@@ -5,9 +5,9 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::acl::format::{format_role, format_roles, string_field};
 use crate::cli::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, build_references, delete_object,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, build_policy_or_role_links, delete_acl_object,
     initial_fields_for_update, parse_node_identity, parse_service_identity, save_acl_object,
-    set_field, set_list_field,
+    set_field_if_some, set_list_unless_empty,
 };
 use crate::cli::client::{AgentClient, ApiRequest, decode_json};
 use crate::cli::error::CliError;
@@ -81,19 +81,19 @@ pub(super) struct GrantFlags {
 
 impl GrantFlags {
     /// Sets the fields of `object` for which a flag was given.
-    pub(super) fn apply_to(&self, object: &mut Map<String, Value>) {
-        set_list_field(object, "Policies", build_references(&self.policy_id, &self.policy_name));
+    pub(super) fn apply_to_role_or_token(&self, object: &mut Map<String, Value>) {
+        set_list_unless_empty(object, "Policies", build_policy_or_role_links(&self.policy_id, &self.policy_name));
         let services =
             self.service_identity.iter().map(|text| parse_service_identity(text)).collect();
-        set_list_field(object, "ServiceIdentities", services);
+        set_list_unless_empty(object, "ServiceIdentities", services);
         let nodes = self.node_identity.iter().map(|text| parse_node_identity(text)).collect();
-        set_list_field(object, "NodeIdentities", nodes);
+        set_list_unless_empty(object, "NodeIdentities", nodes);
         let templated = self.templated_policy.iter().map(|name| {
             let variables = self.var.iter().map(|(name, value)| (name.clone(), json!(value)));
             let variables: Map<String, Value> = variables.collect();
             json!({ "TemplateName": name, "TemplateVariables": variables })
         });
-        set_list_field(object, "TemplatedPolicies", templated.collect());
+        set_list_unless_empty(object, "TemplatedPolicies", templated.collect());
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
         RoleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let role = read_role(&client, &flags.object)?;
-            delete_object(&client, "Role", string_field(&role, "ID"), output)
+            delete_acl_object(&client, "Role", string_field(&role, "ID"), output)
         }
         RoleCommand::List(flags) => {
             let client = flags.open_client(output)?;
@@ -147,11 +147,11 @@ fn save_role(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let existing = role.clone();
-    set_field(&mut role, "Name", flags.role.name.clone());
-    set_field(&mut role, "Description", flags.description.clone());
-    flags.grants.apply_to(&mut role);
+    set_field_if_some(&mut role, "Name", flags.role.name.clone());
+    set_field_if_some(&mut role, "Description", flags.description.clone());
+    flags.grants.apply_to_role_or_token(&mut role);
     for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
-        merge_list_field(&existing, &mut role, key);
+        prepend_existing_list_entries(&existing, &mut role, key);
     }
     flags.listing.print(&save_acl_object(client, context, path, role)?, output, format_role)
 }
@@ -159,7 +159,7 @@ fn save_role(
 /// Prepends the entries of the list `existing[key]` to `object[key]`, skipping duplicates.
 ///
 /// A new service identity replaces an existing one for the same service.
-pub(super) fn merge_list_field(
+pub(super) fn prepend_existing_list_entries(
     existing: &Map<String, Value>,
     object: &mut Map<String, Value>,
     key: &str,
@@ -179,9 +179,9 @@ pub(super) fn merge_list_field(
 }
 
 fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliError> {
-    let (path, id_or_name) = role.resolve_path(client, "role", &list_roles_request())?;
+    let (path, id_or_name) = role.resolve_api_path(client, "role", &list_roles_request())?;
     let context = "Error reading role";
-    let found = client.fetch_optional(&ApiRequest::get(context, path))?;
+    let found = client.fetch_if_exists(&ApiRequest::get(context, path))?;
     let found = found.ok_or_else(|| CliError::Message(format!("Role not found: {id_or_name}")))?;
     decode_json(context, &found)
 }

@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
 use crate::cli::acl::format::{format_token, format_tokens};
-use crate::cli::acl::role::{GrantFlags, merge_list_field};
+use crate::cli::acl::role::{GrantFlags, prepend_existing_list_entries};
 use crate::cli::acl::{
-    AclOutputFlags, build_references, delete_object, resolve_id_prefix, save_acl_object, set_field,
-    set_list_field,
+    AclOutputFlags, build_policy_or_role_links, delete_acl_object, resolve_id_prefix, save_acl_object, set_field_if_some,
+    set_list_unless_empty,
 };
 use crate::cli::client::{AgentClient, ApiRequest, endpoint};
 use crate::cli::error::CliError;
@@ -60,10 +60,10 @@ struct TokenFlags {
 
 impl TokenFlags {
     /// Sets the fields of `token` for which a flag was given.
-    fn apply_to(&self, token: &mut Map<String, Value>) {
-        set_field(token, "Description", self.description.clone());
-        set_list_field(token, "Roles", build_references(&self.role_id, &self.role_name));
-        self.grants.apply_to(token);
+    fn apply_to_token(&self, token: &mut Map<String, Value>) {
+        set_field_if_some(token, "Description", self.description.clone());
+        set_list_unless_empty(token, "Roles", build_policy_or_role_links(&self.role_id, &self.role_name));
+        self.grants.apply_to_role_or_token(token);
     }
 }
 
@@ -150,7 +150,7 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
         TokenCommand::Create(flags) => create(flags, output),
         TokenCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
-            delete_object(
+            delete_acl_object(
                 &client,
                 "Token",
                 &resolve_accessor_id(&client, flags.id.as_ref())?,
@@ -177,11 +177,11 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
 fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client(output)?;
     let mut token = Map::new();
-    flags.token.apply_to(&mut token);
-    set_field(&mut token, "AccessorID", flags.accessor.clone());
-    set_field(&mut token, "SecretID", flags.secret.clone());
-    set_field(&mut token, "Local", flags.local.then_some(true));
-    set_field(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
+    flags.token.apply_to_token(&mut token);
+    set_field_if_some(&mut token, "AccessorID", flags.accessor.clone());
+    set_field_if_some(&mut token, "SecretID", flags.secret.clone());
+    set_field_if_some(&mut token, "Local", flags.local.then_some(true));
+    set_field_if_some(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
     let stored = save_acl_object(&client, "Failed to create new token", "/v1/acl/token", token)?;
     flags.listing.print(&stored, output, format_token)
 }
@@ -191,7 +191,7 @@ fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError>
     let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
     let mut token = read_token(&client, &accessor)?.as_object().cloned().unwrap_or_default();
     let existing = token.clone();
-    flags.token.apply_to(&mut token);
+    flags.token.apply_to_token(&mut token);
     let merged = [
         ("Policies", flags.merge_policies),
         ("Roles", flags.merge_roles),
@@ -199,7 +199,7 @@ fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError>
         ("NodeIdentities", flags.merge_node_identities),
     ];
     for (key, _) in merged.into_iter().filter(|(_, is_merged)| *is_merged) {
-        merge_list_field(&existing, &mut token, key);
+        prepend_existing_list_entries(&existing, &mut token, key);
     }
     let context = format!("Failed to update token {accessor}");
     let stored = save_acl_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
@@ -210,7 +210,7 @@ fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliEr
     let client = flags.listing.open_client(output)?;
     let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
     let mut token = Map::new();
-    set_field(&mut token, "Description", flags.description.clone());
+    set_field_if_some(&mut token, "Description", flags.description.clone());
     let path = format!("/v1/acl/token/{accessor}/clone");
     let stored = save_acl_object(&client, "Error cloning token", &path, token)?;
     flags.listing.print(&stored, output, format_token)

@@ -22,7 +22,7 @@ pub(in crate::cli) struct AgentSelf {
 }
 
 impl AgentSelf {
-    pub(in crate::cli) fn into_operator_notices(mut self) -> Vec<String> {
+    pub(in crate::cli) fn into_messages_for_operator(mut self) -> Vec<String> {
         self.stats.remove("notices").unwrap_or_default().into_values().collect()
     }
 }

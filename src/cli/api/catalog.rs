@@ -77,7 +77,7 @@ pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
 impl HealthCheck {
     /// Returns the first line of the maintenance reason or of the output, or the check's name if
     /// that is empty.
-    pub(in crate::cli) fn summary(&self) -> &str {
+    pub(in crate::cli) fn one_line_summary(&self) -> &str {
         let text =
             if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());

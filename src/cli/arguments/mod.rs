@@ -177,10 +177,10 @@ fn rewrite_flags(
         if name == "h" || name == "help" {
             return Ok(None);
         }
-        match (flag_kind(&name, command)?, value) {
-            (FlagKind::Value, Some(value)) => flags.push(join_flag_value(&name, &value)),
+        match (lookup_flag_kind(&name, command)?, value) {
+            (FlagKind::Value, Some(value)) => flags.push(format_flag_with_value(&name, &value)),
             (FlagKind::Value, None) => match arguments.next() {
-                Some(value) => flags.push(join_flag_value(&name, &value)),
+                Some(value) => flags.push(format_flag_with_value(&name, &value)),
                 None => {
                     return Err(ArgumentError::MissingValue {
                         flag: name,
@@ -209,8 +209,8 @@ fn rewrite_flags(
 }
 
 /// Returns whether a flag consumes the next argument as its value.
-pub(super) fn takes_value(name: &str, command: &clap::Command) -> bool {
-    matches!(flag_kind(name, command), Ok(FlagKind::Value))
+pub(super) fn flag_takes_value(name: &str, command: &clap::Command) -> bool {
+    matches!(lookup_flag_kind(name, command), Ok(FlagKind::Value))
 }
 
 /// Splits `-name=value` or `--name=value` into name and value. Returns `None` for anything but a
@@ -222,17 +222,17 @@ pub(super) fn split_flag(argument: &OsStr) -> Option<(OsString, Option<OsString>
         return None;
     }
     let Some(at) = name.iter().position(|&byte| byte == b'=') else {
-        return Some((os_string(name), None));
+        return Some((bytes_to_os_string(name), None));
     };
     let (name, value) = name.split_at(at);
-    Some((os_string(name), Some(os_string(value.get(1..).unwrap_or_default()))))
+    Some((bytes_to_os_string(name), Some(bytes_to_os_string(value.get(1..).unwrap_or_default()))))
 }
 
 /// Converts `dig`'s `@server` and `+flag` syntax to regular flags.
 fn rewrite_dig_syntax(argument: OsString) -> OsString {
     let bytes = argument.as_encoded_bytes();
     if let Some(server) = bytes.strip_prefix(b"@") {
-        return join_flag_value("dns-addr", &os_string(server));
+        return format_flag_with_value("dns-addr", &bytes_to_os_string(server));
     }
     let Some(flag) = bytes.strip_prefix(b"+") else { return argument };
     match flag {
@@ -243,20 +243,20 @@ fn rewrite_dig_syntax(argument: OsString) -> OsString {
         b"edns" => OsString::from("-noedns=false"),
         flag => {
             let mut dashed = OsString::from("-");
-            dashed.push(os_string(flag));
+            dashed.push(bytes_to_os_string(flag));
             dashed
         }
     }
 }
 
-fn flag_kind(name: &str, command: &clap::Command) -> Result<FlagKind, ArgumentError> {
+fn lookup_flag_kind(name: &str, command: &clap::Command) -> Result<FlagKind, ArgumentError> {
     let candidates = || command.get_arguments().filter_map(|argument| argument.get_long());
     let Some(argument) =
         command.get_arguments().find(|candidate| candidate.get_long() == Some(name))
     else {
         return Err(ArgumentError::UnknownFlag {
             flag: name.to_owned(),
-            nearest: closest_match(name, candidates()),
+            nearest: suggest_similar_name(name, candidates()),
             usage: render_usage(command),
         });
     };
@@ -293,12 +293,12 @@ pub(super) fn unknown_command_error(
     word: Option<&OsStr>,
 ) -> ArgumentError {
     let word = word.map(|word| word.to_string_lossy().into_owned());
-    let usage = help::render(command);
+    let usage = help::render_command_help(command);
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
     let names = visible.map(clap::Command::get_name);
     if depth == 0 {
         let nearest = word.as_deref().and_then(|word| {
-            let Some(found) = closest_match(word, names.chain(manual::topics())) else {
+            let Some(found) = suggest_similar_name(word, names.chain(manual::topics())) else {
                 return find_nested_command(command, word);
             };
             let is_topic = manual::find_page(&found).is_some();
@@ -306,7 +306,7 @@ pub(super) fn unknown_command_error(
         });
         ArgumentError::UnknownCommand { word, nearest, usage }
     } else {
-        let nearest = word.as_deref().and_then(|word| closest_match(word, names));
+        let nearest = word.as_deref().and_then(|word| suggest_similar_name(word, names));
         ArgumentError::UnknownSubcommand { word, nearest, usage }
     }
 }
@@ -330,7 +330,7 @@ fn render_usage(command: &clap::Command) -> String {
 }
 
 /// Returns the candidate closest to `word`, if it is within one edit or otherwise similar enough.
-fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
+fn suggest_similar_name<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
     candidates
         .map(|candidate| {
             (
@@ -348,14 +348,14 @@ fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> O
         .map(|(_, _, candidate)| candidate.to_owned())
 }
 
-fn join_flag_value(name: &str, value: &OsStr) -> OsString {
+fn format_flag_with_value(name: &str, value: &OsStr) -> OsString {
     let mut text = OsString::from(format!("--{name}="));
     text.push(value);
     text
 }
 
 /// Converts part of an argument, which need not be UTF-8, to an `OsString`.
-fn os_string(bytes: &[u8]) -> OsString {
+fn bytes_to_os_string(bytes: &[u8]) -> OsString {
     use std::os::unix::ffi::OsStrExt;
     OsStr::from_bytes(bytes).to_owned()
 }

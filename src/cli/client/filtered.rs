@@ -12,14 +12,14 @@ impl AgentClient {
             output.print_diagnostic(
                 "note: results are incomplete: the token cannot read some nodes or services; `lictor acl whoami` shows the token",
             );
-        } else if self.endpoint.token.is_none() && self.is_catalog_restricted() {
+        } else if self.endpoint.token.is_none() && self.is_catalog_read_denied() {
             output.print_diagnostic("note: without a token, some nodes or services may be hidden");
         }
     }
 
     /// Returns whether the caller lacks read access to nodes or services. This needs its own
     /// request, because responses to callers without a token do not report filtering.
-    fn is_catalog_restricted(&self) -> bool {
+    fn is_catalog_read_denied(&self) -> bool {
         let permissions =
             ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
         let body = json!(permissions).to_string().into_bytes();

@@ -104,7 +104,7 @@ impl HttpResponse {
         if self.status == 200 {
             Ok(self.body)
         } else {
-            Err(status_error(context, self.status, &self.body))
+            Err(http_status_error(context, self.status, &self.body))
         }
     }
 
@@ -191,7 +191,7 @@ impl AgentClient {
 
     /// Sends a request and returns the response body, or `None` if the resource does not exist
     /// (404).
-    pub(super) fn fetch_optional(
+    pub(super) fn fetch_if_exists(
         &self,
         request: &ApiRequest<'_>,
     ) -> Result<Option<Vec<u8>>, CliError> {
@@ -223,11 +223,11 @@ impl AgentClient {
     ) -> Result<(), CliError> {
         let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
         let mut response = self.build_request(request).send().await.map_err(unreachable)?;
-        self.record_filtered_header(&response);
+        self.remember_if_acl_filtered(&response);
         let status = response.status().as_u16();
         if status != 200 {
             let body = response.bytes().await.map_err(unreachable)?;
-            return Err(status_error(request.context, status, &body));
+            return Err(http_status_error(request.context, status, &body));
         }
         while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
             on_chunk(&chunk)?;
@@ -276,7 +276,7 @@ impl AgentClient {
         body: reqwest::Body,
     ) -> reqwest::RequestBuilder {
         let url =
-            format!("{}{}{}", self.endpoint.base_url, request.path, self.query_string(request));
+            format!("{}{}{}", self.endpoint.base_url, request.path, self.build_query_string(request));
         let mut http = self.http.request(request.method.clone(), url).body(body);
         if let Some(token) = &self.endpoint.token {
             http = http.header("X-Consul-Token", token);
@@ -313,7 +313,7 @@ impl AgentClient {
         let mut response = http.send().await.map_err(unreachable)?;
         let index = response.headers().get("X-Consul-Index").and_then(|index| index.to_str().ok());
         let index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
-        self.record_filtered_header(&response);
+        self.remember_if_acl_filtered(&response);
         let has_leader =
             response.headers().get("X-Consul-KnownLeader").is_some_and(|it| it == "true");
         let mut body = Vec::new();
@@ -329,7 +329,7 @@ impl AgentClient {
         Ok(HttpResponse { status: response.status().as_u16(), index, has_leader, body })
     }
 
-    fn record_filtered_header(&self, response: &reqwest::Response) {
+    fn remember_if_acl_filtered(&self, response: &reqwest::Response) {
         if response.headers().get(FILTERED_HEADER).is_some_and(|filtered| filtered == "true") {
             self.is_filtered.set(true);
         }
@@ -340,7 +340,7 @@ impl AgentClient {
         self.is_filtered.get()
     }
 
-    fn query_string(&self, request: &ApiRequest<'_>) -> String {
+    fn build_query_string(&self, request: &ApiRequest<'_>) -> String {
         let stale = self.stale && request.method == Method::GET;
         let params = request.query.iter().map(|(name, value)| (*name, value.as_deref()));
         let common = [
@@ -363,7 +363,7 @@ impl AgentClient {
             return CliError::WithHint { message, hint: endpoint::ADDRESS_FORMS_HINT.to_owned() };
         }
         let reason =
-            if error.is_timeout() { "no answer in time".to_owned() } else { root_cause(error) };
+            if error.is_timeout() { "no answer in time".to_owned() } else { root_cause_message(error) };
         let matching_hint = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
         let hint = matching_hint.map_or(
             "is the agent running? start one with `lictor agent -dev`, or set its address with `-http-addr` or CONSUL_HTTP_ADDR",
@@ -384,14 +384,14 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
     })
 }
 
-fn status_error(context: &str, status: u16, body: &[u8]) -> CliError {
+fn http_status_error(context: &str, status: u16, body: &[u8]) -> CliError {
     let body = String::from_utf8_lossy(body).trim_end().to_owned();
     CliError::HttpStatus { context: context.to_owned(), code: status, body }
 }
 
 /// Returns the innermost cause of an error. The outer ones only report that the request could not
 /// be sent.
-fn root_cause(error: &reqwest::Error) -> String {
+fn root_cause_message(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
         cause = next;

@@ -3,7 +3,7 @@
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use lictor_base::tls::{TlsError, TrustRoots, client_config, read_ca_certificates, read_identity};
+use lictor_base::tls::{TlsError, TrustRoots, client_config, read_ca_certificates, read_certificate_and_key};
 use reqwest::ClientBuilder;
 
 use crate::cli::client::endpoint::{AgentEndpoint, ClientTlsOptions};
@@ -46,7 +46,7 @@ fn configure_tls(
     };
     let identity = match (&tls.client_cert, &tls.client_key) {
         (Some(cert), Some(key)) => {
-            Some(read_identity(Path::new(cert), Path::new(key)).map_err(refused)?)
+            Some(read_certificate_and_key(Path::new(cert), Path::new(key)).map_err(refused)?)
         }
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {

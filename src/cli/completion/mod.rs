@@ -7,7 +7,7 @@
 
 use clap::Args;
 
-use crate::cli::arguments::{find_command, runs_without_subcommand, split_flag, takes_value};
+use crate::cli::arguments::{find_command, runs_without_subcommand, split_flag, flag_takes_value};
 use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
@@ -28,7 +28,7 @@ pub(super) struct Flags {
 }
 
 /// Prints the completion script for a shell.
-pub(super) fn print_script(
+pub(super) fn print_completion_script(
     flags: &CompletionScriptFlags,
     output: &mut Output,
 ) -> Result<(), CliError> {
@@ -55,12 +55,12 @@ pub(super) fn run(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let lines: Vec<String> =
-        completions(&flags.words, tree).iter().map(|candidate| candidate.join("\t")).collect();
+        find_completion_candidates(&flags.words, tree).iter().map(|candidate| candidate.join("\t")).collect();
     if lines.is_empty() { Ok(()) } else { output.print_bytes(lines.join("\n").as_bytes()) }
 }
 
 /// Returns the completion candidates as `[name, description]` pairs.
-fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
+fn find_completion_candidates(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
     let Some((prefix, before)) = words.split_last() else { return complete_subcommands(tree, "") };
     let (mut command, mut before) = (tree, before.iter());
     while command.has_subcommands() {
@@ -73,7 +73,7 @@ fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
         command = found;
     }
     if command.get_name() == "help" {
-        return complete_help(before.as_slice(), prefix, tree);
+        return complete_help_arguments(before.as_slice(), prefix, tree);
     }
     let mut pending_flag = None;
     let mut has_arguments = false;
@@ -81,7 +81,7 @@ fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
         pending_flag = match split_flag(word.as_ref()) {
             _ if pending_flag.take().is_some() => None,
             Some((flag, None)) => {
-                Some(flag.to_string_lossy().into_owned()).filter(|flag| takes_value(flag, command))
+                Some(flag.to_string_lossy().into_owned()).filter(|flag| flag_takes_value(flag, command))
             }
             Some(_) => None,
             None => {
@@ -114,7 +114,7 @@ fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
 
 /// Completes the arguments of `lictor help`: commands at any depth, and manual topics in the first
 /// position.
-fn complete_help(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[String; 2]> {
+fn complete_help_arguments(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[String; 2]> {
     let mut candidates = find_command(tree, before)
         .map(|command| complete_subcommands(command, prefix))
         .unwrap_or_default();
@@ -128,7 +128,7 @@ fn complete_help(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[
 fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
     let names =
-        visible.map(|command| [command.get_name().to_owned(), help_text(command.get_about())]);
+        visible.map(|command| [command.get_name().to_owned(), styled_text_to_string(command.get_about())]);
     filter_by_prefix(prefix, names)
 }
 
@@ -136,7 +136,7 @@ fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2
 fn complete_flags(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
     let dashes = if prefix.starts_with("--") { "--" } else { "-" };
     let visible = command.get_arguments().filter(|flag| !flag.is_hide_set());
-    let flags = visible.filter_map(|flag| Some((flag.get_long()?, help_text(flag.get_help()))));
+    let flags = visible.filter_map(|flag| Some((flag.get_long()?, styled_text_to_string(flag.get_help()))));
     let help = std::iter::once(("help", "Shows the help of the command".to_owned()));
     filter_by_prefix(
         prefix,
@@ -161,7 +161,7 @@ fn filter_by_prefix(prefix: &str, names: impl Iterator<Item = [String; 2]>) -> V
     names.filter(|[name, _]| name.starts_with(prefix)).collect()
 }
 
-fn help_text(text: Option<&clap::builder::StyledStr>) -> String {
+fn styled_text_to_string(text: Option<&clap::builder::StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 
 use crate::cli::arguments::rewrite_for_clap;
 use crate::cli::command_tree;
-use crate::cli::completion::completions;
+use crate::cli::completion::find_completion_candidates;
 
 #[test]
 fn completes_commands_and_subcommands() {
@@ -62,7 +62,7 @@ fn every_completed_flag_is_accepted() {
         if command.has_subcommands() || command.get_name() == "help" {
             continue;
         }
-        for [flag, _] in completions(&[path.clone(), vec!["-".to_owned()]].concat(), &tree) {
+        for [flag, _] in find_completion_candidates(&[path.clone(), vec!["-".to_owned()]].concat(), &tree) {
             let words = [vec!["lictor".to_owned()], path.clone(), vec![flag, "1".to_owned()]];
             let result =
                 rewrite_for_clap(words.concat().into_iter().map(Into::into).collect(), &tree);
@@ -75,7 +75,7 @@ fn every_completed_flag_is_accepted() {
 
 fn check(typed: &str, expected: &Expect) {
     let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
-    let candidates = completions(&words, &command_tree());
+    let candidates = find_completion_candidates(&words, &command_tree());
     let names: Vec<&str> = candidates.iter().map(|[name, _]| name.as_str()).collect();
     expected.assert_eq(&names.join(" "));
 }

@@ -37,7 +37,7 @@ impl DebugBundle {
         Ok(Self { staging: staging.map_err(write_error)?, dir: dir.to_owned(), archive })
     }
 
-    pub(super) fn append(&self, name: &str, text: &str) -> Result<(), CliError> {
+    pub(super) fn append_to_file(&self, name: &str, text: &str) -> Result<(), CliError> {
         let file = fs_err::OpenOptions::new()
             .create(true)
             .append(true)

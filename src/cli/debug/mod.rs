@@ -60,7 +60,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let missing = capture.missing.into_inner();
     for line in &missing {
         output.print_diagnostic(&format!("warning: {}", line.trim_end()));
-        bundle.append("missing.txt", line)?;
+        bundle.append_to_file("missing.txt", line)?;
     }
     output.print_line(&format!("Saved debug archive: {}", bundle.finish()?.display()))
 }
@@ -83,7 +83,7 @@ impl DebugCapture<'_> {
         tokio::select! {
             // On a signal, stop and save what was recorded so far.
             biased;
-            _ = signals.recv_terminating() => Ok(()),
+            _ = signals.wait_for_terminating_signal() => Ok(()),
             Err(error) = self.record_log() => Err(error),
             ended = self.record_state_and_metrics() => ended,
         }
@@ -93,12 +93,12 @@ impl DebugCapture<'_> {
         for (part, endpoint) in
             [("agent", "self"), ("host", "host"), ("members", "members"), ("history", "history")]
         {
-            self.capture_endpoint(part, endpoint, &format!("{part}.json")).await?;
+            self.save_endpoint_response(part, endpoint, &format!("{part}.json")).await?;
         }
         let mut elapsed = Duration::ZERO;
         for round in 1.. {
             for part in ["metrics", "tasks"] {
-                self.capture_endpoint(part, part, &format!("{part}-{round:03}.json")).await?;
+                self.save_endpoint_response(part, part, &format!("{part}-{round:03}.json")).await?;
             }
             let pause = self
                 .flags
@@ -125,15 +125,15 @@ impl DebugCapture<'_> {
             // Redact only complete lines, because a secret may be split across chunks.
             rest.extend_from_slice(chunk);
             let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            self.bundle.append(
+            self.bundle.append_to_file(
                 "agent.log",
                 &redact::redact_lines(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
             )
         });
-        self.tolerate_agent_error("agent.log", streaming.await)
+        self.continue_after_fetch_error("agent.log", streaming.await)
     }
 
-    async fn capture_endpoint(
+    async fn save_endpoint_response(
         &self,
         part: &str,
         endpoint: &str,
@@ -145,8 +145,8 @@ impl DebugCapture<'_> {
         let result = self
             .fetch_agent_json(endpoint)
             .await
-            .and_then(|value| self.bundle.append(file, &redact::redact_json(value)));
-        self.tolerate_agent_error(file, result)
+            .and_then(|value| self.bundle.append_to_file(file, &redact::redact_json(value)));
+        self.continue_after_fetch_error(file, result)
     }
 
     async fn fetch_agent_json(&self, endpoint: &str) -> Result<serde_json::Value, CliError> {
@@ -159,7 +159,7 @@ impl DebugCapture<'_> {
 
     /// Adds a failure to fetch `file` from the agent to `self.missing`, and returns `Ok`. A local
     /// I/O error is returned instead, and stops the recording.
-    fn tolerate_agent_error(
+    fn continue_after_fetch_error(
         &self,
         file: &str,
         result: Result<(), CliError>,

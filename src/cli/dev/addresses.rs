@@ -13,7 +13,7 @@ pub(super) struct ListenAddresses {
     pub(super) name: String,
     #[serde(default)]
     pub(super) is_client: bool,
-    #[serde(default = "first_datacenter")]
+    #[serde(default = "default_datacenter_name")]
     pub(super) datacenter: String,
     /// A loopback address, which may be shared with other agents.
     pub(super) address: Ipv4Addr,
@@ -51,7 +51,7 @@ impl ClusterSize {
     }
 }
 
-fn first_datacenter() -> String {
+fn default_datacenter_name() -> String {
     "dc1".to_owned()
 }
 
@@ -112,7 +112,7 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
 
 /// Reserves this cluster's addresses until the returned sockets are closed, so that other clusters
 /// do not take them while an agent is stopped.
-pub(super) fn reserve_addresses(allocated: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
+pub(super) fn reserve_loopback_addresses(allocated: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
     let dedicated = allocated.iter().filter(|agent| agent.http == DEFAULT_HTTP_PORT);
     dedicated.map(|agent| UdpSocket::bind((agent.address, RESERVATION_PORT))).collect()
 }
@@ -195,7 +195,7 @@ mod tests {
         let all = allocated.iter().flat_map(|p| [p.http(), p.dns(), p.rpc(), p.gossip()]);
         assert_eq!(all.collect::<BTreeSet<_>>().len(), 80);
 
-        let _reserved = reserve_addresses(&allocated).unwrap();
+        let _reserved = reserve_loopback_addresses(&allocated).unwrap();
         let second_cluster =
             allocate_addresses(ClusterSize { datacenters: 1, servers: 1, clients: 0 }).unwrap();
         assert!(

@@ -46,7 +46,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         {
             let lines =
                 format::format_example_commands(&report, &cluster_dir, flags.place.dir.as_deref());
-            return output.print_text(&format!("{}\n\n{lines}", format::format_table(&report)));
+            return output.print_text(&format!("{}\n\n{lines}", format::format_agent_table(&report)));
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -60,10 +60,10 @@ impl ClusterDir {
         &self,
         requested: &RequestedSize,
     ) -> Result<Vec<ListenAddresses>, CliError> {
-        self.create().map_err(CliError::File)?;
+        self.create_private_dir().map_err(CliError::File)?;
         if self.is_temporary {
             // Remove any files left behind by a cluster that was killed.
-            self.clear().map_err(CliError::File)?;
+            self.remove_contents().map_err(CliError::File)?;
         }
         let file = self.path.join("servers.json");
         if fs_err::exists(&file).map_err(CliError::File)? {
@@ -71,7 +71,7 @@ impl ClusterDir {
             let agents: Vec<ListenAddresses> = serde_json::from_slice(&text).map_err(|error| {
                 CliError::Message(format!("{} cannot be parsed: {error}", file.display()))
             })?;
-            self.check_size_matches(requested, ClusterSize::from_agents(&agents))?;
+            self.ensure_cluster_size_unchanged(requested, ClusterSize::from_agents(&agents))?;
             return Ok(agents);
         }
         let size = requested.to_validated_size()?;
@@ -83,7 +83,7 @@ impl ClusterDir {
     }
 
     /// Returns an error if the requested number of agents differs from the stored cluster.
-    fn check_size_matches(
+    fn ensure_cluster_size_unchanged(
         &self,
         requested: &RequestedSize,
         stored: ClusterSize,
@@ -121,7 +121,7 @@ impl ClusterDir {
         removed.map_err(CliError::File)
     }
 
-    fn create(&self) -> io::Result<()> {
+    fn create_private_dir(&self) -> io::Result<()> {
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
         created.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot create {}: {error}", self.path.display()))
@@ -136,7 +136,7 @@ impl ClusterDir {
         Ok(())
     }
 
-    fn clear(&self) -> io::Result<()> {
+    fn remove_contents(&self) -> io::Result<()> {
         for entry in fs_err::read_dir(&self.path)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {

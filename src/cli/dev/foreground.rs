@@ -41,7 +41,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         ClusterSecurity::load(&cluster_dir)
     };
     let context = "reserve the servers' addresses";
-    let _reserved = addresses::reserve_addresses(&agents)
+    let _reserved = addresses::reserve_loopback_addresses(&agents)
         .map_err(|source| CliError::System { context, source })?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| CliError::System { context: "start", source })?;
@@ -137,7 +137,7 @@ async fn run_control_loop(
         tokio::select! {
             // Check for shutdown first, because it makes all other events irrelevant.
             biased;
-            _ = signals.recv_terminating() => return Ok(None),
+            _ = signals.wait_for_terminating_signal() => return Ok(None),
             end = ended.recv() => return Ok(end),
             Some(ended) = tasks.join_next() => flatten_join_result(ended)?,
             accepted = listener.accept() => {
@@ -147,7 +147,7 @@ async fn run_control_loop(
             }
             _ = ticks.tick() => {
                 let report = servers.query_agent_states().await;
-                reporter.print_changes(report, servers.was_controlled())?;
+                reporter.print_agent_state_changes(report, servers.was_controlled())?;
             }
         }
     }
@@ -169,13 +169,13 @@ async fn handle_control_connection(
     let done = match &request {
         ControlRequest::Status => Ok(()),
         ControlRequest::Start(names) if names.is_empty() => {
-            servers.apply_action(&servers.agent_names(), ProcessAction::Start).await
+            servers.start_or_stop_agents(&servers.agent_names(), ProcessAction::Start).await
         }
-        ControlRequest::Start(names) => servers.apply_action(names, ProcessAction::Start).await,
+        ControlRequest::Start(names) => servers.start_or_stop_agents(names, ProcessAction::Start).await,
         ControlRequest::Stop { servers: names, kill } => {
             let action = if *kill { ProcessAction::Kill } else { ProcessAction::Stop };
             if names.is_empty() {
-                let _ = servers.apply_action(&servers.agent_names(), action).await;
+                let _ = servers.start_or_stop_agents(&servers.agent_names(), action).await;
                 // If shutdown was already requested, this second client gets no response.
                 let _ = end.try_send(StopRequest {
                     connection: stream,
@@ -183,11 +183,11 @@ async fn handle_control_connection(
                 });
                 return Ok(());
             }
-            servers.apply_action(names, action).await
+            servers.start_or_stop_agents(names, action).await
         }
     };
     let answer = match done {
-        Ok(()) => Ok(servers.wait_until_settled().await),
+        Ok(()) => Ok(servers.wait_for_stable_agent_states().await),
         Err(reason) => Err(reason),
     };
     let _ = control::write_response(&mut stream, &answer).await;
@@ -200,7 +200,7 @@ struct ClusterReporter<'a> {
     /// The `-dir` argument as the user typed it.
     dir: Option<&'a Path>,
     output: &'a mut Output,
-    /// Each agent's most recent stable state (see `AgentRole::is_settled`). `None` until the
+    /// Each agent's most recent stable state (see `AgentRole::is_stable_state`). `None` until the
     /// cluster is first ready.
     last: Option<Vec<ServerReport>>,
     /// When a leader was last seen; initially the start time.
@@ -215,12 +215,12 @@ impl ClusterReporter<'_> {
     /// Prints what changed since the last report. An agent that exits before the cluster is first
     /// ready is a startup error, unless `was_controlled` indicates that a control request has
     /// started or stopped an agent.
-    fn print_changes(
+    fn print_agent_state_changes(
         &mut self,
         report: Vec<ServerReport>,
         was_controlled: bool,
     ) -> Result<(), CliError> {
-        let has_leader = servers::has_leaders(&report);
+        let has_leader = servers::has_leader_in_every_datacenter(&report);
         let leaderless_for = self.leader_seen_at.elapsed();
         let have_ports = report.iter().all(|server| server.role != AgentRole::Silent);
         if have_ports || ELECTION_TIME_MAX < leaderless_for {
@@ -231,7 +231,7 @@ impl ClusterReporter<'_> {
         }
         match &mut self.last {
             Some(last) => {
-                for line in format::describe_changes(last, &report, leaderless_for) {
+                for line in format::describe_role_changes(last, &report, leaderless_for) {
                     self.output.print_line(&line)?;
                 }
                 let is_leader_missing = !has_leader && ELECTION_TIME_MAX < leaderless_for;
@@ -239,7 +239,7 @@ impl ClusterReporter<'_> {
                     self.output.print_line(&format::describe_no_leader(&report))?;
                 }
                 self.has_reported_no_leader = is_leader_missing;
-                let settled = last.iter_mut().zip(report).filter(|(_, now)| now.role.is_settled());
+                let settled = last.iter_mut().zip(report).filter(|(_, now)| now.role.is_stable_state());
                 settled.for_each(|(last, now)| *last = now);
             }
             None => {
@@ -252,7 +252,7 @@ impl ClusterReporter<'_> {
                 }
                 let lines = format::format_example_commands(&report, self.cluster_dir, self.dir);
                 self.output
-                    .print_text(&format!("{}\n\n{lines}\n", format::format_table(&report)))?;
+                    .print_text(&format!("{}\n\n{lines}\n", format::format_agent_table(&report)))?;
                 self.output.print_line("Ctrl-C stops the cluster.")?;
                 self.last = Some(report);
             }

@@ -11,7 +11,7 @@ use crate::cli::error::CliError;
 use crate::cli::table::{render_with_header, row};
 
 /// Formats a table of the agents with their state and addresses.
-pub(super) fn format_table(report: &[ServerReport]) -> String {
+pub(super) fn format_agent_table(report: &[ServerReport]) -> String {
     let has_many_datacenters = report
         .windows(2)
         .any(|pair| matches!(pair, [before, after] if before.datacenter != after.datacenter));
@@ -63,7 +63,7 @@ pub(super) fn format_example_commands(
 /// `Silent`.
 ///
 /// `leaderless_for` is how long the cluster had no leader.
-pub(super) fn describe_changes(
+pub(super) fn describe_role_changes(
     before: &[ServerReport],
     after: &[ServerReport],
     leaderless_for: Duration,
@@ -146,13 +146,13 @@ mod tests {
         let before = [server("s1", AgentRole::Leader), server("s2", AgentRole::Follower)];
         let killed = AgentRole::Ended("signal: killed".to_owned());
         let after = [server("s1", killed), server("s2", AgentRole::Leader)];
-        assert_eq!(describe_changes(&before, &before, GAP), Vec::<String>::new());
+        assert_eq!(describe_role_changes(&before, &before, GAP), Vec::<String>::new());
         assert_eq!(
-            describe_changes(&before, &after, GAP),
+            describe_role_changes(&before, &after, GAP),
             ["s1 has ended: signal: killed", "s2 is the leader, after 0.6 s without a leader"]
         );
         let after = [server("s1", AgentRole::Silent), server("s2", AgentRole::Leaderless)];
-        assert_eq!(describe_changes(&before, &after, GAP), Vec::<String>::new());
+        assert_eq!(describe_role_changes(&before, &after, GAP), Vec::<String>::new());
     }
 
     #[test]

@@ -39,20 +39,20 @@ pub(super) enum ProcessState {
 
 /// Starts an agent and executes `actions` on its process. Terminates the agent when the channel is
 /// closed.
-pub(super) async fn supervise(
+pub(super) async fn supervise_agent_process(
     spec: LaunchSpec,
     mut actions: mpsc::Receiver<ProcessAction>,
     state: watch::Sender<ProcessState>,
 ) -> Result<(), CliError> {
     loop {
-        let mut program = launch(&spec)?;
+        let mut program = spawn_agent_process(&spec)?;
         state.send_replace(ProcessState::Running(program.id().unwrap_or_default()));
         let exit_reason = loop {
             tokio::select! {
                 // Check for an exit first, so that no action is applied to a dead process.
                 biased;
                 status = program.wait() => {
-                    break child::describe_failure(status?).unwrap_or_else(|| "exit status 0".to_owned());
+                    break child::describe_failed_exit(status?).unwrap_or_else(|| "exit status 0".to_owned());
                 }
                 action = actions.recv() => match action {
                     Some(ProcessAction::Start) => {}
@@ -77,7 +77,7 @@ pub(super) async fn supervise(
     }
 }
 
-fn launch(spec: &LaunchSpec) -> Result<ChildProcess, CliError> {
+fn spawn_agent_process(spec: &LaunchSpec) -> Result<ChildProcess, CliError> {
     let mut options = fs_err::OpenOptions::new();
     let log =
         options.create(true).append(true).mode(0o640).open(&spec.log).map_err(CliError::File)?;

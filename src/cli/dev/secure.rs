@@ -83,7 +83,7 @@ impl ClusterSecurity {
         key: &str,
         [ca, certificate, key_file]: [&Path; 3],
     ) -> String {
-        let https = https_port(agent.http).map_or(-1, i32::from);
+        let https = choose_https_port(agent.http).map_or(-1, i32::from);
         let display = |path: &Path| path.display().to_string();
         let (ca, certificate, key_file) = (display(ca), display(certificate), display(key_file));
         let token = &self.token;
@@ -116,7 +116,7 @@ impl ClusterSecurity {
             format!("  export CONSUL_HTTP_TOKEN={}", self.token),
             format!("  export CONSUL_CACERT={}", ca.display()),
         ];
-        if let Some(port) = https_port(http) {
+        if let Some(port) = choose_https_port(http) {
             lines.push(format!("  export CONSUL_HTTP_ADDR=https://{address}:{port}"));
         }
         lines.join("\n") + "\n"
@@ -125,7 +125,7 @@ impl ClusterSecurity {
 
 /// Returns the default HTTPS port for an agent on the default HTTP port, and otherwise `None`. Only
 /// such an agent has its own loopback address, on which that port is free.
-fn https_port(http: u16) -> Option<u16> {
+fn choose_https_port(http: u16) -> Option<u16> {
     (http == DEFAULT_HTTP_PORT).then_some(8501)
 }
 

@@ -37,7 +37,7 @@ pub(super) enum AgentRole {
 
 impl AgentRole {
     /// Returns whether the state is stable. `Leaderless` and `Silent` are transient.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_stable_state(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
     }
 }
@@ -95,12 +95,12 @@ impl DevCluster {
             let (actions, receiver) = mpsc::channel(1);
             let (sender, state) = watch::channel(ProcessState::Starting);
             let log = cluster_dir.log_path(&addresses.name);
-            let mut arguments = agent_arguments(addresses, all_addresses, cluster_dir);
+            let mut arguments = build_agent_arguments(addresses, all_addresses, cluster_dir);
             let file = security.map(|security| security.agent_config_path(&addresses.name));
             arguments
                 .extend(file.into_iter().flat_map(|file| ["-config-file".into(), file.into()]));
             arguments.extend(flags.iter().cloned());
-            tasks.spawn(process::supervise(
+            tasks.spawn(process::supervise_agent_process(
                 LaunchSpec { arguments, log: log.clone() },
                 receiver,
                 sender,
@@ -139,7 +139,7 @@ impl DevCluster {
     /// exited.
     ///
     /// The name `leader` selects the current leader.
-    pub(super) async fn apply_action(
+    pub(super) async fn start_or_stop_agents(
         &self,
         names: &[String],
         action: ProcessAction,
@@ -160,7 +160,7 @@ impl DevCluster {
         }
         self.was_controlled.store(true, Ordering::Relaxed);
         for server in chosen {
-            apply_action_and_wait(server, action).await;
+            start_or_stop_agent(server, action).await;
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl DevCluster {
     /// running.
     pub(super) async fn stop_clients(&self) {
         let clients = self.agents.iter().filter(|agent| agent.addresses.is_client);
-        join_all(clients.map(|client| apply_action_and_wait(client, ProcessAction::Stop))).await;
+        join_all(clients.map(|client| start_or_stop_agent(client, ProcessAction::Stop))).await;
     }
 
     /// Returns whether a control request has started or stopped an agent, which shows that the
@@ -184,7 +184,7 @@ impl DevCluster {
 
     /// Waits until all running agents respond and, if there is a quorum, have a leader. Returns
     /// their state then, or after `SETTLE_TIMEOUT`.
-    pub(super) async fn wait_until_settled(&self) -> Vec<ServerReport> {
+    pub(super) async fn wait_for_stable_agent_states(&self) -> Vec<ServerReport> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let report = self.query_agent_states().await;
@@ -220,7 +220,7 @@ impl DevCluster {
             // Report the agent as not ready until it accepts the management token. The first leader
             // stores that token shortly after its election, and the other agents learn it later
             // still.
-            Ok(_) if !self.accepts_token(server).await => AgentRole::Leaderless,
+            Ok(_) if !self.accepts_management_token(server).await => AgentRole::Leaderless,
             Ok(_) if server.addresses.is_client => AgentRole::Client,
             Ok(leader) if leader == server.addresses.rpc() => AgentRole::Leader,
             Ok(_) => AgentRole::Follower,
@@ -230,7 +230,7 @@ impl DevCluster {
 
     /// Returns whether an agent accepts the management token. Always true if the cluster is not
     /// secure.
-    async fn accepts_token(&self, server: &DevAgent) -> bool {
+    async fn accepts_management_token(&self, server: &DevAgent) -> bool {
         let Some(token) = &self.token else { return true };
         let url = format!("http://{}/v1/acl/token/self", server.addresses.http());
         let response = self.http.get(url).header("X-Consul-Token", token).send().await;
@@ -239,7 +239,7 @@ impl DevCluster {
 }
 
 /// Applies an action to one agent, and waits until its process has started or exited.
-async fn apply_action_and_wait(server: &DevAgent, action: ProcessAction) {
+async fn start_or_stop_agent(server: &DevAgent, action: ProcessAction) {
     // Sending fails if the supervisor could not start the process; the supervisor's error then ends
     // the command.
     let _ = server.actions.send(action).await;
@@ -251,18 +251,18 @@ async fn apply_action_and_wait(server: &DevAgent, action: ProcessAction) {
 /// Returns whether every datacenter has a leader and all running agents are in a settled state.
 pub(super) fn is_cluster_ready(report: &[ServerReport]) -> bool {
     let mut running = report.iter().filter(|server| server.pid.is_some());
-    has_leaders(report) && running.all(|agent| agent.role.is_settled())
+    has_leader_in_every_datacenter(report) && running.all(|agent| agent.role.is_stable_state())
 }
 
 /// Returns whether every datacenter has a leader.
-pub(super) fn has_leaders(report: &[ServerReport]) -> bool {
+pub(super) fn has_leader_in_every_datacenter(report: &[ServerReport]) -> bool {
     let leaders = report.iter().filter(|server| server.role == AgentRole::Leader);
     let led: BTreeSet<&str> = leaders.map(|leader| leader.datacenter.as_str()).collect();
     report.iter().all(|server| led.contains(server.datacenter.as_str()))
 }
 
 /// Builds the command line of an agent, including the flags that join it to the servers.
-fn agent_arguments(
+fn build_agent_arguments(
     addresses: &ListenAddresses,
     all: &[ListenAddresses],
     cluster_dir: &ClusterDir,

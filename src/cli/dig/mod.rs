@@ -130,7 +130,7 @@ pub(super) fn query_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec
             match socket.recv(&mut buffer) {
                 Ok(count) => {
                     let answer = buffer.get(..count).unwrap_or_default();
-                    if is_reply(answer, query) {
+                    if is_reply_to_query(answer, query) {
                         return Ok(answer.to_vec());
                     }
                 }
@@ -164,11 +164,11 @@ pub(super) fn exchange_tcp(stream: &mut TcpStream, query: &[u8]) -> std::io::Res
     stream.read_exact(&mut length)?;
     let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
     stream.read_exact(&mut answer)?;
-    if is_reply(&answer, query) { Ok(answer) } else { Err(ErrorKind::InvalidData.into()) }
+    if is_reply_to_query(&answer, query) { Ok(answer) } else { Err(ErrorKind::InvalidData.into()) }
 }
 
 /// Returns whether `answer` has the query's ID and the QR bit set (RFC 1035 §4.1.1).
-fn is_reply(answer: &[u8], query: &[u8]) -> bool {
+fn is_reply_to_query(answer: &[u8], query: &[u8]) -> bool {
     answer.get(..2) == query.get(..2) && answer.get(2).is_some_and(|byte| byte & 0x80 != 0)
 }
 

@@ -12,7 +12,7 @@ pub(super) fn find_dns_server(flags: &Flags, output: &mut Output) -> Result<Sock
     match (configured_dns_address(flags.dns_addr.as_deref()), flags.p) {
         (Some(text), port) => resolve_address(&text, port.unwrap_or(DNS_PORT)),
         (None, Some(port)) => Ok(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)),
-        (None, None) => agent_dns_address(&AgentClient::new(&flags.http, output)?),
+        (None, None) => discover_agent_dns_address(&AgentClient::new(&flags.http, output)?),
     }
 }
 
@@ -24,7 +24,7 @@ pub(in crate::cli) fn configured_dns_address(flag: Option<&str>) -> Option<Strin
 
 /// Returns the agent's DNS address. Falls back to the default port if the agent's HTTP API is
 /// unavailable or requires a token.
-pub(in crate::cli) fn agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
+pub(in crate::cli) fn discover_agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
     let Some(addresses) = found.ok().and_then(|agent| agent.debug_config.dns_addrs) else {

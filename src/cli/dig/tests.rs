@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::thread::JoinHandle;
 
-use crate::cli::dig::{is_reply, is_truncated, query_tcp, query_udp};
+use crate::cli::dig::{is_reply_to_query, is_truncated, query_tcp, query_udp};
 
 #[test]
 fn udp_replies_to_other_queries_are_ignored() {
@@ -55,8 +55,8 @@ fn tcp_reply_to_another_query_is_an_error() {
 
 #[test]
 fn partial_header_is_not_a_reply() {
-    assert!(!is_reply(b"", QUERY));
-    assert!(!is_reply(&QUERY[..2], QUERY));
+    assert!(!is_reply_to_query(b"", QUERY));
+    assert!(!is_reply_to_query(&QUERY[..2], QUERY));
 }
 
 /// A DNS query that consists of only a header.

@@ -35,7 +35,7 @@ pub(super) enum CliError {
         hint: &'static str,
     },
     /// The agent responded with an error status.
-    #[error("{context}: Unexpected response code: {code}{}", parenthesize(body))]
+    #[error("{context}: Unexpected response code: {code}{}", parenthesize_unless_empty(body))]
     HttpStatus {
         /// The failed operation, worded as in Consul.
         context: String,
@@ -82,7 +82,7 @@ pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
     }
     match error {
         CliError::Config(load) if output.is_stderr_terminal() => {
-            output.print_stderr(&escape_file_names(load).to_string());
+            output.print_stderr(&escape_config_errors(load).to_string());
         }
         CliError::Config(_) => output.print_stderr(&format_error_chain(error)),
         _ => output.print_diagnostic(&format_error_chain(error)),
@@ -162,7 +162,7 @@ impl CliError {
             Self::Arguments(error) => error.hint(),
             Self::WithHint { hint, .. } => Some(hint.clone()),
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
-            Self::HttpStatus { code, body, .. } => hint_for_status(*code, body).map(str::to_owned),
+            Self::HttpStatus { code, body, .. } => hint_for_http_status(*code, body).map(str::to_owned),
             Self::Agent(error) => error.hint().map(str::to_owned),
             Self::InvalidResponse { .. } => {
                 Some("is that the HTTP port of an agent? `-http-addr` sets the address".to_owned())
@@ -179,7 +179,7 @@ impl CliError {
 
 /// Escapes file names and indents multi-line messages, so that neither can look like a separate
 /// error on a terminal.
-fn escape_file_names(load: &ConfigLoadError) -> ConfigLoadError {
+fn escape_config_errors(load: &ConfigLoadError) -> ConfigLoadError {
     let errors = load.errors.iter().map(|error| {
         let mut error = error.clone();
         error.message = error.message.replace('\n', "\n    ");
@@ -206,11 +206,11 @@ pub(super) fn format_error_chain(error: &dyn Error) -> String {
     text
 }
 
-fn parenthesize(body: &str) -> String {
+fn parenthesize_unless_empty(body: &str) -> String {
     if body.is_empty() { String::new() } else { format!(" ({body})") }
 }
 
-fn hint_for_status(code: u16, body: &str) -> Option<&'static str> {
+fn hint_for_http_status(code: u16, body: &str) -> Option<&'static str> {
     match code {
         403 if body.contains("ACL bootstrap no longer allowed") => Some(
             "the bootstrap token already exists; if it is lost, write the reset index to \

@@ -64,7 +64,7 @@ pub(super) struct Flags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let job = build_job(flags)?;
+    let job = build_remote_job(flags)?;
     // Validate the filters before the job is announced, since no agent could match an invalid one.
     EventFilter::new(&flags.node, &flags.service, &flags.tag)
         .map_err(|error| CliError::Message(error.to_string()))?;
@@ -81,7 +81,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let session = tokio::select! {
             // If a signal interrupts the request, any session that it creates expires by itself.
             biased;
-            _ = signals.recv_terminating() => return Err(CliError::Silent(1)),
+            _ = signals.wait_for_terminating_signal() => return Err(CliError::Silent(1)),
             session = CliSession::create(&client, context, "Remote Exec", SessionBehavior::Delete) => session?,
         };
         let id = SessionId::try_from(session.id.clone()).map_err(|error| CliError::InvalidResponse {
@@ -93,11 +93,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let result = tokio::select! {
             // A signal takes priority: stop waiting for the programs.
             biased;
-            _ = signals.recv_terminating() => Err(CliError::Silent(1)),
+            _ = signals.wait_for_terminating_signal() => Err(CliError::Silent(1)),
             () = session.renew_until_expired() => {
                 Err(CliError::Message("the session expired: the agents terminate the programs".to_owned()))
             }
-            result = run_job(&client, flags, &job, &call, output) => result,
+            result = run_remote_job(&client, flags, &job, &call, output) => result,
         };
         // Destroy the session first, so that no agent can write a key after the keys are deleted.
         session.destroy().await;
@@ -124,7 +124,7 @@ fn ensure_local_datacenter(datacenter: &str, client: &AgentClient) -> Result<(),
 }
 
 /// Builds the job for the agents from the arguments, or from a script on stdin.
-fn build_job(flags: &Flags) -> Result<RemoteJob, CliError> {
+fn build_remote_job(flags: &Flags) -> Result<RemoteJob, CliError> {
     let wait_ns = i64::try_from(flags.wait.as_nanos()).unwrap_or(i64::MAX);
     let job = RemoteJob { wait_ns, ..RemoteJob::default() };
     let is_script = matches!(flags.words.as_slice(), [word] if word == "-");
@@ -160,7 +160,7 @@ fn missing_command_error() -> CliError {
 
 /// Stores the job in the KV store, fires the event that announces it, and prints the agents' output
 /// until they finish.
-async fn run_job(
+async fn run_remote_job(
     client: &AgentClient,
     flags: &Flags,
     job: &RemoteJob,

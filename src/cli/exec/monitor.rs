@@ -118,7 +118,7 @@ impl<'a> JobMonitor<'a> {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),
         };
-        keys.retain(|key| self.seen.insert(key.clone()) && self.keys.parse(key).is_some());
+        keys.retain(|key| self.seen.insert(key.clone()) && self.keys.parse_node_key(key).is_some());
         Ok(keys)
     }
 
@@ -126,7 +126,7 @@ impl<'a> JobMonitor<'a> {
     /// output, exit code.
     async fn fetch_updates(&self, keys: &[String]) -> Result<Vec<NodeUpdate>, CliError> {
         let mut keys: Vec<_> =
-            keys.iter().filter_map(|key| Some((self.keys.parse(key)?, key))).collect();
+            keys.iter().filter_map(|key| Some((self.keys.parse_node_key(key)?, key))).collect();
         keys.sort_by_key(|((_, update), _)| *update);
         let values =
             keys.into_iter().map(|((node, update), key)| self.fetch_update(node, update, key));

@@ -29,12 +29,12 @@ pub(super) fn run(
         let usage = tree.find_subcommand(topic).map(|command| {
             format!(
                 "\n## The command `lictor {topic}`\n\n```text\n{}\n```",
-                render(command).trim_end()
+                render_command_help(command).trim_end()
             )
         });
         return manual::show_page(&format!("{page}{}", usage.unwrap_or_default()), output);
     }
-    output.print_text(render(resolve_command(tree, &flags.words)?).trim_end())
+    output.print_text(render_command_help(resolve_command(tree, &flags.words)?).trim_end())
 }
 
 /// Looks up the subcommand that `words` names.
@@ -53,7 +53,7 @@ pub(super) fn resolve_command<'a>(
 
 /// Renders the help of a command. The caller must have called `clap::Command::build` on the root
 /// command.
-pub(super) fn render(command: &clap::Command) -> String {
+pub(super) fn render_command_help(command: &clap::Command) -> String {
     without_connection_flags(command).render_help().to_string()
 }
 

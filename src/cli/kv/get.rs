@@ -50,7 +50,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.keys {
         let separator = Some(flags.separator.clone());
         let body = client
-            .fetch_optional(&request.with_param("keys", None).with_param("separator", separator))?;
+            .fetch_if_exists(&request.with_param("keys", None).with_param("separator", separator))?;
         let keys: Vec<String> = match body {
             Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),
@@ -62,7 +62,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         };
     }
     let request = if flags.recurse { request.with_param("recurse", None) } else { request };
-    let body = client.fetch_optional(&request)?;
+    let body = client.fetch_if_exists(&request)?;
     let entries: Vec<KvPair> = match &body {
         Some(body) => decode_json(ERROR_CONTEXT, body)?,
         None if flags.recurse => Vec::new(),

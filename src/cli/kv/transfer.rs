@@ -64,7 +64,7 @@ pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Cli
     let client = AgentClient::new(&flags.client, output)?;
     let context = "Error querying agent";
     let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
-    let entries: Vec<KvPair> = match client.fetch_optional(&request)? {
+    let entries: Vec<KvPair> = match client.fetch_if_exists(&request)? {
         Some(body) => decode_json(context, &body)?,
         None => Vec::new(),
     };

@@ -12,7 +12,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::name::clean_path;
+use lictor_base::model::name::normalize_key_path;
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
 use nix::sys::signal::Signal;
@@ -89,7 +89,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     // A stale read cannot show who holds a lock now.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
     let client = AgentClient::for_blocking_queries(&client, output)?;
-    let prefix = &clean_path(&prefix);
+    let prefix = &normalize_key_path(&prefix);
     client.block_on(async {
         // Install the signal handlers before acquiring anything that needs cleanup.
         let signals = SignalListener::install()?;
@@ -98,7 +98,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let session = tokio::select! {
             // If a signal interrupts the request, any session that it creates expires by itself.
             biased;
-            _ = job.signals.recv_terminating() => {
+            _ = job.signals.wait_for_terminating_signal() => {
                 return Err(CliError::Message(INTERRUPTED_MESSAGE.to_owned()));
             }
             session = create_session(&client, &name, limit) => session?,
@@ -106,7 +106,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let (client, session_id) = (&client, &session.id);
         let context = "Lock acquisition failed";
         let lock = PrefixLock { client, context, prefix, limit, session: session_id, retries_max };
-        let outcome = acquire_and_run(&lock, &session, &mut job).await;
+        let outcome = acquire_lock_and_run_program(&lock, &session, &mut job).await;
         let lock = PrefixLock { context: "Lock release failed", ..lock };
         let released = tokio::time::timeout(RELEASE_TIMEOUT, async {
             let released = lock.release().await;
@@ -169,7 +169,7 @@ impl LockedJob<'_> {
 }
 
 /// Waits for the lock, and runs the program while holding it.
-async fn acquire_and_run(
+async fn acquire_lock_and_run_program(
     lock: &PrefixLock<'_>,
     session: &CliSession<'_>,
     job: &mut LockedJob<'_>,
@@ -181,15 +181,15 @@ async fn acquire_and_run(
     tokio::select! {
         // Signals, the timeout and session expiry take priority over acquiring the lock.
         biased;
-        _ = job.signals.recv_terminating() => return refused(INTERRUPTED_MESSAGE),
-        () = wait_for_optional_timeout(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
+        _ = job.signals.wait_for_terminating_signal() => return refused(INTERRUPTED_MESSAGE),
+        () = sleep_or_wait_forever(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
         () = &mut expired => return refused("Lock acquisition failed: the session expired"),
         taken = lock.acquire() => taken?,
     }
     job.print_verbose("Starting handler");
-    let (failure, has_exited_itself) = match run_child(lock, expired, job).await {
+    let (failure, has_exited_itself) = match run_program_while_locked(lock, expired, job).await {
         Ok((status, has_exited_itself)) => (
-            child::describe_failure(status)
+            child::describe_failed_exit(status)
                 .map(|reason| format!("Error running handler: {reason}")),
             has_exited_itself,
         ),
@@ -206,7 +206,7 @@ async fn acquire_and_run(
 
 /// Runs the program until it exits or has to be terminated. Returns its status, and whether it
 /// exited by itself.
-async fn run_child(
+async fn run_program_while_locked(
     lock: &PrefixLock<'_>,
     mut expired: Pin<&mut impl Future<Output = ()>>,
     job: &mut LockedJob<'_>,
@@ -246,7 +246,7 @@ fn report_lock_lost(job: &mut LockedJob<'_>) {
 }
 
 /// Sleeps for `timeout`, or forever if it is zero.
-async fn wait_for_optional_timeout(timeout: Duration) {
+async fn sleep_or_wait_forever(timeout: Duration) {
     if timeout.is_zero() {
         return std::future::pending().await;
     }

@@ -22,7 +22,7 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
             continue;
         }
         let query = [("acquire", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
-        if lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await? {
+        if lock.put_or_delete_key(Method::PUT, LOCK_KEY, &query, vec![]).await? {
             return Ok(());
         }
         // Either another client took the lock, which wakes the query, or a lock delay is active.
@@ -41,7 +41,7 @@ pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     // Every write overwrites the flags, so resend the value that marks the key as a lock.
     let query = [("release", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
-    lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await.map(|_| ())
+    lock.put_or_delete_key(Method::PUT, LOCK_KEY, &query, vec![]).await.map(|_| ())
 }
 
 /// Determines whether the lock key can be deleted.

@@ -38,7 +38,7 @@ impl PrefixLock<'_> {
     /// Returns the `-verbose` message that describes the lock.
     pub(super) fn describe(&self) -> String {
         if self.limit == 1 {
-            return format!("Setting up lock at path: {}", self.key(LOCK_KEY));
+            return format!("Setting up lock at path: {}", self.full_key_name(LOCK_KEY));
         }
         format!("Setting up semaphore (limit {}) at prefix: {}", self.limit, self.prefix)
     }
@@ -90,7 +90,7 @@ impl PrefixLock<'_> {
             LockKeyState::Absent => Ok(true),
             LockKeyState::InUse => Ok(false),
             LockKeyState::UnusedSince(modify_index) => {
-                self.modify_key(
+                self.put_or_delete_key(
                     Method::DELETE,
                     LOCK_KEY,
                     &[("cas", &modify_index.to_string())],
@@ -107,7 +107,7 @@ impl PrefixLock<'_> {
         index: u64,
         wait: &str,
     ) -> Result<LockEntries, CliError> {
-        let path = key_url_path(&self.key(if self.limit == 1 { LOCK_KEY } else { "" }))?;
+        let path = key_url_path(&self.full_key_name(if self.limit == 1 { LOCK_KEY } else { "" }))?;
         let mut request = ApiRequest::get(self.context, path).with_param("consistent", None);
         if self.limit != 1 {
             request = request.with_param("recurse", None);
@@ -127,14 +127,14 @@ impl PrefixLock<'_> {
     }
 
     /// Writes or deletes a key under the prefix. Returns whether the condition in `query` held.
-    pub(super) async fn modify_key(
+    pub(super) async fn put_or_delete_key(
         &self,
         method: Method,
         name: &str,
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<bool, CliError> {
-        let mut request = ApiRequest::put(self.context, key_url_path(&self.key(name))?, body);
+        let mut request = ApiRequest::put(self.context, key_url_path(&self.full_key_name(name))?, body);
         request.method = method;
         for (key, value) in query {
             request = request.with_param(key, Some((*value).to_owned()));
@@ -143,7 +143,7 @@ impl PrefixLock<'_> {
     }
 
     /// Returns the full key for `name` under the prefix.
-    pub(super) fn key(&self, name: &str) -> String {
+    pub(super) fn full_key_name(&self, name: &str) -> String {
         if self.prefix.is_empty() { name.to_owned() } else { format!("{}/{name}", self.prefix) }
     }
 }

@@ -35,13 +35,13 @@ struct SemaphoreState {
 /// Waits for a free slot, and adds this session to the holders.
 pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     let query = [("acquire", lock.session), ("flags", &SEMAPHORE_FLAGS.to_string())];
-    if !lock.modify_key(Method::PUT, lock.session, &query, vec![]).await? {
+    if !lock.put_or_delete_key(Method::PUT, lock.session, &query, vec![]).await? {
         return Err(semaphore_error(lock, "failed to make contender entry"));
     }
     let mut index = 0;
     loop {
         let found = lock.read_entries(index, BLOCKING_WAIT).await?;
-        let mut state = parse_state(lock, &found.entries)?;
+        let mut state = parse_semaphore_state(lock, &found.entries)?;
         if state.json.limit != lock.limit {
             let (stored, local) = (state.json.limit, lock.limit);
             let message = format!("semaphore limit conflict (lock: {stored}, local: {local})");
@@ -52,7 +52,7 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
             continue;
         }
         state.json.holders.insert(lock.session.to_owned(), true);
-        if write_state(lock, &state).await? {
+        if write_state_with_cas(lock, &state).await? {
             return Ok(());
         }
         index = 0;
@@ -61,18 +61,18 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
 
 /// Returns whether this session is a holder.
 pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
-    parse_state(lock, entries).is_ok_and(|state| state.json.holders.contains_key(lock.session))
+    parse_semaphore_state(lock, entries).is_ok_and(|state| state.json.holders.contains_key(lock.session))
 }
 
 /// Removes this session from the holders, if present, and deletes its key.
 pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     loop {
-        let mut state = parse_state(lock, &lock.read_entries(0, BLOCKING_WAIT).await?.entries)?;
-        if state.json.holders.remove(lock.session).is_none() || write_state(lock, &state).await? {
+        let mut state = parse_semaphore_state(lock, &lock.read_entries(0, BLOCKING_WAIT).await?.entries)?;
+        if state.json.holders.remove(lock.session).is_none() || write_state_with_cas(lock, &state).await? {
             break;
         }
     }
-    lock.modify_key(Method::DELETE, lock.session, &[], vec![]).await.map(|_| ())
+    lock.put_or_delete_key(Method::DELETE, lock.session, &[], vec![]).await.map(|_| ())
 }
 
 /// Determines whether the `.lock` key can be deleted.
@@ -80,7 +80,7 @@ pub(super) fn lock_key_state(
     lock: &PrefixLock<'_>,
     entries: &[KvPair],
 ) -> Result<LockKeyState, CliError> {
-    let SemaphoreState { json, modify_index } = parse_state(lock, entries)?;
+    let SemaphoreState { json, modify_index } = parse_semaphore_state(lock, entries)?;
     Ok(match (json.holders.is_empty(), modify_index) {
         (false, _) => LockKeyState::InUse,
         (true, 0) => LockKeyState::Absent,
@@ -89,8 +89,8 @@ pub(super) fn lock_key_state(
 }
 
 /// Parses the semaphore's state, dropping holders whose sessions have ended.
-fn parse_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreState, CliError> {
-    let key = lock.key(LOCK_KEY);
+fn parse_semaphore_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreState, CliError> {
+    let key = lock.full_key_name(LOCK_KEY);
     let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
         let json = SemaphoreJson { limit: lock.limit, holders: BTreeMap::new() };
         return Ok(SemaphoreState { json, modify_index: 0 });
@@ -106,11 +106,11 @@ fn parse_state(lock: &PrefixLock<'_>, entries: &[KvPair]) -> Result<SemaphoreSta
 }
 
 /// Writes the state with a CAS. Returns `false` if another client changed it first.
-async fn write_state(lock: &PrefixLock<'_>, state: &SemaphoreState) -> Result<bool, CliError> {
+async fn write_state_with_cas(lock: &PrefixLock<'_>, state: &SemaphoreState) -> Result<bool, CliError> {
     let query =
         [("cas", &*state.modify_index.to_string()), ("flags", &SEMAPHORE_FLAGS.to_string())];
     let body = serde_json::json!(state.json).to_string();
-    lock.modify_key(Method::PUT, LOCK_KEY, &query, body.into_bytes()).await
+    lock.put_or_delete_key(Method::PUT, LOCK_KEY, &query, body.into_bytes()).await
 }
 
 fn semaphore_error(lock: &PrefixLock<'_>, message: &str) -> CliError {

@@ -29,14 +29,14 @@ pub(super) struct DrainFlags {
 impl DrainFlags {
     /// Returns whether `-grace` or `-force` was given without `-drain`, which would silently not
     /// drain.
-    pub(super) fn is_drain_missing(&self) -> bool {
+    pub(super) fn has_options_without_drain_flag(&self) -> bool {
         !self.drain && (self.grace.is_some() || self.force)
     }
 }
 
 /// Asks for confirmation before a service loses its last healthy instance. Fails if stdin is not a
 /// terminal, unless `-force` is set.
-pub(super) fn confirm_last_instance(
+pub(super) fn confirm_draining_last_instance(
     client: &AgentClient,
     id: &str,
     flags: &DrainFlags,
@@ -48,7 +48,7 @@ pub(super) fn confirm_last_instance(
         return Ok(());
     }
     let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
-    if io::stdin().is_terminal() && output.confirm(&format!("{text} Continue? [y/N]"))? {
+    if io::stdin().is_terminal() && output.prompt_for_confirmation(&format!("{text} Continue? [y/N]"))? {
         return Ok(());
     }
     Err(CliError::WithHint {

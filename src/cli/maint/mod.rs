@@ -56,13 +56,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (false, _) if flags.drain.drain => {
             return refused("-drain may only be provided with -enable");
         }
-        _ if flags.drain.is_drain_missing() => {
+        _ if flags.drain.has_options_without_drain_flag() => {
             return refused("-grace and -force may only be provided with -drain");
         }
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
-        (false, false) => return print_status(&AgentClient::new(&flags.client, output)?, output),
+        (false, false) => return print_maintenance_status(&AgentClient::new(&flags.client, output)?, output),
         (is_enabled, _) => is_enabled,
     };
     let client = AgentClient::new(&flags.client, output)?;
@@ -83,7 +83,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         request = request.with_param("reason", Some(flags.reason.clone()));
     }
     if flags.drain.drain {
-        drain::confirm_last_instance(&client, &flags.service, &flags.drain, output)?;
+        drain::confirm_draining_last_instance(&client, &flags.service, &flags.drain, output)?;
     }
     client.fetch(&request)?;
     output.print_line(&done)?;
@@ -96,7 +96,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 
 /// Prints the node and the services that are in maintenance, in that order. Prints nothing if there
 /// are none.
-fn print_status(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+fn print_maintenance_status(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
     let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;
     checks.retain(|id, _| id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX));

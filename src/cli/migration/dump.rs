@@ -43,7 +43,7 @@ impl CatalogDump {
     /// Sets `is_server` on the nodes that a `/v1/agent/members` response lists as servers. The
     /// catalog is not enough: after a snapshot restore, Consul's servers lack the service `consul`
     /// for up to a minute.
-    pub(super) fn mark_servers(&mut self, members: &Value) {
+    pub(super) fn mark_server_nodes(&mut self, members: &Value) {
         for member in members.as_array().into_iter().flatten() {
             if let Some(node) = self.0.get_mut(&str_field(member, "Name").to_lowercase()) {
                 node.is_server |= member.pointer("/Tags/role").is_some_and(|role| role == "consul");
@@ -57,12 +57,12 @@ impl DumpedNode {
         let by_id = |list, id, fields| {
             array_field(node, list)
                 .iter()
-                .map(|item| (str_field(item, id).to_lowercase(), pick_fields(item, fields)))
+                .map(|item| (str_field(item, id).to_lowercase(), select_non_empty_fields(item, fields)))
                 .collect()
         };
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
         Self {
-            attributes: pick_fields(node, "Node ID Address TaggedAddresses"),
+            attributes: select_non_empty_fields(node, "Node ID Address TaggedAddresses"),
             is_copy: meta.shift_remove(IMPORTED_META_KEY).is_some(),
             is_server: array_field(node, "Services")
                 .iter()
@@ -84,7 +84,7 @@ impl DumpedNode {
 
 /// Returns an object with only the given space-separated fields. Empty fields are omitted, because
 /// versions differ in whether they include them.
-pub(super) fn pick_fields(object: &Value, fields: &str) -> Value {
+pub(super) fn select_non_empty_fields(object: &Value, fields: &str) -> Value {
     let present = fields.split(' ').filter_map(|name| {
         let mut value = object.get(name).filter(|value| !is_empty(value))?.clone();
         value.sort_all_objects();

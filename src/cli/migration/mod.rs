@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
 use crate::cli::error::CliError;
-use crate::cli::migration::dump::pick_fields;
+use crate::cli::migration::dump::select_non_empty_fields;
 
 /// Returns the connection flags for the old cluster. They reuse the new cluster's certificates, and
 /// its token unless `token_file` is set.
@@ -46,7 +46,7 @@ fn fetch_raft_peers(client: &AgentClient) -> Option<BTreeSet<String>> {
     let request = ApiRequest::get("", "/v1/operator/raft/configuration").with_param("stale", None);
     let configuration: Value = client.fetch_json(&request).ok()?;
     let peers = array_field(&configuration, "Servers").iter();
-    Some(peers.map(|peer| pick_fields(peer, "ID Address").to_string()).collect())
+    Some(peers.map(|peer| select_non_empty_fields(peer, "ID Address").to_string()).collect())
 }
 
 /// Fetches the ID and gossip address of each server that is alive. Requires `node:read`.
@@ -56,25 +56,25 @@ fn fetch_alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
         let tags = member.get("Tags")?;
         let is_alive = member.get("Status")?.as_u64() == Some(MEMBER_ALIVE);
         (is_alive && str_field(tags, "role") == "consul")
-            .then(|| format!("{} {}", str_field(tags, "id"), pick_fields(member, "Addr Port")))
+            .then(|| format!("{} {}", str_field(tags, "id"), select_non_empty_fields(member, "Addr Port")))
     });
     Some(servers.collect())
 }
 
 /// Returns an error unless the token can read all resources of these kinds, because Consul would
 /// silently filter its responses.
-async fn ensure_token_reads_all(
+async fn ensure_token_can_read_all(
     client: &AgentClient,
     context: &str,
     kinds: &[&str],
 ) -> Result<(), CliError> {
     let resources: Vec<_> = kinds.iter().map(|kind| (*kind, String::new())).collect();
-    ensure_token_reads_resources(client, context, &resources).await
+    ensure_token_can_read_resources(client, context, &resources).await
 }
 
 /// Returns an error unless the token can read each `(kind, name)` resource. Takes at most
 /// [`AUTHORIZE_BATCH_MAX`] resources.
-async fn ensure_token_reads_resources(
+async fn ensure_token_can_read_resources(
     client: &AgentClient,
     context: &str,
     resources: &[(&str, String)],
@@ -93,11 +93,11 @@ async fn ensure_token_reads_resources(
     let denied =
         decisions.iter().find(|decision| decision.get("Allow") != Some(&Value::Bool(true)));
     denied.map_or(Ok(()), |decision| {
-        Err(partial_access_error(context, str_field(decision, "Resource")))
+        Err(incomplete_read_access_error(context, str_field(decision, "Resource")))
     })
 }
 
-fn partial_access_error(context: &str, kind: &str) -> CliError {
+fn incomplete_read_access_error(context: &str, kind: &str) -> CliError {
     CliError::WithHint {
         message: format!("{context}: the token may not read every {kind}"),
         hint: "use a token with the policy `global-management`, as in `-token-file FILE`"

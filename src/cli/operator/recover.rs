@@ -39,15 +39,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         CliError::Message(text)
     })?;
     output.print_lines(&render_servers(&servers).lines().collect::<Vec<_>>())?;
-    output.print_lines(&describe_losses(survivor, &servers)?)?;
+    output.print_lines(&describe_lost_log_entries(survivor, &servers)?)?;
     let dir = survivor.data_dir().display();
     if !flags.yes
         && !output
-            .confirm(&format!("Make {} the only server, using `{dir}`? [y/N]", member.node))?
+            .prompt_for_confirmation(&format!("Make {} the only server, using `{dir}`? [y/N]", member.node))?
     {
         return Err(CliError::Message("Nothing was changed.".to_owned()));
     }
-    survivor.write_single_peer_file().map_err(CliError::File)?;
+    survivor.write_single_server_peers_file().map_err(CliError::File)?;
     output.print_lines(&[
         format!("The next start of {} makes it a cluster of its own.", member.node),
         "Then start the other servers with empty data dirs, and let them join it.".to_owned(),
@@ -91,7 +91,7 @@ fn render_servers(servers: &[StoppedServer]) -> String {
 }
 
 /// Describes which log entries are lost if only `survivor` is kept.
-fn describe_losses(
+fn describe_lost_log_entries(
     survivor: &StoppedServer,
     servers: &[StoppedServer],
 ) -> Result<Vec<String>, CliError> {

@@ -13,7 +13,7 @@ use crate::cli::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVE
 use crate::cli::resolver::nsswitch::NssHostSources;
 use crate::cli::resolver::resolv_conf::ResolvConf;
 use crate::cli::resolver::setup::ResolverKind;
-use crate::cli::resolver::{AgentDns, read_lossy};
+use crate::cli::resolver::{AgentDns, read_libc_config_file};
 use crate::cli::table;
 
 pub(super) fn run(
@@ -111,7 +111,7 @@ impl<'a> ResolutionTrace<'a> {
     /// its own address and needs no catalog access.
     fn with_default_name(agent: &'a AgentDns, output: &mut Output) -> Self {
         let trace = Self::new(agent, format!("consul.service.{}", agent.domain));
-        if trace.expected.is_found() || !trace.expected.is_final() {
+        if trace.expected.is_found() || !trace.expected.is_conclusive_answer() {
             return trace;
         }
         output.print_diagnostic(&format!(
@@ -135,7 +135,7 @@ impl<'a> ResolutionTrace<'a> {
     }
 
     fn check_getent(&self, later: &[ResolutionHop]) -> ResolutionHop {
-        let found = lookup::getent(None, &self.name);
+        let found = lookup::lookup_with_getent(None, &self.name);
         let state = if let AddressLookupResult::Failed(kind) = found {
             return ResolutionHop::warning("getent", format!("cannot be run: {kind}"));
         } else if self.matches_agent_answer(&found) {
@@ -151,14 +151,14 @@ impl<'a> ResolutionTrace<'a> {
     /// Checks nsswitch.conf, and then the resolution steps of the first source (`files`, `resolve`
     /// or `dns`) that handles the name.
     fn check_nsswitch(&self) -> Vec<ResolutionHop> {
-        let sources = NssHostSources::parse(&read_lossy("/etc/nsswitch.conf").unwrap_or_default());
-        let downstream = sources.reachable_sources().into_iter().find_map(|source| match source {
+        let sources = NssHostSources::parse(&read_libc_config_file("/etc/nsswitch.conf").unwrap_or_default());
+        let downstream = sources.sources_tried_up_to_dns().into_iter().find_map(|source| match source {
             "dns" => Some(self.check_resolv_conf()),
             "files" => self.check_etc_hosts().map(|hop| vec![hop]),
             // The `resolve` source finds `localhost` only if its module is installed and
             // systemd-resolved is running.
-            "resolve" if lookup::getent(Some(source), "localhost").is_found() => Some(vec![
-                self.check_resolver(RESOLVED_STUB, &lookup::getent(Some(source), &self.name)),
+            "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => Some(vec![
+                self.check_resolver(RESOLVED_STUB, &lookup::lookup_with_getent(Some(source), &self.name)),
             ]),
             _ => None,
         });
@@ -173,7 +173,7 @@ impl<'a> ResolutionTrace<'a> {
     }
 
     fn check_etc_hosts(&self) -> Option<ResolutionHop> {
-        let found = lookup::getent(Some("files"), &self.name);
+        let found = lookup::lookup_with_getent(Some("files"), &self.name);
         let remedy = format!("# Remove `{}` from /etc/hosts.", self.name);
         found.is_found().then(|| {
             ResolutionHop::broken("/etc/hosts", format!("{found} before DNS is queried"), remedy)
@@ -182,7 +182,7 @@ impl<'a> ResolutionTrace<'a> {
 
     /// Checks resolv.conf, and the name server whose answer the C library would use.
     fn check_resolv_conf(&self) -> Vec<ResolutionHop> {
-        let text = read_lossy("/etc/resolv.conf");
+        let text = read_libc_config_file("/etc/resolv.conf");
         let ResolvConf { servers, skipped: unused, mut warnings } =
             ResolvConf::parse(text.as_deref().unwrap_or_default());
         warnings.extend(text.err().map(|error| error.to_string()));
@@ -190,7 +190,7 @@ impl<'a> ResolutionTrace<'a> {
             .iter()
             .map(|&server| (server, lookup::query_addresses(server, &self.name)))
             .collect();
-        let used = answers.iter().position(|(_, found)| found.is_final()).unwrap_or(0);
+        let used = answers.iter().position(|(_, found)| found.is_conclusive_answer()).unwrap_or(0);
         let (server, found) = answers.remove(used);
         let (working, failing): (Vec<_>, Vec<_>) =
             answers.into_iter().partition(|(_, found)| self.matches_agent_answer(found));
@@ -239,7 +239,7 @@ impl<'a> ResolutionTrace<'a> {
             );
             return ResolutionHop::broken("resolver", text, remedy);
         }
-        let kind = lookup::identify_resolver(server);
+        let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
         if self.matches_agent_answer(found) {
             return ResolutionHop::passed(name, text);
@@ -253,11 +253,11 @@ impl<'a> ResolutionTrace<'a> {
             return ResolutionHop::broken(
                 name,
                 format!("{text}: DNSSEC validation fails"),
-                kind.dnssec_remedy(self.agent),
+                kind.dnssec_exemption_instructions(self.agent),
             );
         }
         if *found == AddressLookupResult::Empty(ResponseCode::NoError)
-            && let Some(remedy) = kind.rebinding_remedy(self.agent)
+            && let Some(remedy) = kind.rebinding_exemption_instructions(self.agent)
         {
             return ResolutionHop::broken(
                 name,

@@ -35,7 +35,7 @@ impl AddressLookupResult {
     }
 
     /// Returns whether the C library accepts this result without trying the next server.
-    pub(super) fn is_final(&self) -> bool {
+    pub(super) fn is_conclusive_answer(&self) -> bool {
         matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
     }
 }
@@ -79,7 +79,7 @@ pub(super) fn query_without_dnssec_validation(
 /// them.
 ///
 /// `getent` uses the system's C library even if lictor is linked against a different one.
-pub(super) fn getent(source: Option<&str>, name: &str) -> AddressLookupResult {
+pub(super) fn lookup_with_getent(source: Option<&str>, name: &str) -> AddressLookupResult {
     let source = source.map(|source| format!("--service={source}"));
     match Command::new("getent").args(source).args(["ahosts", name]).output() {
         Ok(output) => {
@@ -92,7 +92,7 @@ pub(super) fn getent(source: Option<&str>, name: &str) -> AddressLookupResult {
 }
 
 /// Identifies a resolver by its address or its `version.bind` record, which it may hide.
-pub(super) fn identify_resolver(server: SocketAddr) -> Option<ResolverKind> {
+pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverKind> {
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);
     }

@@ -101,7 +101,7 @@ impl AgentDns {
             return Ok(Self { address, domain });
         }
         let client = AgentClient::new(&flags.http, output)?;
-        let address = explicit.map_or_else(|| server::agent_dns_address(&client), Ok)?;
+        let address = explicit.map_or_else(|| server::discover_agent_dns_address(&client), Ok)?;
         let settings = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
         let configured = settings.as_ref().ok().and_then(|settings| {
             parse_host_name(settings.debug_config.dns_domain.as_deref()?).ok()
@@ -134,7 +134,7 @@ fn parse_host_name(text: &str) -> Result<String, &'static str> {
 
 /// Reads a C library configuration file. A byte order mark and carriage returns are preserved,
 /// because the library sees them too.
-fn read_lossy(path: &str) -> std::io::Result<String> {
+fn read_libc_config_file(path: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&fs_err::read(path)?).into_owned())
 }
 

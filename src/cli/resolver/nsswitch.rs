@@ -30,11 +30,11 @@ impl NssHostSources {
 
     /// Returns the sources that are consulted for a name that exists only in DNS, up to and
     /// including `dns`.
-    pub(super) fn reachable_sources(&self) -> Vec<&str> {
+    pub(super) fn sources_tried_up_to_dns(&self) -> Vec<&str> {
         let last = self
             .0
             .iter()
-            .position(|source| source_name(source) == "dns" || should_stop_search(source));
+            .position(|source| source_name(source) == "dns" || stops_lookup_if_not_found(source));
         let count = last.map_or(self.0.len(), |last| last + 1);
         self.0.iter().take(count).map(|source| source_name(source)).collect()
     }
@@ -44,7 +44,7 @@ impl NssHostSources {
         let Self(uncommented) = Self::parse(self.to_line().split('#').next().unwrap_or_default());
         let retained = uncommented
             .iter()
-            .map(|source| if should_stop_search(source) { source_name(source) } else { source });
+            .map(|source| if stops_lookup_if_not_found(source) { source_name(source) } else { source });
         let is_missing = uncommented.iter().all(|source| source_name(source) != "dns");
         Self(retained.chain(is_missing.then_some("dns")).map(str::to_owned).collect())
     }
@@ -59,7 +59,7 @@ fn source_name(source: &str) -> &str {
 }
 
 /// Returns whether the search stops when this source does not find the name.
-fn should_stop_search(source: &str) -> bool {
+fn stops_lookup_if_not_found(source: &str) -> bool {
     // mDNS reports UNAVAIL outside `.local`, and `resolve` does while systemd-resolved is not
     // running.
     let is_unavailable = source.starts_with("mdns") || source_name(source) == "resolve";

@@ -32,7 +32,7 @@ impl ResolverKind {
         }
     }
 
-    /// Returns [`Self::config_lines`] with installation instructions as comments, so the whole text
+    /// Returns [`Self::forwarding_config_lines`] with installation instructions as comments, so the whole text
     /// is valid configuration.
     pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
         let location = match self {
@@ -50,17 +50,17 @@ impl ResolverKind {
                 )
             }
             Self::Dnsmasq | Self::Unbound => restart,
-            Self::Bind => self.dnssec_remedy(agent),
+            Self::Bind => self.dnssec_exemption_instructions(agent),
             Self::Direct if agent.address.port() == DNS_PORT => RECURSORS_HINT.to_owned(),
             Self::Direct => format!(
                 "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
             ),
         };
-        format!("# {location}:\n{}\n{rest}", self.config_lines(agent))
+        format!("# {location}:\n{}\n{rest}", self.forwarding_config_lines(agent))
     }
 
     /// Returns the configuration lines that forward the domain, as shown in the manual.
-    pub(super) fn config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
+    pub(super) fn forwarding_config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
         let (ip, port) = (address.ip(), address.port());
         match self {
             Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
@@ -87,7 +87,7 @@ stub-zone:
     }
 
     /// Returns the fix for a resolver that requires DNSSEC signatures from the agent.
-    pub(super) fn dnssec_remedy(self, agent: &AgentDns) -> String {
+    pub(super) fn dnssec_exemption_instructions(self, agent: &AgentDns) -> String {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
             Self::SystemdResolved => format!(
@@ -101,7 +101,7 @@ stub-zone:
     }
 
     /// Returns the fix for a resolver that drops private addresses to prevent DNS rebinding.
-    pub(super) fn rebinding_remedy(self, agent: &AgentDns) -> Option<String> {
+    pub(super) fn rebinding_exemption_instructions(self, agent: &AgentDns) -> Option<String> {
         let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
             Self::Dnsmasq => Some(format!(

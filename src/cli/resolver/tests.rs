@@ -11,7 +11,7 @@ use super::{AgentDns, ResolverKind};
 fn manual_matches_setup_output() {
     let agent = AgentDns { address: "127.0.0.1:8600".parse().unwrap(), domain: "consul".into() };
     for kind in ResolverKind::value_variants() {
-        let quote = format!("```conf\n{}\n", kind.config_lines(&agent));
+        let quote = format!("```conf\n{}\n", kind.forwarding_config_lines(&agent));
         assert!(include_str!("../../manual/resolvers.md").contains(&quote), "{quote}");
     }
 }
@@ -32,8 +32,8 @@ fn nsswitch_search_stops_at_dns_or_return_action() {
         ("hosts: resolve [!UNAVAIL=return] dns", "resolve dns"),
     ] {
         let sources = NssHostSources::parse(text);
-        assert_eq!(sources.reachable_sources().join(" "), reached, "{text}");
-        assert_eq!(sources.with_dns_reachable().reachable_sources().last(), Some(&"dns"), "{text}");
+        assert_eq!(sources.sources_tried_up_to_dns().join(" "), reached, "{text}");
+        assert_eq!(sources.with_dns_reachable().sources_tried_up_to_dns().last(), Some(&"dns"), "{text}");
     }
 }
 

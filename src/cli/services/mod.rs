@@ -91,7 +91,7 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
                 "Service registration requires arguments or -name, not both.".to_owned(),
             ));
         }
-        (Some(name), []) => vec![(name.clone(), body_from_flags(name, flags)?)],
+        (Some(name), []) => vec![(name.clone(), registration_body_from_flags(name, flags)?)],
         (None, []) => {
             return Err(CliError::WithHint {
                 message: "Service registration requires at least one argument or flags.".to_owned(),
@@ -156,7 +156,7 @@ fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliErro
 }
 
 /// Builds the registration body from the flags. Validation is left to the agent.
-fn body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError> {
+fn registration_body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError> {
     let mut body = Map::new();
     body.insert("Name".to_owned(), json!(name));
     let optional_fields = [
@@ -164,7 +164,7 @@ fn body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError>
         ("Address", flags.address.as_ref().map(|address| json!(address))),
         ("Port", flags.port.map(|port| json!(port))),
         ("Tags", (!flags.tag.is_empty()).then(|| json!(flags.tag))),
-        ("Meta", (!flags.meta.is_empty()).then(|| json!(split_pairs(&flags.meta)))),
+        ("Meta", (!flags.meta.is_empty()).then(|| json!(split_key_value_pairs(&flags.meta)))),
         ("TaggedAddresses", parse_tagged_addresses(&flags.tagged_address)?),
     ];
     for (key, value) in optional_fields {
@@ -177,7 +177,7 @@ fn body_from_flags(name: &str, flags: &RegisterFlags) -> Result<Value, CliError>
 
 fn parse_tagged_addresses(pairs: &[String]) -> Result<Option<Value>, CliError> {
     let mut addresses = Map::new();
-    for (network, text) in split_pairs(pairs) {
+    for (network, text) in split_key_value_pairs(pairs) {
         let parsed = text.rsplit_once(':').and_then(|(host, port)| {
             Some((host.trim_matches(['[', ']']), port.parse::<u16>().ok()?))
         });
@@ -191,7 +191,7 @@ fn parse_tagged_addresses(pairs: &[String]) -> Result<Option<Value>, CliError> {
     Ok((!addresses.is_empty()).then_some(Value::Object(addresses)))
 }
 
-fn split_pairs(pairs: &[String]) -> BTreeMap<String, String> {
+fn split_key_value_pairs(pairs: &[String]) -> BTreeMap<String, String> {
     let split = pairs.iter().map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     split.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }

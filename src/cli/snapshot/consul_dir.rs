@@ -26,8 +26,8 @@ struct ConsulSnapshotMeta {
 
 /// Packs the newest snapshot into an unnamed temporary file. `path` is the snapshot's directory, or
 /// any parent up to the data dir.
-pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::fs::File> {
-    let (dir, ConsulSnapshotMeta { description: meta, crc }) = find_newest(path)?;
+pub(super) fn pack_newest_snapshot(path: &Path, output: &mut Output) -> io::Result<std::fs::File> {
+    let (dir, ConsulSnapshotMeta { description: meta, crc }) = find_newest_snapshot(path)?;
     let open_state = || fs::File::open(dir.join("state.bin"));
     if crc64_base64(open_state()?)? != crc {
         return Err(corruption_error(&dir, "the CRC of state.bin does not match"));
@@ -43,7 +43,7 @@ pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::f
     Ok(file)
 }
 
-fn find_newest(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)> {
+fn find_newest_snapshot(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)> {
     let mut candidates = ["raft/snapshots", "snapshots"].into_iter().map(|name| path.join(name));
     let parent = candidates.find(|dir| dir.is_dir()).unwrap_or_else(|| path.to_owned());
     let dirs = fs::read_dir(parent)?.flatten().map(|entry| entry.path());

@@ -96,7 +96,7 @@ fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> 
     let file = parse_file_arg(&flags.operands)?;
     let client = AgentClient::new_without_timeout(&flags.client, output)?;
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
-    let saved = download_and_verify(&client, &unverified).and_then(|archive| {
+    let saved = download_and_verify_snapshot(&client, &unverified).and_then(|archive| {
         fs_err::rename(&unverified, file)
             .map_err(io_error_with_context("Error renaming snapshot file"))?;
         Ok(archive.meta.index)
@@ -108,7 +108,7 @@ fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> 
     output.print_text(&format!("Saved and verified snapshot to index {}", saved?))
 }
 
-fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, CliError> {
+fn download_and_verify_snapshot(client: &AgentClient, path: &Path) -> Result<Archive, CliError> {
     // Use mode 0600, because the snapshot contains the secrets of all tokens.
     let mut unverified = fs_err::OpenOptions::new()
         .write(true)
@@ -124,7 +124,7 @@ fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, Cli
         .flush()
         .and_then(|()| unverified.sync_all())
         .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
-    read_and_verify(open_file(path)?, "Error verifying snapshot file")
+    read_and_verify_snapshot(open_file(path)?, "Error verifying snapshot file")
 }
 
 fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {
@@ -151,7 +151,7 @@ pub(super) fn upload_snapshot(
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     let file = parse_file_arg(&flags.operands)?;
     let Archive { meta: description, catalog, provenance } =
-        read_and_verify(open_snapshot(Path::new(file), output)?, "Error verifying snapshot")?;
+        read_and_verify_snapshot(open_snapshot(Path::new(file), output)?, "Error verifying snapshot")?;
     let tables = archive::table_stats(&catalog);
     if flags.format == OutputFormat::Json {
         let tables = tables
@@ -182,10 +182,10 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
     output.print_pretty(&meta.to_vec(), |meta| {
         format!("{}\n\n{}", render_rows(meta), render_table_stats(&tables))
     })?;
-    if provenance.is_from_consul { print_provenance(&provenance, output) } else { Ok(()) }
+    if provenance.is_from_consul { print_snapshot_origin(&provenance, output) } else { Ok(()) }
 }
 
-fn print_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), CliError> {
+fn print_snapshot_origin(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), CliError> {
     let edition = if provenance.is_enterprise { " Enterprise" } else { "" };
     let location = provenance
         .datacenter
@@ -198,7 +198,7 @@ fn print_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Resu
     let rows = provenance
         .skipped
         .iter()
-        .map(|records| row(&[&records.kind, &records.count.to_string(), &records.explanation()]));
+        .map(|records| row(&[&records.kind, &records.count.to_string(), &records.format_reason_and_names()]));
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         return Ok(());
@@ -218,7 +218,7 @@ fn render_table_stats(tables: &[TableStats]) -> String {
 /// Opens a snapshot file, or builds one from a Consul server's directory.
 fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
     if path.is_dir() {
-        consul_dir::pack_newest(path, output).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
+        consul_dir::pack_newest_snapshot(path, output).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
     } else {
         open_file(path)
     }
@@ -230,7 +230,7 @@ fn open_file(path: &Path) -> Result<File, CliError> {
         .map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
 }
 
-fn read_and_verify(file: File, context: &str) -> Result<Archive, CliError> {
+fn read_and_verify_snapshot(file: File, context: &str) -> Result<Archive, CliError> {
     archive::read(file, RULE_PARSER)
         .map_err(|error| CliError::Message(format!("{context}: {error}")))
 }

@@ -54,7 +54,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(span) = flags.since {
         return history::run(&client, span, flags, output);
     }
-    let notices = client.block_on(fetch_operator_notices(&client))?;
+    let notices = client.block_on(fetch_messages_for_operator(&client))?;
     let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
         Ok(data) => StatusReport::from_data(data),
         Err(error) => {
@@ -89,10 +89,10 @@ async fn fetch_status_data(
 
 /// Fetches the agent's messages for the operator (`Stats.notices` in `/v1/agent/self`). The list is
 /// empty if the token lacks `agent:read`.
-async fn fetch_operator_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
+async fn fetch_messages_for_operator(client: &AgentClient) -> Result<Vec<String>, CliError> {
     let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
     match response.status {
-        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_operator_notices()),
+        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_messages_for_operator()),
         _ => Ok(Vec::new()),
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bo
     let rows: Vec<Vec<String>> = unhealthy.map(node_row).collect();
     if !rows.is_empty() {
         text.push('\n');
-        text.push_str(&render_fitted_table(
+        text.push_str(&render_table_within_width(
             &["Node", "Status", "Reason"],
             rows,
             limit,
@@ -48,7 +48,7 @@ pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bo
         rows.push(vec![format!("{omitted} more"), String::new(), note.to_owned()]);
     }
     text.push('\n');
-    text.push_str(&render_fitted_table(
+    text.push_str(&render_table_within_width(
         &["Service", "Passing", "Reason"],
         rows,
         usize::MAX,
@@ -103,7 +103,7 @@ fn format_status_counts(states: impl Iterator<Item = HealthSeverity>) -> String 
 }
 
 fn node_row(node: &NodeStatusReport) -> Vec<String> {
-    let reason = node.checks.first().map(HealthCheck::summary).unwrap_or_default();
+    let reason = node.checks.first().map(HealthCheck::one_line_summary).unwrap_or_default();
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 
@@ -131,7 +131,7 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
     let status = status.as_str();
     match checks.first() {
         Some(check) if !check.service_id.is_empty() => {
-            format!("{id} on {node} {status}: {}", check.summary())
+            format!("{id} on {node} {status}: {}", check.one_line_summary())
         }
         _ => format!("{id} on {node} {status}, because of its node"),
     }
@@ -139,7 +139,7 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
 
 /// Renders a three-column table within `width`. The first column takes at most a third, and the
 /// last one the remaining space.
-fn render_fitted_table(
+fn render_table_within_width(
     heading: &[&str; 3],
     mut rows: Vec<Vec<String>>,
     rows_max: usize,

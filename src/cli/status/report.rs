@@ -145,7 +145,7 @@ impl StatusReport {
         let instances = self.services.iter_mut().flat_map(|service| &mut service.instances);
         let checks = instances.flat_map(|instance| &mut instance.checks);
         for check in checks.chain(self.nodes.iter_mut().flat_map(|node| &mut node.checks)) {
-            check.output = check.summary().to_owned();
+            check.output = check.one_line_summary().to_owned();
             check.notes.clone_from(&check.output);
         }
         self

@@ -104,7 +104,7 @@ fn agent_notices_are_printed() {
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: vec![],
-        notices: serde_json::from_value::<AgentSelf>(stats).unwrap().into_operator_notices(),
+        notices: serde_json::from_value::<AgentSelf>(stats).unwrap().into_messages_for_operator(),
     };
     expect![[r#"
         Leader     10.0.0.1:8300

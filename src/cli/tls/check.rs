@@ -49,14 +49,14 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
             rows.push(table::row(&[label, peer, finding.subject, &finding.message]));
         }
     };
-    add("this agent", diagnose::check_local(&files));
+    add("this agent", diagnose::diagnose_local_certificate(&files));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(CliError::File)?;
     for host in &flags.hosts {
         let address = resolve_host(host)?;
-        let findings = runtime.block_on(diagnose::check_peer(&files, address, name.as_deref()));
+        let findings = runtime.block_on(diagnose::diagnose_peer_connection(&files, address, name.as_deref()));
         add(host, findings.map_err(super::tls_to_cli_error)?);
     }
     output.print_lines(&table::render_rows(&rows).lines().collect::<Vec<_>>())?;

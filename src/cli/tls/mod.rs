@@ -176,7 +176,7 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         );
     }
     output.print_line(&format!("==> Using {} and {}", ca.display(), key.display()))?;
-    let (certificate, key) = next_unused_paths(dc, role, domain);
+    let (certificate, key) = next_unused_certificate_paths(dc, role, domain);
     save_new_certificate(&pem, &certificate, &key, output)
 }
 
@@ -187,7 +187,7 @@ fn ca_file_paths(domain: &str) -> [PathBuf; 2] {
 
 /// Returns the paths `DC-ROLE-DOMAIN-N.pem` and `DC-ROLE-DOMAIN-N-key.pem` with the lowest `N` for
 /// which neither file exists.
-fn next_unused_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
+fn next_unused_certificate_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
     let names = (0_u32..).map(|number| format!("{dc}-{role}-{domain}-{number}"));
     let mut files = names.map(|name| {
         (PathBuf::from(format!("{name}.pem")), PathBuf::from(format!("{name}-key.pem")))
@@ -250,7 +250,7 @@ pub(super) fn unix_time() -> Duration {
 ///
 /// # Errors
 /// Returns a [`TlsError`] if the files are invalid and would keep an agent from starting.
-pub(in crate::cli) fn expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
+pub(in crate::cli) fn certificate_expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
     Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(unix_time())))

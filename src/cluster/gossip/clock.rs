@@ -27,7 +27,7 @@ impl GossipClock {
     }
 
     /// Sleeps until `deadline`, or forever if it is `None`.
-    pub(in crate::gossip) async fn wait_until(self, deadline: Option<Now>) {
+    pub(in crate::gossip) async fn sleep_until_deadline(self, deadline: Option<Now>) {
         match deadline {
             // Add a millisecond: `now` rounds down, and must not be before the deadline after the
             // wakeup.

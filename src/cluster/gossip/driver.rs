@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::supervise::{self, in_current_process};
+use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -145,10 +145,10 @@ impl StateExchanges {
                 GOSSIP_STREAM_TIMEOUT
             }
         };
-        self.running.spawn(in_current_process(async move {
+        self.running.spawn(in_current_sim_process(async move {
             // Cannot fail: the semaphore is never closed.
             let _permit = permits.acquire().await;
-            let exchange = stream::exchange_state(to, message, time_limit, &*dialer, &keyring);
+            let exchange = stream::exchange_member_records(to, message, time_limit, &*dialer, &keyring);
             let result = supervise::catch_panic_async(exchange).await;
             let result = result.unwrap_or(Err(ExchangeError::TimedOut));
             FinishedExchange { to, origin, result }
@@ -161,27 +161,27 @@ impl PoolDriver {
     pub(in crate::gossip) async fn run(&mut self, stop: &CancellationToken) {
         let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
         loop {
-            self.execute_actions();
-            self.resume_joins();
+            self.execute_membership_actions();
+            self.resume_deferred_joins();
             tokio::select! {
                 // Poll the socket last, so that a flood of datagrams cannot starve the other
                 // branches.
                 biased;
                 () = stop.cancelled() => return,
-                () = self.clock.wait_until(self.membership.next_deadline()) => {
+                () = self.clock.sleep_until_deadline(self.membership.next_deadline()) => {
                     // Process pending datagrams first, so that a probe does not time out while its
                     // ack is queued.
-                    self.receive_batch(&mut buffer, DATAGRAMS_BEFORE_TICK_MAX);
+                    self.receive_pending_datagrams(&mut buffer, DATAGRAMS_BEFORE_TICK_MAX);
                     self.membership.tick(self.clock.now());
                 }
-                Some(Ok(finished)) = self.exchanges.running.join_next() => self.finish_exchange(finished),
+                Some(Ok(finished)) = self.exchanges.running.join_next() => self.handle_finished_state_exchange(finished),
                 Some(Ok((to, reply))) = self.fallback.running.join_next() => {
                     self.membership.finish_tcp_send(to, reply, self.clock.now());
                 }
                 request = self.requests.recv() => match request {
                     Some(PoolRequest::Leave(answer)) => {
                         self.leave(stop).await;
-                        self.flush_member_file().await;
+                        self.save_member_file_on_shutdown().await;
                         let _ = answer.send(());
                         return;
                     }
@@ -191,13 +191,13 @@ impl PoolDriver {
                 // Read datagrams in batches, because the member list is rebuilt after each loop
                 // iteration that changed it. When many agents join, that would be once per
                 // datagram.
-                () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
+                () = wait_readable(&*self.socket) => self.receive_pending_datagrams(&mut buffer, DATAGRAM_BATCH_MAX),
             }
         }
     }
 
     /// Processes up to `count_max` pending datagrams.
-    fn receive_batch(&mut self, buffer: &mut [u8], count_max: usize) {
+    fn receive_pending_datagrams(&mut self, buffer: &mut [u8], count_max: usize) {
         for _ in 0..count_max {
             // Ignore errors: one caused by an earlier send does not affect the next datagram.
             let Ok((length, source)) = self.socket.try_receive(buffer) else { return };
@@ -216,14 +216,14 @@ impl PoolDriver {
             }
         };
         if let Some(tracker) = &mut self.coordinate_tracker
-            && tracker.on_receive(&datagram, self.clock.elapsed())
+            && tracker.inspect_incoming_datagram(&datagram, self.clock.elapsed())
         {
             self.coordinates.send_replace(tracker.coordinates());
         }
         // Ignore empty datagrams: other agents send them only to test whether this UDP port is
         // open.
         if !datagram.is_empty()
-            && let Err(error) = self.membership.receive(&datagram, self.clock.now())
+            && let Err(error) = self.membership.receive_over_udp(&datagram, self.clock.now())
         {
             match error {
                 // Log an unsupported protocol version at debug level: it is frequent during a
@@ -238,13 +238,13 @@ impl PoolDriver {
 
     /// Publishes the member list if it has changed, and executes the state machine's pending
     /// actions.
-    fn execute_actions(&mut self) {
+    fn execute_membership_actions(&mut self) {
         // Publish before sending, so that the local member list never lags behind what peers
         // receive from this agent.
         if let Some(members) = self.membership.members_if_changed() {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
-                tracker.retain_members(&members);
+                tracker.forget_former_members(&members);
             }
             self.members.send_replace(Arc::new(members));
         }
@@ -252,7 +252,7 @@ impl PoolDriver {
             match action {
                 GossipAction::Send { to, mut datagram } => {
                     if let Some(tracker) = &mut self.coordinate_tracker {
-                        tracker.on_send(to, &mut datagram, self.clock.elapsed());
+                        tracker.inspect_outgoing_datagram(to, &mut datagram, self.clock.elapsed());
                     }
                     self.socket.send(&self.keyring.encrypt_datagram(datagram), to);
                 }
@@ -269,15 +269,15 @@ impl PoolDriver {
                 }
                 GossipAction::DeliverEvent(event) => {
                     if let Err(TrySendError::Full(_)) = self.events.try_send(event) {
-                        self.log.log_lost_events(self.clock.now());
+                        self.log.log_dropped_user_events(self.clock.now());
                     }
                 }
                 GossipAction::LogConflict(conflict) => {
-                    self.log.log_conflict(&conflict, self.clock.now());
+                    self.log.log_identity_conflict(&conflict, self.clock.now());
                 }
                 GossipAction::SaveMembers(members) => {
                     if let Some(file) = &mut self.file {
-                        file.write(members);
+                        file.write_in_background(members);
                     }
                 }
             }
@@ -293,7 +293,7 @@ impl PoolDriver {
         StateMessage { sender, datacenter: self.datacenter.clone(), filter, records }
     }
 
-    fn finish_exchange(&mut self, finished: FinishedExchange) {
+    fn handle_finished_state_exchange(&mut self, finished: FinishedExchange) {
         let FinishedExchange { to, origin, result } = finished;
         let now = self.clock.now();
         let result = match result {
@@ -333,12 +333,12 @@ impl PoolDriver {
     fn handle_request(&mut self, request: PoolRequest) {
         let now = self.clock.now();
         match request {
-            PoolRequest::Join { address, reply } => self.join(address, reply, false),
+            PoolRequest::Join { address, reply } => self.start_join_exchange(address, reply, false),
             PoolRequest::SetTags(tags) => self.membership.set_tags(tags, now),
             PoolRequest::ForceLeave { name, is_pruned, reply } => {
                 let _ = reply.send(self.membership.force_leave(&name, is_pruned, now));
             }
-            PoolRequest::Probe(name) => self.membership.probe(&name, now),
+            PoolRequest::Probe(name) => self.membership.check_member_liveness_now(&name, now),
             PoolRequest::FireEvent { event, reply } => {
                 let _ = reply.send(self.membership.fire_event(event, now));
             }
@@ -354,7 +354,7 @@ impl PoolDriver {
     }
 
     /// Saves the members to the member file for the next start.
-    pub(in crate::gossip) async fn flush_member_file(&mut self) {
+    pub(in crate::gossip) async fn save_member_file_on_shutdown(&mut self) {
         let (members, has_left) = (self.membership.members_to_save(), self.membership.has_left());
         if let Some(file) = &mut self.file {
             file.write_on_shutdown(members, has_left).await;
@@ -368,20 +368,20 @@ impl PoolDriver {
         let deadline = now.after(LEAVE_TIMEOUT);
         let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
         while !self.membership.is_leave_acknowledged() && self.clock.now() < deadline {
-            self.execute_actions();
+            self.execute_membership_actions();
             let next = self.membership.next_deadline().map_or(deadline, |next| next.min(deadline));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                () = self.clock.wait_until(Some(next)) => self.membership.tick(self.clock.now()),
+                () = self.clock.sleep_until_deadline(Some(next)) => self.membership.tick(self.clock.now()),
                 Some(Ok((to, reply))) = self.fallback.running.join_next() => {
                     self.membership.finish_tcp_send(to, reply, self.clock.now());
                 }
-                () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
+                () = wait_readable(&*self.socket) => self.receive_pending_datagrams(&mut buffer, DATAGRAM_BATCH_MAX),
             }
         }
         self.membership.finish_leave(self.clock.now());
-        self.execute_actions();
+        self.execute_membership_actions();
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
-use lictor_base::supervise::{self, in_current_process};
+use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -51,7 +51,7 @@ impl PoolDriver {
         let filter = MemberFilter::One(self.membership.identity().name.clone());
         let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
         let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
-        self.fallback.running.spawn(in_current_process(async move {
+        self.fallback.running.spawn(in_current_sim_process(async move {
             let reply = exchange_datagrams_over_tcp(to, &request, &*dialer, &keyring);
             (to, supervise::catch_panic_async(reply).await.unwrap_or(FallbackReply::Failed))
         }));

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lictor_base::accept::{
-    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped, lingering_close,
+    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped, shutdown_and_discard_input,
 };
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
 };
 use lictor_base::model::name::Datacenter;
-use lictor_base::supervise::in_current_process;
+use lictor_base::supervise::in_current_sim_process;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -30,7 +30,7 @@ use crate::gossip::wire::{
 
 /// Serves incoming streams until `stop` is cancelled. Streams over the connection limits are closed
 /// immediately; the peer retries.
-pub(in crate::gossip) async fn serve_streams(
+pub(in crate::gossip) async fn serve_incoming_gossip_streams(
     incoming: IncomingStreams,
     allowed: Arc<[IpNet]>,
     requests: mpsc::Sender<PoolRequest>,
@@ -49,7 +49,7 @@ pub(in crate::gossip) async fn serve_streams(
         }
         let Some(permit) = limiter.try_acquire(PeerAddress::Ip(source.ip())) else { return };
         let (requests, keyring, stop) = (requests.clone(), keyring.clone(), stop.clone());
-        streams.spawn(in_current_process(async move {
+        streams.spawn(in_current_sim_process(async move {
             handle_stream(stream, source, requests, &keyring, stop).await;
             drop(permit);
         }));
@@ -64,7 +64,7 @@ async fn handle_stream(
     keyring: &Keyring,
     stop: CancellationToken,
 ) {
-    let processing = process_frames(&mut stream, source, &requests, keyring);
+    let processing = read_request_and_respond(&mut stream, source, &requests, keyring);
     let timed = timeout(GOSSIP_STREAM_TIMEOUT, processing);
     match timed.await {
         Ok(Ok(()) | Err(FrameError::Io(_))) | Err(_) => {}
@@ -72,7 +72,7 @@ async fn handle_stream(
             // Reply with the local protocol version, so that the peer can report the mismatch to
             // its user.
             let _ = stream.write_u8(VERSION_BYTE).await;
-            lingering_close(stream, LINGER_TIME, &stop).await;
+            shutdown_and_discard_input(stream, LINGER_TIME, &stop).await;
         }
         Ok(Err(error)) => {
             let (source, reason) = (source.ip(), error.to_string());
@@ -87,14 +87,14 @@ async fn handle_stream(
                 _ => return,
             };
             let _ = stream.write_all(&[first, 0, 0, 0, 0]).await;
-            lingering_close(stream, LINGER_TIME, &stop).await;
+            shutdown_and_discard_input(stream, LINGER_TIME, &stop).await;
         }
     }
 }
 
 /// Reads the frames of a request, then sends the response. Each frame's member records are merged
 /// on arrival, so that a large member list is never buffered.
-async fn process_frames(
+async fn read_request_and_respond(
     stream: &mut GossipStream,
     source: SocketAddr,
     requests: &mpsc::Sender<PoolRequest>,
@@ -103,7 +103,7 @@ async fn process_frames(
     loop {
         let frame = wire::read_frame(stream, keyring).await?;
         if let Some(operation) = &frame.keyring_operation {
-            let key_report = Some(keyring.execute_operation(operation));
+            let key_report = Some(keyring.list_or_change_keys(operation));
             let reply =
                 StreamFrame { key_report, ..StreamFrame::new(frame.sender, frame.datacenter) };
             return wire::write_frame(stream, &reply, keyring).await;
@@ -113,7 +113,7 @@ async fn process_frames(
         match response.await {
             Ok(FrameResponse::Continue) => {}
             Ok(FrameResponse::State(message)) => {
-                return stream::write_state(stream, message, keyring).await;
+                return stream::write_member_record_frames(stream, message, keyring).await;
             }
             Ok(FrameResponse::Refused(frame) | FrameResponse::Datagrams(frame)) => {
                 return wire::write_frame(stream, &frame, keyring).await;
@@ -146,7 +146,7 @@ impl PoolDriver {
                     .merge_record_chunk(frame.records, now)
                     .map(|()| FrameResponse::Continue)
             } else {
-                let reply = self.membership.answer_exchange(
+                let reply = self.membership.respond_to_state_exchange(
                     &frame.sender,
                     frame.records,
                     &frame.filter,

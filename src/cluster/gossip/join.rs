@@ -10,7 +10,7 @@ use crate::gossip::wire::MemberFilter;
 impl PoolDriver {
     /// Starts a state exchange to join the agent at `to`. A new agent only pulls the state, and
     /// announces itself in a second exchange.
-    pub(in crate::gossip) fn join(
+    pub(in crate::gossip) fn start_join_exchange(
         &mut self,
         to: SocketAddr,
         reply: JoinReplySender,
@@ -24,8 +24,8 @@ impl PoolDriver {
 
     /// Resumes the deferred joins once no identity conflict is pending, or fails them if a conflict
     /// is confirmed.
-    pub(in crate::gossip) fn resume_joins(&mut self) {
-        if self.exchanges.deferred_joins.is_empty() || self.membership.is_conflict_pending() {
+    pub(in crate::gossip) fn resume_deferred_joins(&mut self) {
+        if self.exchanges.deferred_joins.is_empty() || self.membership.is_verifying_identity_conflict() {
             return;
         }
         for (to, reply) in std::mem::take(&mut self.exchanges.deferred_joins) {
@@ -33,7 +33,7 @@ impl PoolDriver {
                 Some(Claimant { name, address }) => {
                     let _ = reply.send(Err(GossipError::IdentityConflict { name, address }));
                 }
-                None => self.join(to, reply, true),
+                None => self.start_join_exchange(to, reply, true),
             }
         }
     }

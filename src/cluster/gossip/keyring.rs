@@ -89,7 +89,7 @@ impl Keyring {
     }
 
     /// Lists or changes the keys. The error messages match Consul's.
-    pub(in crate::gossip) fn execute_operation(
+    pub(in crate::gossip) fn list_or_change_keys(
         &self,
         operation: &KeyringOperation,
     ) -> KeyringReport {
@@ -255,7 +255,7 @@ mod tests {
         ];
         for (operation, count) in operations.iter().zip([2, 2, 1]) {
             for agent in [&one, &persisted, &other] {
-                let report = agent.execute_operation(operation);
+                let report = agent.list_or_change_keys(operation);
                 assert_eq!((report.keys.len(), report.refusal), (count, None), "{operation:?}");
                 // Agents that have applied the keyring operation can still communicate with those
                 // that have not.
@@ -268,10 +268,10 @@ mod tests {
                 }
             }
         }
-        let refused = persisted.execute_operation(&KeyringOperation::Remove(key(2)));
+        let refused = persisted.list_or_change_keys(&KeyringOperation::Remove(key(2)));
         assert_eq!(refused.refusal.as_deref(), Some("Removing the primary key is not allowed"));
         let restarted = Keyring::with_file(&key(1), false, false, Some(file));
-        assert_eq!(restarted.execute_operation(&KeyringOperation::List).keys, [key(2)]);
+        assert_eq!(restarted.list_or_change_keys(&KeyringOperation::List).keys, [key(2)]);
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl GossipLogger {
         }
     }
 
-    pub(in crate::gossip) fn log_lost_events(&mut self, now: Now) {
+    pub(in crate::gossip) fn log_dropped_user_events(&mut self, now: Now) {
         if self.should_log(&GossipLogSubject::LostEvents, now) {
             tracing::warn!(
                 "user events arrive faster than this agent can process them; some were dropped"
@@ -43,7 +43,7 @@ impl GossipLogger {
         }
     }
 
-    pub(in crate::gossip) fn log_conflict(&mut self, conflict: &IdentityConflict, now: Now) {
+    pub(in crate::gossip) fn log_identity_conflict(&mut self, conflict: &IdentityConflict, now: Now) {
         if !self.should_log(&GossipLogSubject::Conflict(conflict.clone()), now) {
             return;
         }
@@ -104,7 +104,7 @@ impl GossipLogger {
     fn should_log(&mut self, subject: &GossipLogSubject, now: Now) -> bool {
         // Discard the counts of suppressed messages: how often a remote host retries is not worth
         // logging.
-        let _ = self.repeats.poll(now);
-        self.repeats.record(subject, now)
+        let _ = self.repeats.take_due_summaries(now);
+        self.repeats.record_and_should_log(subject, now)
     }
 }

@@ -13,7 +13,7 @@ use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyr
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::supervise::{TaskSupervisor, in_current_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -126,15 +126,15 @@ impl GossipPool {
             file,
         };
         let (token, inbound_requests) = (stop.clone(), requests.clone());
-        tasks.spawn(in_current_process(async move {
+        tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
             while frame.should_restart_after(task.run(&token)).await {}
-            task.flush_member_file().await;
+            task.save_member_file_on_shutdown().await;
         }));
         let keyring = options.keyring.clone();
         let inbound =
-            inbound::serve_streams(sockets.incoming, allowed, inbound_requests, keyring, stop);
-        tasks.spawn(in_current_process(inbound));
+            inbound::serve_incoming_gossip_streams(sockets.incoming, allowed, inbound_requests, keyring, stop);
+        tasks.spawn(in_current_sim_process(inbound));
         tasks.close();
         let events = Arc::new(Mutex::new(events));
         let (keyring, dialer) = (options.keyring.clone(), sockets.dialer);
@@ -261,7 +261,7 @@ impl GossipPool {
     pub fn execute_local_keyring_op(&self, operation: &KeyringOperation) -> MemberKeyringReport {
         MemberKeyringReport {
             node: self.local.0.name.clone(),
-            report: self.keyring.execute_operation(operation),
+            report: self.keyring.list_or_change_keys(operation),
         }
     }
 
@@ -313,7 +313,7 @@ impl GossipPool {
     }
 
     /// Waits until the pool has stopped.
-    pub async fn stopped(&self) {
+    pub async fn wait_until_stopped(&self) {
         self.tasks.wait().await;
     }
 }

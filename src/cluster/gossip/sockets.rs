@@ -149,7 +149,7 @@ impl DatagramSocket for DualStackSocket {
 impl StreamListener for TcpListeners {
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
-            let (stream, source) = Accept::run_accept_loop(self).await?;
+            let (stream, source) = Accept::accept_connection(self).await?;
             Ok((Box::new(stream) as GossipStream, source))
         })
     }
@@ -162,7 +162,7 @@ impl Accept for IncomingStreams {
     type Stream = GossipStream;
     type Peer = SocketAddr;
 
-    fn run_accept_loop(
+    fn accept_connection(
         &self,
     ) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
         self.0.accept()

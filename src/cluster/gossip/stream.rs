@@ -43,7 +43,7 @@ pub(in crate::gossip) enum ExchangeError {
 }
 
 /// Sends `message` to the agent at `to`, and returns that agent's identity and member records.
-pub(in crate::gossip) async fn exchange_state(
+pub(in crate::gossip) async fn exchange_member_records(
     to: SocketAddr,
     message: StateMessage,
     time_limit: Duration,
@@ -54,8 +54,8 @@ pub(in crate::gossip) async fn exchange_state(
         let dialing = timeout(DIAL_TIMEOUT, dialer.dial(to)).await;
         let dialed = dialing.map_err(|_elapsed| ExchangeError::TimedOut)?;
         let mut stream = dialed.map_err(ExchangeError::Connect)?;
-        write_state(&mut stream, message, keyring).await?;
-        read_state(&mut stream, keyring).await
+        write_member_record_frames(&mut stream, message, keyring).await?;
+        read_member_record_frames(&mut stream, keyring).await
     });
     match result.await.unwrap_or(Err(ExchangeError::TimedOut)) {
         Err(ExchangeError::Connect(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -93,7 +93,7 @@ pub(in crate::gossip) async fn send_keyring_request(
 }
 
 /// Writes a state message, split into as many frames as needed.
-pub(in crate::gossip) async fn write_state(
+pub(in crate::gossip) async fn write_member_record_frames(
     stream: &mut GossipStream,
     message: StateMessage,
     keyring: &Keyring,
@@ -113,7 +113,7 @@ pub(in crate::gossip) async fn write_state(
     }
 }
 
-async fn read_state(
+async fn read_member_record_frames(
     stream: &mut GossipStream,
     keyring: &Keyring,
 ) -> Result<(MemberIdentity, Vec<MemberRecord>), ExchangeError> {

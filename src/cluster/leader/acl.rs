@@ -26,7 +26,7 @@ pub fn create_initial_management_token(
         created: now,
         ..AclToken::new(accessor, secret.clone()).with_global_management()
     };
-    Some(if view.tables().acl_bootstrapped == Revision(0) {
+    Some(if view.table_revisions().acl_bootstrapped == Revision(0) {
         Command::AclBootstrap(Box::new(AclBootstrap { token, after: Revision(0) }))
     } else {
         Command::AclTokenSet(Box::new(token))
@@ -35,7 +35,7 @@ pub fn create_initial_management_token(
 
 /// Returns commands that delete all expired tokens.
 #[must_use]
-pub fn delete_expired_tokens(view: &View, now: Now) -> Vec<Command> {
+pub fn plan_expired_token_deletion(view: &View, now: Now) -> Vec<Command> {
     let tokens = view.acl_tokens();
     let expired = tokens.iter().filter(|t| t.expires.is_some_and(|expires| expires <= now));
     expired.map(|t| Command::AclTokenDelete(AclDelete { id: t.accessor.clone() })).collect()

@@ -29,7 +29,7 @@ mod replication;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
-pub use self::acl::{create_initial_management_token, delete_expired_tokens};
+pub use self::acl::{create_initial_management_token, plan_expired_token_deletion};
 pub use self::autopilot::init_autopilot_config;
 pub use self::reconcile::{mark_imported_nodes_stale, reap_orphaned_nodes, reconcile};
 pub use self::replication::{delete_or_localize_global_tokens, replicate_acls};

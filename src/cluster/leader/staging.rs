@@ -17,12 +17,12 @@ impl StagedRestoreReaper {
     /// Returns a command that aborts the pending snapshot restore if no chunk has been uploaded for
     /// `STAGED_RESTORE_IDLE_MAX`.
     #[must_use = "nothing is deleted until the command is proposed"]
-    pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
-        let Some(staged) = view.staged_restore() else {
+    pub fn abort_if_upload_stalled(&mut self, now: Now, view: &View) -> Option<Command> {
+        let Some(staged) = view.restore_in_progress() else {
             self.last_progress = None;
             return None;
         };
-        let parts = staged.part_count();
+        let parts = staged.uploaded_chunk_count();
         let since = match &self.last_progress {
             Some((restore, seen, since)) if *restore == staged.id && *seen == parts => *since,
             Some(_) | None => now,
@@ -49,7 +49,7 @@ mod tests {
         let mut catalog = Catalog::default();
         let mut reaper = StagedRestoreReaper::default();
         let mut poll = |catalog: &Catalog, seconds: u64| {
-            reaper.poll(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
+            reaper.abort_if_upload_stalled(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
         };
         let stage = |catalog: &mut Catalog, number| {
             let part =

@@ -44,7 +44,7 @@ impl ClusterIdStore {
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub(in crate::raft) fn regenerate(data_dir: &Path) -> io::Result<()> {
+    pub(in crate::raft) fn write_random_cluster_id(data_dir: &Path) -> io::Result<()> {
         write_file_atomic(data_dir, CLUSTER_ID_FILE, &random_node_id().to_string())
     }
 

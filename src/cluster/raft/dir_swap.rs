@@ -11,21 +11,21 @@ use fs_err::{self as fs, File};
 
 /// Returns the path at which to write a replacement for `path`, after removing any leftover from an
 /// earlier attempt.
-pub(in crate::raft) fn prepare_replacement(path: &Path) -> io::Result<PathBuf> {
-    let new = sibling_path(path, "new");
+pub(in crate::raft) fn prepare_replacement_path(path: &Path) -> io::Result<PathBuf> {
+    let new = path_with_suffix(path, "new");
     remove_dir_if_exists(&new)?;
     Ok(new)
 }
 
 /// Durably moves the replacement to `path`. The replacement must be fully synced, and no file in
 /// either directory may be open.
-pub(in crate::raft) fn commit_replacement(path: &Path) -> io::Result<()> {
-    let old = sibling_path(path, "old");
+pub(in crate::raft) fn swap_in_replacement_dir(path: &Path) -> io::Result<()> {
+    let old = path_with_suffix(path, "old");
     remove_dir_if_exists(&old)?;
     if path.exists() {
         fs::rename(path, &old)?;
     }
-    fs::rename(sibling_path(path, "new"), path)?;
+    fs::rename(path_with_suffix(path, "new"), path)?;
     if let Some(parent) = path.parent() {
         File::open(parent)?.sync_all()?;
     }
@@ -35,7 +35,7 @@ pub(in crate::raft) fn commit_replacement(path: &Path) -> io::Result<()> {
 /// Completes or rolls back a replacement that a crash interrupted. Must be called before the
 /// directory is opened.
 pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {
-    let (new, old) = (sibling_path(path, "new"), sibling_path(path, "old"));
+    let (new, old) = (path_with_suffix(path, "new"), path_with_suffix(path, "old"));
     if !path.exists() && old.exists() {
         fs::rename(if new.exists() { &new } else { &old }, path)?;
     }
@@ -43,7 +43,7 @@ pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {
     remove_dir_if_exists(&old)
 }
 
-fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
+fn path_with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
     name.push(suffix);
@@ -102,10 +102,10 @@ mod tests {
         let path = dir.path().join("state");
         fs::create_dir(&path).unwrap();
         fs::write(path.join("old"), "").unwrap();
-        let new = prepare_replacement(&path).unwrap();
+        let new = prepare_replacement_path(&path).unwrap();
         fs::create_dir(&new).unwrap();
         fs::write(new.join("new"), "").unwrap();
-        commit_replacement(&path).unwrap();
+        swap_in_replacement_dir(&path).unwrap();
         assert!(path.join("new").exists() && !path.join("old").exists());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }

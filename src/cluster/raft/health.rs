@@ -89,8 +89,8 @@ impl DiskHealth {
 
     /// Records a failure that requires a restart. Only the first failure is kept, because later
     /// ones are its consequences.
-    pub(in crate::raft) fn record_failure(&self, reason: String) {
-        self.set_first_failure(DiskFailure {
+    pub(in crate::raft) fn record_failure_requiring_restart(&self, reason: String) {
+        self.store_failure_if_first(DiskFailure {
             reason,
             at: Instant::now(),
             recovery: DiskRecovery::Restart,
@@ -115,14 +115,14 @@ impl DiskHealth {
         } else {
             DiskRecovery::Restart
         };
-        self.set_first_failure(DiskFailure {
+        self.store_failure_if_first(DiskFailure {
             reason: format!("{operation} failed: {error}"),
             at: Instant::now(),
             recovery,
         });
     }
 
-    fn set_first_failure(&self, failure: DiskFailure) {
+    fn store_failure_if_first(&self, failure: DiskFailure) {
         self.failure.send_if_modified(|first| {
             if first.is_some() {
                 return false;
@@ -144,7 +144,7 @@ impl DiskHealth {
 
     /// Returns whether the disk has failed or is stalled.
     pub(in crate::raft) fn is_failed_or_stalled(&self) -> bool {
-        self.has_failed() || self.stalls.longest_stall().is_some()
+        self.has_failed() || self.stalls.longest_current_stall().is_some()
     }
 
     pub(in crate::raft) fn time_since_failure(&self) -> Option<Duration> {
@@ -168,7 +168,7 @@ impl DiskHealth {
 
     /// Waits until a full disk has enough space to restart openraft. A quarter of `free_bytes_min`
     /// is enough, because the full minimum is only needed to accept new writes as the leader.
-    pub(in crate::raft) async fn wait_for_space(&self) {
+    pub(in crate::raft) async fn wait_for_free_space(&self) {
         loop {
             tokio::time::sleep(SPACE_POLL_INTERVAL).await;
             if (self.free_space)().is_some_and(|free_bytes| free_bytes < self.free_bytes_min / 4) {
@@ -176,7 +176,7 @@ impl DiskHealth {
             }
             let Some(data_dir) = self.data_dir.clone() else { return };
             if matches!(
-                tokio::task::spawn_blocking(move || probe_write(&data_dir)).await,
+                tokio::task::spawn_blocking(move || write_test_file(&data_dir)).await,
                 Ok(Ok(()))
             ) {
                 return;
@@ -185,7 +185,7 @@ impl DiskHealth {
     }
 
     /// Marks the current failure, if any, as requiring an agent restart.
-    pub(in crate::raft) fn require_restart(&self) {
+    pub(in crate::raft) fn mark_failure_as_needing_restart(&self) {
         self.failure.send_modify(|failure| {
             if let Some(failure) = failure {
                 failure.recovery = DiskRecovery::Restart;
@@ -203,11 +203,11 @@ impl DiskHealth {
     /// # Errors
     /// Returns [`ProposeError::Storage`] if the disk has failed or is hung.
     pub(in crate::raft) fn ensure_writable(&self) -> Result<(), ProposeError> {
-        self.write_error().map_or(Ok(()), Err)
+        self.write_rejection_error().map_or(Ok(()), Err)
     }
 
     /// Returns the error for a rejected write if the disk has failed or is hung.
-    pub(in crate::raft) fn write_error(&self) -> Option<ProposeError> {
+    pub(in crate::raft) fn write_rejection_error(&self) -> Option<ProposeError> {
         let failure = self.failure.borrow();
         let failed = failure
             .as_ref()
@@ -266,7 +266,7 @@ pub(in crate::raft) fn is_storage_full(error: &io::Error) -> bool {
 
 /// Writes and removes a test file. Reported free space may be unusable because of a quota or a lack
 /// of inodes.
-fn probe_write(data_dir: &Path) -> io::Result<()> {
+fn write_test_file(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join("room");
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(&vec![0; PROBE_FILE_BYTES])?;

@@ -32,7 +32,7 @@ impl StallTracker {
         let (started, mut operation) = (Instant::now(), pin!(operation));
         match timeout(limit, operation.as_mut()).await {
             Ok(result) => result,
-            Err(_elapsed) => self.await_stalled_operation(operation, started).await,
+            Err(_elapsed) => self.record_stall_until_finished(operation, started).await,
         }
     }
 
@@ -46,11 +46,11 @@ impl StallTracker {
         let (started, mut operation) = (Instant::now(), pin!(operation));
         match with_disk_timeout(operation.as_mut(), bytes).await {
             Ok(result) => result,
-            Err(_elapsed) => self.await_stalled_operation(operation, started).await,
+            Err(_elapsed) => self.record_stall_until_finished(operation, started).await,
         }
     }
 
-    async fn await_stalled_operation<T>(
+    async fn record_stall_until_finished<T>(
         &self,
         operation: impl Future<Output = T>,
         started: Instant,
@@ -64,12 +64,12 @@ impl StallTracker {
     }
 
     /// Returns how long the oldest overdue operation has been running.
-    pub(in crate::raft) fn longest_stall(&self) -> Option<Duration> {
+    pub(in crate::raft) fn longest_current_stall(&self) -> Option<Duration> {
         self.0.borrow().iter().min().map(Instant::elapsed)
     }
 
     pub(in crate::raft) fn is_hung(&self) -> bool {
-        self.longest_stall().is_some_and(|stall| HANG_THRESHOLD <= stall)
+        self.longest_current_stall().is_some_and(|stall| HANG_THRESHOLD <= stall)
     }
 
     pub(in crate::raft) async fn wait_for_stall(&self) {

@@ -50,9 +50,9 @@ pub(in crate::raft) async fn count_state_changes(
             // In a small cluster, an election can finish before this task observes the candidate
             // state.
             if state == ServerState::Leader && last != Some(ServerState::Candidate) {
-                count_state(ServerState::Candidate);
+                count_role_transition(ServerState::Candidate);
             }
-            count_state(state);
+            count_role_transition(state);
             last = Some(state);
         }
         if metrics_rx.changed().await.is_err() {
@@ -61,7 +61,7 @@ pub(in crate::raft) async fn count_state_changes(
     }
 }
 
-fn count_state(state: ServerState) {
+fn count_role_transition(state: ServerState) {
     match state {
         ServerState::Leader => metrics::counter!("consul.raft.state.leader").increment(1),
         ServerState::Candidate => {

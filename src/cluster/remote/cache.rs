@@ -154,15 +154,15 @@ impl CatalogCache {
     pub fn is_cached(&self, key: &ExcerptKey) -> bool {
         let view = self.shared.reader.load();
         match key {
-            ExcerptKey::Service(name) => view.covers_service(name.folded()),
-            ExcerptKey::Node(name) => view.covers_node(name.folded()),
-            ExcerptKey::Token(secret) => view.covers_token(*secret),
+            ExcerptKey::Service(name) => view.can_answer_for_service(name.folded()),
+            ExcerptKey::Node(name) => view.can_answer_for_node(name.folded()),
+            ExcerptKey::Token(secret) => view.can_resolve_token_locally(*secret),
         }
     }
 
     /// Returns the time since a server last confirmed that the cache is current.
     #[must_use]
-    pub fn age(&self) -> Duration {
+    pub fn time_since_last_confirmation(&self) -> Duration {
         lock(&self.shared.state).contact.age()
     }
 
@@ -176,8 +176,8 @@ impl CatalogCache {
     /// prefetched services restored from the cache file are left unchanged.
     pub fn configure_prefetch(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);
-        if let Some(change) = state.prefetcher.configure(scope) {
-            state.record_prefetch_change(change, &self.shared);
+        if let Some(change) = state.prefetcher.set_acl_rules_and_limits(scope) {
+            state.queue_prefetch_change_for_file(change, &self.shared);
             self.shared.resubscribe.notify_one();
         }
     }
@@ -209,17 +209,17 @@ impl CatalogCache {
         };
         let guard = InFlightFetchGuard { cache: self, key, answer };
         // If the caller that runs the fetch is cancelled, the next waiting caller takes over.
-        let first = guard.answer.get_or_init(|| self.fetch_initial(key));
+        let first = guard.answer.get_or_init(|| self.fetch_or_use_prefetched(key));
         first.await.clone()
     }
 
-    async fn fetch_initial(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
+    async fn fetch_or_use_prefetched(&self, key: &ExcerptKey) -> Result<SubscribeOutcome, RemoteQueryError> {
         {
             // While the agent switches to a new cluster, prefer the data prefetched from the old
             // one: the new cluster may not have the entry yet.
             let mut state = lock(&self.shared.state);
             if state.is_switching
-                && let Some(copied) = state.load_prefetched(key, self.now(), &self.shared)
+                && let Some(copied) = state.cache_from_prefetched_data(key, self.now(), &self.shared)
             {
                 return Ok(copied);
             }
@@ -232,13 +232,13 @@ impl CatalogCache {
             }
             ExcerptKey::Node(_) | ExcerptKey::Token(_) => None,
         };
-        let mut fetching = pin!(self.refresh(key, at_least.unwrap_or_default()));
+        let mut fetching = pin!(self.fetch_at_least_revision(key, at_least.unwrap_or_default()));
         let fallback_after = self.shared.route.timeout_adjusted_for_outage(PREFETCH_FALLBACK_AFTER);
         let early = timeout(fallback_after, &mut fetching).await;
         if let Ok(Ok(outcome)) = early {
             return Ok(outcome);
         }
-        let copied = lock(&self.shared.state).load_prefetched(key, self.now(), &self.shared);
+        let copied = lock(&self.shared.state).cache_from_prefetched_data(key, self.now(), &self.shared);
         if let Some(outcome) = copied {
             self.shared.resubscribe.notify_one();
             return Ok(outcome);
@@ -253,7 +253,7 @@ impl CatalogCache {
     ///
     /// # Errors
     /// Returns an error if no server responds within [`FIRST_EXCERPT_TIMEOUT`].
-    pub async fn refresh(
+    pub async fn fetch_at_least_revision(
         &self,
         key: &ExcerptKey,
         at_least: Revision,
@@ -263,8 +263,8 @@ impl CatalogCache {
         let fail_fast = at_least == Revision(0);
         self.shared
             .route
-            .retry((FIRST_EXCERPT_TIMEOUT, fail_fast), || async {
-                let known = self.revisions_to_refresh(key);
+            .retry_with_backoff((FIRST_EXCERPT_TIMEOUT, fail_fast), || async {
+                let known = self.keys_and_revisions_to_request(key);
                 let request = SubscribeRequest { known, at_least, ..SubscribeRequest::default() };
                 let answer =
                     self.fetch_changes(&request).await.map_err(|error| error.to_string())?;
@@ -274,7 +274,7 @@ impl CatalogCache {
                 let changed = &answer.changed;
                 let is_included =
                     changed.is_empty() || changed.iter().any(|(changed_key, _)| changed_key == key);
-                let outcome = self.apply_response(&request, answer);
+                let outcome = self.apply_subscription_response(&request, answer);
                 if outcome == Some(SubscribeOutcome::Cached) {
                     // The blocking subscription call does not include this key yet, so restart it.
                     self.shared.resubscribe.notify_one();
@@ -292,7 +292,7 @@ impl CatalogCache {
     ///
     /// For a node, this includes its cached services. An instance may have moved to another node,
     /// and refreshing only the old node would leave the service without instances.
-    fn revisions_to_refresh(&self, key: &ExcerptKey) -> Vec<(ExcerptKey, Revision)> {
+    fn keys_and_revisions_to_request(&self, key: &ExcerptKey) -> Vec<(ExcerptKey, Revision)> {
         let view = self.shared.reader.load();
         let node = match key {
             ExcerptKey::Node(name) => view.node(name.folded()),
@@ -302,7 +302,7 @@ impl CatalogCache {
         let services: BTreeSet<_> = services.map(|service| service.name.clone()).collect();
         let state = lock(&self.shared.state);
         let with_revision = |key: ExcerptKey| {
-            let known = state.excerpts.confirmed_revision(&key);
+            let known = state.excerpts.base_revision_for_request(&key);
             (key, known)
         };
         let services = services.into_iter().map(ExcerptKey::Service).map(with_revision);
@@ -319,7 +319,7 @@ impl CatalogCache {
         let server = self.wait_for_server().await;
         let call_timeout = request.wait + CATCH_UP_TIMEOUT + RESPONSE_TIMEOUT;
         let body =
-            self.call(server, self.shared.method, encode_message(request), call_timeout).await?;
+            self.call_server_with_failover(server, self.shared.method, encode_message(request), call_timeout).await?;
         let answer = decode_message::<SubscribeResponse>(&body)?;
         if answer.is_behind || answer.age.is_some() {
             self.shared.route.fail_over(server);
@@ -348,7 +348,7 @@ impl CatalogCache {
     }
 
     /// Calls a server, and fails over to the next one on error.
-    pub(super) async fn call(
+    pub(super) async fn call_server_with_failover(
         &self,
         server: SocketAddr,
         method: RpcMethod,
@@ -356,7 +356,7 @@ impl CatalogCache {
         timeout: Duration,
     ) -> Result<Bytes, RpcError> {
         let CatalogCacheInner { transport, route, .. } = &*self.shared;
-        route.call(&**transport, server, method, body, timeout).await
+        route.call_and_track_reachability(&**transport, server, method, body, timeout).await
     }
 
     /// Applies the changed services, nodes and tokens of a response in order, and returns the
@@ -364,7 +364,7 @@ impl CatalogCache {
     ///
     /// Returns `None` if the request must be retried, for example because another response was
     /// applied in the meantime.
-    pub(super) fn apply_response(
+    pub(super) fn apply_subscription_response(
         &self,
         request: &SubscribeRequest,
         answer: SubscribeResponse,
@@ -375,8 +375,8 @@ impl CatalogCache {
             state.contact.record_response(answer.age);
         }
         if let Some(prefetch) = &request.prefetch {
-            let change = state.prefetcher.apply_page(prefetch, answer.prefetch);
-            state.record_prefetch_change(change, &self.shared);
+            let change = state.prefetcher.apply_prefetch_response(prefetch, answer.prefetch);
+            state.queue_prefetch_change_for_file(change, &self.shared);
         }
         let mut last = Some(SubscribeOutcome::Cached);
         for (key, excerpt) in answer.changed {
@@ -389,7 +389,7 @@ impl CatalogCache {
             {
                 return None;
             }
-            last = Some(state.apply_excerpt(&key, known, excerpt, now, &self.shared)?);
+            last = Some(state.cache_service_node_or_token(&key, known, excerpt, now, &self.shared)?);
         }
         last
     }

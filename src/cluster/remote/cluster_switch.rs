@@ -39,11 +39,11 @@ impl CatalogCache {
         );
         state.is_switching = true;
         state.contact.record_disconnect();
-        state.excerpts.mark_all_unconfirmed();
+        state.excerpts.mark_all_entries_outdated();
         // The returned change only indicates whether the cache file must be rewritten, and
         // `needs_rewrite` is already set.
         state.prefetcher.refetch_all_services();
-        state.publisher.publish(state.excerpts.view(), [&Topic::Restore]);
+        state.publisher.publish_and_wake_topics(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();
     }
 
@@ -53,7 +53,7 @@ impl CatalogCache {
     }
 
     /// Waits until the new cluster has a leader and the other agents have had time to register.
-    pub(super) async fn finish_cluster_switch(&self) {
+    pub(super) async fn wait_for_new_cluster_registrations(&self) {
         let request = SubscribeRequest::default();
         while !self.fetch_changes(&request).await.is_ok_and(|it| !it.is_behind && it.age.is_none())
         {

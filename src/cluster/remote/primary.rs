@@ -18,7 +18,7 @@ impl ServerRoute {
     ///
     /// # Errors
     /// Returns an error if no server is known or the call fails.
-    pub async fn forward_subscription(
+    pub async fn forward_subscription_to_primary_dc(
         &self,
         transport: &dyn RpcTransport,
         body: Bytes,
@@ -29,7 +29,7 @@ impl ServerRoute {
         let server = timeout(ROUTE_TIMEOUT, self.wait_for_server()).await.map_err(no_server)?;
         // Use the longest possible timeout. The original caller enforces its own shorter one.
         let call_timeout = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
-        self.call(transport, server, RpcMethod::SubscribeCrossDc, body, call_timeout).await
+        self.call_and_track_reachability(transport, server, RpcMethod::SubscribeCrossDc, body, call_timeout).await
     }
 }
 

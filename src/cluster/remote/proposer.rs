@@ -10,7 +10,7 @@ use lictor_base::model::session::SessionId;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{
     AttemptOutcome, ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture,
-    Proposer, RaftPeer, ReadConsistency, RpcError, RpcMethod, retry_until_final,
+    Proposer, RaftPeer, ReadConsistency, RpcError, RpcMethod, retry_write_while_safe,
 };
 use lictor_state::publish::ViewReader;
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,7 @@ impl RemoteProposer {
     }
 
     /// Sends a request to the servers with retries, and waits until the local cache reflects it.
-    async fn submit(
+    async fn send_and_refresh_cache(
         &self,
         principal: &Principal,
         kind: ClientRequestKind,
@@ -93,7 +93,7 @@ impl RemoteProposer {
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
         let body = encode_message(&ClientRequest { principal, kind });
         let deadline = Instant::now() + self.hold_timeout;
-        let attempt = || self.try_submit(&body, is_idempotent, deadline);
+        let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
         let backoff = |error| async move {
             if deadline <= Instant::now() {
                 return Err(error);
@@ -101,9 +101,9 @@ impl RemoteProposer {
             sleep(RETRY_DELAY).await;
             Ok(())
         };
-        let response = retry_until_final(attempt, backoff).await?;
+        let response = retry_write_while_safe(attempt, backoff).await?;
         if !self.cache.is_switching_cluster()
-            && let Err(error) = self.cache.refresh(&self.node, response.revision).await
+            && let Err(error) = self.cache.fetch_at_least_revision(&self.node, response.revision).await
         {
             // The write itself succeeded, so only log the failed refresh.
             tracing::debug!(error = %error, "cannot refresh the catalog cache after a write");
@@ -113,7 +113,7 @@ impl RemoteProposer {
 
     /// Makes one attempt at the current server. If that server is unavailable, the next attempt
     /// uses another one.
-    async fn try_submit(
+    async fn send_to_current_server(
         &self,
         body: &Bytes,
         is_idempotent: bool,
@@ -123,7 +123,7 @@ impl RemoteProposer {
             return AttemptOutcome::Final(Err(ProposeError::NoLeader));
         };
         let response =
-            self.cache.call(server, RpcMethod::ClientRequest, body.clone(), REQUEST_TIMEOUT).await;
+            self.cache.call_server_with_failover(server, RpcMethod::ClientRequest, body.clone(), REQUEST_TIMEOUT).await;
         let result = response.map(|answer| {
             let unreadable = |error: RpcError| Err(ProposeError::Unconfirmed(error.to_string()));
             decode_message::<Result<ClientResponse, ProposeError>>(&answer)
@@ -148,7 +148,7 @@ impl Proposer for RemoteProposer {
     ) -> ProposeFuture<'a, Reply> {
         Box::pin(async move {
             let response =
-                self.submit(principal, ClientRequestKind::Write(Box::new(command))).await?;
+                self.send_and_refresh_cache(principal, ClientRequestKind::Write(Box::new(command))).await?;
             response.reply.ok_or(ProposeError::Unknown)
         })
     }
@@ -159,17 +159,17 @@ impl Proposer for RemoteProposer {
         session: SessionId,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.submit(principal, ClientRequestKind::Renew(session)).await.map(drop)
+            self.send_and_refresh_cache(principal, ClientRequestKind::Renew(session)).await.map(drop)
         })
     }
 
-    fn change_peers<'a>(
+    fn change_raft_peers<'a>(
         &'a self,
         principal: &'a Principal,
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
         Box::pin(async move {
-            self.submit(principal, ClientRequestKind::ChangePeers(change)).await.map(drop)
+            self.send_and_refresh_cache(principal, ClientRequestKind::ChangePeers(change)).await.map(drop)
         })
     }
 
@@ -183,7 +183,7 @@ impl Proposer for RemoteProposer {
 
     fn cluster_status(&self) -> ClusterStatus {
         let peers = (self.peers)();
-        let last_contact = self.cache.age();
+        let last_contact = self.cache.time_since_last_confirmation();
         let server = self.cache.shared.route.current().filter(|_| last_contact.is_zero());
         // Report the current server as the leader, because any server forwards requests to the real
         // one.
@@ -192,12 +192,12 @@ impl Proposer for RemoteProposer {
     }
 
     fn leader_contact(&self) -> LeaderContact {
-        let last_contact = self.cache.age();
+        let last_contact = self.cache.time_since_last_confirmation();
         let has_leader = last_contact.is_zero();
         LeaderContact { has_leader, last_contact, has_lease: has_leader }
     }
 
-    fn is_view_obsolete(&self) -> bool {
+    fn is_view_from_previous_cluster(&self) -> bool {
         self.cache.is_switching_cluster()
     }
 }
@@ -237,7 +237,7 @@ pub async fn handle_client_request(
             proposer.renew_session(&principal, session).await.map(|()| None)
         }
         ClientRequestKind::ChangePeers(change) => {
-            proposer.change_peers(&principal, change).await.map(|()| None)
+            proposer.change_raft_peers(&principal, change).await.map(|()| None)
         }
     };
     // This server's view already includes the write.

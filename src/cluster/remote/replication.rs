@@ -78,7 +78,7 @@ impl ReplicationClient {
         let (mut rows, mut loading) = (Vec::new(), None);
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
-            let Some(page) = self.fetch_page(request).await? else { return Ok(None) };
+            let Some(page) = self.fetch_acl_page(request).await? else { return Ok(None) };
             if self.version == Some(page.version) {
                 self.acls.revision = page.revision;
                 return Ok(Some(&self.acls));
@@ -96,7 +96,7 @@ impl ReplicationClient {
         }
     }
 
-    async fn fetch_page(
+    async fn fetch_acl_page(
         &self,
         request: ReplicationRequest,
     ) -> Result<Option<ReplicationPage>, RpcError> {
@@ -105,7 +105,7 @@ impl ReplicationClient {
         let body = encode_message(&ReplicationEnvelope { replication: Some(request) });
         let timeout = request.wait + RESPONSE_TIMEOUT;
         let response =
-            self.route.call(&*self.transport, server, RpcMethod::SubscribeCrossDc, body, timeout);
+            self.route.call_and_track_reachability(&*self.transport, server, RpcMethod::SubscribeCrossDc, body, timeout);
         Ok(decode_message::<ReplicationEnvelope<ReplicationPage>>(&response.await?)?.replication)
     }
 }
@@ -124,7 +124,7 @@ impl ReplicationRequest {
         let deadline = Instant::now() + self.wait.min(WAIT_MAX);
         let mut waiter = reader.register_waiter(vec![Topic::Acl]);
         loop {
-            let page = self.build_page(&reader.load());
+            let page = self.build_acl_page(&reader.load());
             if self.known != Some(page.version)
                 || timeout_at(deadline, waiter.changed()).await.is_err()
             {
@@ -133,7 +133,7 @@ impl ReplicationRequest {
         }
     }
 
-    fn build_page(&self, view: &View) -> ReplicationPage {
+    fn build_acl_page(&self, view: &View) -> ReplicationPage {
         let policies = view.acl_policies().into_iter().filter(|it| !it.is_global_management());
         let roles = view.acl_roles().cloned().map(ReplicatedAcl::Role);
         let all: Vec<_> = policies.map(ReplicatedAcl::Policy).chain(roles).collect();
@@ -141,7 +141,7 @@ impl ReplicationRequest {
             ReplicatedAcl::Policy(policy) => policy.modify_revision,
             ReplicatedAcl::Role(role) => role.modify_revision,
         });
-        let modified = revisions.fold(view.tables().restored, Revision::max);
+        let modified = revisions.fold(view.table_revisions().restored, Revision::max);
         let version = AclVersion { modified, count: all.len() };
         let (mut rows, mut bytes) = (Vec::new(), 0);
         if self.known != Some(version) {
@@ -153,7 +153,7 @@ impl ReplicationRequest {
                 rows.push(row);
             }
         }
-        ReplicationPage { version, revision: view.tables().acl, rows }
+        ReplicationPage { version, revision: view.table_revisions().acl, rows }
     }
 }
 

@@ -83,10 +83,10 @@ impl ServerRoute {
         request: &ResolveRequest,
         timeout: Duration,
     ) -> Result<Bytes, RemoteQueryError> {
-        self.retry((timeout, true), || async {
+        self.retry_with_backoff((timeout, true), || async {
             let server = self.wait_for_server().await;
             let body = encode_message(request);
-            let response = self.call(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
+            let response = self.call_and_track_reachability(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
             response.await.map_err(|error| error.to_string())
         })
         .await

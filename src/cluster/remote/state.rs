@@ -54,7 +54,7 @@ impl CatalogCacheState {
     /// Caches a server's data for the service, node or token `key`, unless it does not exist or is
     /// too large, and publishes the changes. Returns `None` if the data is a delta against a
     /// revision that is no longer cached.
-    pub(super) fn apply_excerpt(
+    pub(super) fn cache_service_node_or_token(
         &mut self,
         key: &ExcerptKey,
         known: Revision,
@@ -76,14 +76,14 @@ impl CatalogCacheState {
             return Some(SubscribeOutcome::Absent);
         }
         let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
-        let was_provisional = self.excerpts.is_unconfirmed(key);
+        let was_provisional = self.excerpts.is_entry_outdated(key);
         let changes = self.excerpts.apply_update(key, known, excerpt, now)?;
-        self.record_change(change, shared);
+        self.queue_change_for_cache_file(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_provisional && pinned.contains(key) {
             // Make anti-entropy run a full sync. It last compared the local services with cached
             // node data that the servers had not confirmed and may not have.
-            self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
+            self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
         let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
         let is_local_dc = *method == RpcMethod::Subscribe;
@@ -98,7 +98,7 @@ impl CatalogCacheState {
 
     /// Caches a service or node from the data that was prefetched for outages, for use when no
     /// server responds. Returns `None` if there is no usable data for `key`.
-    pub(super) fn load_prefetched(
+    pub(super) fn cache_from_prefetched_data(
         &mut self,
         key: &ExcerptKey,
         now: Now,
@@ -134,11 +134,11 @@ impl CatalogCacheState {
             }
             ExcerptKey::Token(_) => return None,
         };
-        self.apply_excerpt(key, Revision(0), excerpt, now, shared)
+        self.cache_service_node_or_token(key, Revision(0), excerpt, now, shared)
     }
 
     /// Queues a change to the prefetched services for the next write of the cache file.
-    pub(super) fn record_prefetch_change(
+    pub(super) fn queue_prefetch_change_for_file(
         &mut self,
         change: PrefetchChange,
         shared: &CatalogCacheInner,
@@ -155,7 +155,7 @@ impl CatalogCacheState {
     /// Removes `key` from the cache, which also ends its subscription.
     pub(super) fn evict(&mut self, key: &ExcerptKey, shared: &CatalogCacheInner) {
         let changes = self.excerpts.remove(key);
-        self.record_change(
+        self.queue_change_for_cache_file(
             ExcerptChange { key: key.clone(), known: Revision(0), excerpt: None },
             shared,
         );
@@ -163,11 +163,11 @@ impl CatalogCacheState {
     }
 
     /// Publishes the current view without waking any waiters.
-    pub(super) fn publish(&self) {
-        self.publisher.publish(self.excerpts.view(), []);
+    pub(super) fn publish_view_without_waking(&self) {
+        self.publisher.publish_and_wake_topics(self.excerpts.view(), []);
     }
 
-    fn record_change(&mut self, change: ExcerptChange, shared: &CatalogCacheInner) {
+    fn queue_change_for_cache_file(&mut self, change: ExcerptChange, shared: &CatalogCacheInner) {
         if shared.file.is_some() {
             self.unwritten.excerpts.push(change);
             shared.needs_save.notify_one();
@@ -218,7 +218,7 @@ pub(super) fn restore_cache(
         (confirmed, servers) = (log.confirmed, log.servers);
         for page in log.pages {
             // Ignore the result: the checksum was verified when the page was received.
-            prefetched.apply_page(page);
+            prefetched.apply_changed_services(page);
         }
         for ExcerptChange { key, known, excerpt } in log.changes {
             match excerpt {

@@ -74,7 +74,7 @@ pub async fn handle_subscription(
         let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
         let must_respond = age.is_some() || deadline <= now;
         if let Some(response) =
-            poll_changes(&reader.load(), subscriber, &request.known, prefetch, must_respond)
+            build_response_if_changed(&reader.load(), subscriber, &request.known, prefetch, must_respond)
         {
             return Ok(encode_message(&SubscribeResponse { age, ..response }));
         }
@@ -86,7 +86,7 @@ pub async fn handle_subscription(
 }
 
 /// Returns a response if anything has changed or `must_respond` is set.
-fn poll_changes(
+fn build_response_if_changed(
     view: &View,
     subscriber: SubscriberKind,
     known: &[(ExcerptKey, Revision)],
@@ -95,11 +95,11 @@ fn poll_changes(
 ) -> Option<SubscribeResponse> {
     let has_page =
         prefetch.is_some_and(|request| request.known != prefetch::last_change_revision(view));
-    let mut response = collect_changes(view, subscriber, known);
+    let mut response = collect_changed_subscriptions(view, subscriber, known);
     if response.changed.is_empty() && !has_page && !must_respond {
         return None;
     }
-    response.prefetch = prefetch.map(|request| prefetch::build_page(view, request));
+    response.prefetch = prefetch.map(|request| prefetch::build_changed_services_page(view, request));
     let excerpt_bytes: usize = response.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
     let page_bytes = response.prefetch.as_ref().map_or(0, PrefetchPage::size_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
@@ -118,7 +118,7 @@ async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
     loop {
         let is_caught_up = {
             let view = reader.load();
-            view.is_complete() && revision <= view.revision()
+            view.has_entire_catalog() && revision <= view.revision()
         };
         if is_caught_up || deadline <= Instant::now() {
             return is_caught_up;
@@ -139,7 +139,7 @@ fn topic_for_key(key: &ExcerptKey) -> Topic {
 
 /// Collects the data of each subscribed service, node and token whose revision differs from the
 /// agent's, up to the response size limit.
-fn collect_changes(
+fn collect_changed_subscriptions(
     view: &View,
     subscriber: SubscriberKind,
     known: &[(ExcerptKey, Revision)],
@@ -148,7 +148,7 @@ fn collect_changes(
         SubscribeResponse { revision: view.revision(), ..SubscribeResponse::default() };
     let mut bytes = 0;
     for (key, known) in known {
-        if view.excerpt_revision(key) == *known {
+        if view.revision_for_cache_key(key) == *known {
             continue;
         }
         let excerpt = match subscriber {
@@ -175,13 +175,13 @@ fn entry_data_for_local_dc(view: &View, key: &ExcerptKey, known: Revision) -> Ex
     {
         return build_too_large_placeholder(view, key);
     }
-    view.excerpt(key, known)
+    view.collect_for_client_cache(key, known)
 }
 
 /// Returns the data for `key` that another datacenter may see: the permissions of a global token,
 /// and nothing for any other key.
 fn entry_data_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
-    let revision = view.excerpt_revision(key);
+    let revision = view.revision_for_cache_key(key);
     let ExcerptKey::Token(secret) = key else {
         return Excerpt { revision, ..Excerpt::default() };
     };
@@ -192,7 +192,7 @@ fn entry_data_for_remote_dc(view: &View, key: &ExcerptKey) -> Excerpt {
 }
 
 fn build_too_large_placeholder(view: &View, key: &ExcerptKey) -> Excerpt {
-    let revision = view.excerpt_revision(key);
+    let revision = view.revision_for_cache_key(key);
     Excerpt { revision, is_too_large: true, ..Excerpt::default() }
 }
 

@@ -15,10 +15,10 @@ impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
-            tokio::join!(self.run_subscription(), self.run_eviction(), self.run_persistence())
+            tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
         };
         stop.run_until_cancelled(work).await;
-        if let Err(reason) = self.save().await {
+        if let Err(reason) = self.write_cache_file().await {
             tracing::warn!(reason, "cannot save the catalog cache on shutdown");
         }
     }
@@ -30,13 +30,13 @@ impl CatalogCache {
         let mut is_resubscribing = false;
         loop {
             if self.is_switching_cluster() {
-                self.finish_cluster_switch().await;
+                self.wait_for_new_cluster_registrations().await;
                 behind = 0;
             }
             if SERVERS_BEHIND_MAX <= behind {
                 self.restart_prefetch();
             }
-            let mut request = self.build_request();
+            let mut request = self.build_subscription_request();
             if request.known.is_empty() {
                 self.shared.resubscribe.notified().await;
                 continue;
@@ -70,7 +70,7 @@ impl CatalogCache {
                     // Servers without a leader respond immediately, so poll them at the slowest
                     // rate.
                     let is_current = response.age.is_none();
-                    self.apply_response(&request, response);
+                    self.apply_subscription_response(&request, response);
                     behind = 0;
                     delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
                 }
@@ -87,12 +87,12 @@ impl CatalogCache {
 
     /// Builds a subscription request for all cached keys, and for the `pinned` keys that are
     /// subscribed to even if never queried.
-    fn build_request(&self) -> SubscribeRequest {
+    fn build_subscription_request(&self) -> SubscribeRequest {
         let state = lock(&self.shared.state);
         let cached = state
             .excerpts
             .revisions()
-            .map(|(key, _)| (key.clone(), state.excerpts.confirmed_revision(key)));
+            .map(|(key, _)| (key.clone(), state.excerpts.base_revision_for_request(key)));
         let mut known: Vec<_> = cached.collect();
         let missing = self.shared.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
@@ -103,14 +103,14 @@ impl CatalogCache {
             if state.contact.is_connected() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
         let at_least =
-            prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.newest_revision());
+            prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
         SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch }
     }
 
     fn restart_prefetch(&self) {
         let mut state = lock(&self.shared.state);
         let change = state.prefetcher.refetch_all_services();
-        state.record_prefetch_change(change, &self.shared);
+        state.queue_prefetch_change_for_file(change, &self.shared);
     }
 
     /// Periodically evicts cached services, nodes and tokens that have not been read for
@@ -120,31 +120,31 @@ impl CatalogCache {
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticker.tick().await;
-            self.evict_idle();
+            self.evict_idle_entries();
         }
     }
 
-    fn evict_idle(&self) {
+    fn evict_idle_entries(&self) {
         let now = self.now();
         let mut state = lock(&self.shared.state);
-        state.excerpts.record_accesses(now);
+        state.excerpts.update_last_access_times(now);
         let can_evict = |key: &_| !self.shared.pinned.contains(key);
         while let Some((key, accessed_at)) = state.excerpts.least_recently_used(can_evict)
             && EXCERPT_IDLE_MAX <= now.since(accessed_at)
         {
             state.evict(&key, &self.shared);
         }
-        state.publish();
+        state.publish_view_without_waking();
     }
 
     /// Writes the cache file shortly after each change.
-    async fn run_persistence(&self) {
+    async fn run_cache_file_writer(&self) {
         let mut has_failed = false;
         loop {
             self.shared.needs_save.notified().await;
             // Batch changes that occur in quick succession into one write.
             sleep(SAVE_DEBOUNCE).await;
-            let saved = self.save().await;
+            let saved = self.write_cache_file().await;
             if let Err(reason) = &saved {
                 if !has_failed {
                     let message = "cannot save the catalog cache; retrying";
@@ -158,13 +158,13 @@ impl CatalogCache {
     }
 
     /// Writes the pending changes to the cache file.
-    async fn save(&self) -> Result<(), String> {
+    async fn write_cache_file(&self) -> Result<(), String> {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
         let needs_snapshot = lock(&file).needs_snapshot();
         let (now, servers) = (self.now(), self.shared.route.servers());
         let unwritten =
             lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
-        let written = tokio::task::spawn_blocking(move || lock(&file).write(&unwritten)).await;
+        let written = tokio::task::spawn_blocking(move || lock(&file).write_snapshot_or_log_entry(&unwritten)).await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -124,15 +124,15 @@ impl RpcTestNetwork {
         self.dialer.dial(agent.address).await.unwrap()
     }
 
-    pub fn cut(&self, number: u8) {
+    pub fn cut_link(&self, number: u8) {
         self.set_link_status(number, LinkStatus::Cut);
     }
 
-    pub fn freeze(&self, number: u8) {
+    pub fn freeze_link(&self, number: u8) {
         self.set_link_status(number, LinkStatus::Frozen);
     }
 
-    pub fn heal(&self, number: u8) {
+    pub fn restore_link(&self, number: u8) {
         self.set_link_status(number, LinkStatus::Up);
     }
 
@@ -221,7 +221,7 @@ impl Accept for MemoryListener {
     type Stream = DuplexStream;
     type Peer = SocketAddr;
 
-    async fn run_accept_loop(&self) -> io::Result<(DuplexStream, SocketAddr)> {
+    async fn accept_connection(&self) -> io::Result<(DuplexStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(stream) => Ok((stream, SocketAddr::from(([10, 0, 0, 100], 40_000)))),
             None => std::future::pending().await,

@@ -13,7 +13,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::number::Ttl;
 use lictor_base::model::time::parse_duration;
 
-use crate::build::{report_at_key, set_if_some};
+use crate::build::{report_error_at_key, set_if_some};
 use crate::config::Config;
 use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
@@ -67,7 +67,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
             let text = format!(
                 "dns_config.udp_answer_limit cannot be {limit}. Must be greater than or equal to zero"
             );
-            report_at_key(diagnostics, configured, "udp_answer_limit", &text);
+            report_error_at_key(diagnostics, configured, "udp_answer_limit", &text);
         }
         // Clamp `udp_answer_limit` to 8 records, the most that Consul sends. Treat 0 as 8 too,
         // because Consul would send no records, which is useless.
@@ -83,7 +83,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
                 let text = format!(
                     "dns_config.a_record_limit cannot be {limit}. Must be greater than or equal to zero"
                 );
-                report_at_key(diagnostics, configured, "a_record_limit", &text);
+                report_error_at_key(diagnostics, configured, "a_record_limit", &text);
             }
             Err(_) => dns.a_record_limit = u16::MAX,
         }
@@ -103,7 +103,7 @@ pub(crate) fn read_dns_settings(diagnostics: &mut Diagnostics, root: &ConfigValu
 }
 
 /// Reads `allow_clients` and `deny_clients`.
-pub(crate) fn read_client_access(
+pub(crate) fn read_dns_access_list(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
 ) -> DnsAccessList {
@@ -122,7 +122,7 @@ fn read_networks(diagnostics: &mut Diagnostics, configured: &ConfigValue, key: &
         match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
             Ok(network) if networks.len() < ADDRESSES_MAX => networks.push(network),
             Ok(_) => {
-                report_at_key(
+                report_error_at_key(
                     diagnostics,
                     configured,
                     key,
@@ -148,7 +148,7 @@ pub(crate) fn read_domains(diagnostics: &mut Diagnostics, root: &ConfigValue, co
     set_if_some(&mut config.domain, read_domain(diagnostics, root, "domain"));
     config.alt_domain = read_domain(diagnostics, root, "alt_domain");
     if config.alt_domain.as_ref() == Some(&config.domain) {
-        report_at_key(diagnostics, root, "alt_domain", "`alt_domain` is the same as `domain`");
+        report_error_at_key(diagnostics, root, "alt_domain", "`alt_domain` is the same as `domain`");
     }
 }
 
@@ -166,7 +166,7 @@ fn read_domain(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> 
     if bare.len() <= DOMAIN_BYTES_MAX && bare.split('.').all(is_label) {
         return Some(bare);
     }
-    report_at_key(diagnostics, root, key, &format!("`{configured}` is not a domain name"));
+    report_error_at_key(diagnostics, root, key, &format!("`{configured}` is not a domain name"));
     None
 }
 
@@ -195,11 +195,11 @@ fn read_ttl(diagnostics: &mut Diagnostics, object: &ConfigValue, key: &str) -> O
             u32::try_from(duration.as_secs()).ok().map(Ttl)
         }
         Ok(_) => {
-            report_at_key(diagnostics, object, key, &format!("a TTL of `{text}` is too long"));
+            report_error_at_key(diagnostics, object, key, &format!("a TTL of `{text}` is too long"));
             None
         }
         Err(error) => {
-            report_at_key(diagnostics, object, key, &format!("invalid TTL of `{key}`: {error}"));
+            report_error_at_key(diagnostics, object, key, &format!("invalid TTL of `{key}`: {error}"));
             None
         }
     }

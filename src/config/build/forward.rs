@@ -9,10 +9,10 @@ use lictor_base::model::forward_config::{
 };
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};
 
-use crate::build::report_at_key;
+use crate::build::report_error_at_key;
 use crate::config::Config;
 use crate::error::ConfigError;
-use crate::network::render_or_report;
+use crate::network::render_template_or_report_error;
 use crate::read::{self, Diagnostics};
 use crate::value::ConfigValue;
 
@@ -31,7 +31,7 @@ pub(crate) fn read_forward_config(
                 "`recursor_timeout` must be longer than 0 and at most {}s",
                 timeout_max.as_secs()
             );
-            report_at_key(diagnostics, section, "recursor_timeout", &text);
+            report_error_at_key(diagnostics, section, "recursor_timeout", &text);
         }
         forward.timeout = timeout;
     }
@@ -84,7 +84,7 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
     let single = root.get("recursor").into_iter();
     for item in single.chain(read::get_list(root, "recursors")) {
         let text = read::as_str(item).unwrap_or_default();
-        let Some(text) = render_or_report(diagnostics, &item.location, "recursors", text) else {
+        let Some(text) = render_template_or_report_error(diagnostics, &item.location, "recursors", text) else {
             continue;
         };
         // Consul accepts several space-separated recursors in one string.
@@ -105,7 +105,7 @@ fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recu
     }
     if RECURSORS_MAX < found.len() {
         let text = format!("more than {RECURSORS_MAX} recursors are configured");
-        report_at_key(diagnostics, root, "recursors", &text);
+        report_error_at_key(diagnostics, root, "recursors", &text);
     }
     found
 }

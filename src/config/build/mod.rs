@@ -37,12 +37,12 @@ use crate::web_ui;
 /// Builds the configuration from the merged document, reporting errors to `diagnostics`.
 pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &ConfigValue) -> Config {
     let mut config = Config { settings: Settings::read(Some(root)), ..Config::new(dev) };
-    read_identity(diagnostics, root, &mut config);
+    read_node_identity(diagnostics, root, &mut config);
     network::read_network_config(diagnostics, root, &mut config);
     config.dns = dns::read_dns_settings(diagnostics, root);
-    config.dns_access = dns::read_client_access(diagnostics, root);
+    config.dns_access = dns::read_dns_access_list(diagnostics, root);
     dns::read_domains(diagnostics, root, &mut config);
-    config.dns_primary = dns_primary::read_primary_config(diagnostics, root, &config);
+    config.dns_primary = dns_primary::read_dns_primary_config(diagnostics, root, &config);
     config.forward = forward::read_forward_config(diagnostics, root);
     forward::reject_recursor_loops(diagnostics, root, &config);
     config.acl = acl::read_acl_config(diagnostics, root);
@@ -54,15 +54,15 @@ pub(crate) fn build_config(diagnostics: &mut Diagnostics, dev: bool, root: &Conf
     read_process_settings(diagnostics, root, &mut config);
     read_limits(diagnostics, root, &mut config);
     config.prometheus_retention_time = telemetry::read_prometheus_retention(diagnostics, root);
-    config.metric_names = telemetry::read_metric_names(diagnostics, root);
+    config.metric_names = telemetry::read_metric_prefix_and_filters(diagnostics, root);
     config.statsd = telemetry::read_statsd(root);
-    read_definitions(diagnostics, root, &mut config);
+    read_services_and_checks(diagnostics, root, &mut config);
     config.watches = watch::read_watches(diagnostics, root);
-    validate_combinations(diagnostics, root, &mut config);
+    validate_interdependent_settings(diagnostics, root, &mut config);
     config
 }
 
-fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+fn read_node_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     set_if_some(&mut config.server, read::get_bool(root, "server"));
     set_if_some(&mut config.bootstrap, read::get_bool(root, "bootstrap"));
     let read_replica =
@@ -91,14 +91,14 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
                 }
                 config.node_name = Some(name);
             }
-            Err(error) => report_at_key(diagnostics, root, "node_name", &error.to_string()),
+            Err(error) => report_error_at_key(diagnostics, root, "node_name", &error.to_string()),
         }
     }
     let node_id = read::get_str(root, "node_id");
     if !node_id.is_empty() {
         match uuid::Uuid::try_parse(node_id) {
             Ok(id) if node_id.len() == UUID_CHARS => config.node_id = Some(id.to_string()),
-            _ => report_at_key(
+            _ => report_error_at_key(
                 diagnostics,
                 root,
                 "node_id",
@@ -109,7 +109,7 @@ fn read_identity(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut
     match meta::parse(read::get_string_map(root, "node_meta")) {
         Ok(meta) => config.node_meta = meta,
         Err(error) => {
-            report_at_key(diagnostics, root, "node_meta", &format!("node_meta invalid: {error}"));
+            report_error_at_key(diagnostics, root, "node_meta", &format!("node_meta invalid: {error}"));
         }
     }
 }
@@ -122,11 +122,11 @@ fn read_datacenter(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &m
     match Datacenter::new(&folded) {
         Ok(datacenter) if folded.bytes().all(is_plain) => config.datacenter = datacenter,
         _ if folded.is_empty() => {
-            report_at_key(diagnostics, root, "datacenter", "datacenter cannot be empty");
+            report_error_at_key(diagnostics, root, "datacenter", "datacenter cannot be empty");
         }
         _ => {
             let text = format!("datacenter cannot be {folded:?}. Please use only [a-z0-9-_]");
-            report_at_key(diagnostics, root, "datacenter", &text);
+            report_error_at_key(diagnostics, root, "datacenter", &text);
         }
     }
 }
@@ -194,19 +194,19 @@ fn read_limits(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut C
     );
 }
 
-fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+fn read_services_and_checks(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     let mut service_locations: BTreeMap<ServiceId, SourceLocation> = BTreeMap::new();
     let mut check_locations: BTreeMap<CheckId, SourceLocation> = BTreeMap::new();
     for item in read::get_list(root, "services") {
         let Some(definition) = service::read_service(diagnostics, item) else { continue };
         let previous = service_locations.insert(definition.id.clone(), item.location.clone());
         let kind = format!("service `{}`", definition.id);
-        report_duplicate(diagnostics, &kind, previous.as_ref(), &item.location);
+        report_if_defined_twice(diagnostics, &kind, previous.as_ref(), &item.location);
         for check in &definition.checks {
             let previous = check_locations.insert(check.id.clone(), item.location.clone());
             // `read_service` has already reported duplicates within a single service.
             let previous = previous.filter(|location| *location != item.location);
-            report_duplicate(
+            report_if_defined_twice(
                 diagnostics,
                 &format!("check `{}`", check.id),
                 previous.as_ref(),
@@ -222,7 +222,7 @@ fn read_definitions(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &
             continue;
         };
         let previous = check_locations.insert(definition.id.clone(), item.location.clone());
-        report_duplicate(
+        report_if_defined_twice(
             diagnostics,
             &format!("check `{}`", definition.id),
             previous.as_ref(),
@@ -269,7 +269,7 @@ fn report_if_script_disabled(
 }
 
 /// Reports a duplicate definition if `previous` is `Some`.
-fn report_duplicate(
+fn report_if_defined_twice(
     diagnostics: &mut Diagnostics,
     kind: &str,
     previous: Option<&SourceLocation>,
@@ -304,7 +304,7 @@ fn attach_checks_to_services(
 }
 
 /// Validates settings that depend on each other. Error messages follow Consul's.
-fn validate_combinations(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+fn validate_interdependent_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     read_cluster_settings(diagnostics, root, config);
     if config.max_query_time < config.default_query_time {
         let text = "`default_query_time` is longer than `max_query_time`";
@@ -375,8 +375,8 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
         }
         set_if_some(&mut config.raft_multiplier, u32::try_from(used).ok());
     }
-    config.join = join::read_lan_settings(diagnostics, root, config.bootstrap || config.dev);
-    config.join_wan = join::read_wan_settings(diagnostics, root);
+    config.join = join::read_lan_join_settings(diagnostics, root, config.bootstrap || config.dev);
+    config.join_wan = join::read_wan_join_settings(diagnostics, root);
     if 1 < expect && expect.is_multiple_of(2) {
         let text = format!(
             "bootstrap_expect = {expect}: an even number of servers tolerates no more failures than one server fewer"
@@ -394,7 +394,7 @@ fn error_at_key(root: &ConfigValue, key: &str, text: &str) -> ConfigError {
 }
 
 /// Reports an error at the location of `key`.
-pub(crate) fn report_at_key(
+pub(crate) fn report_error_at_key(
     diagnostics: &mut Diagnostics,
     object: &ConfigValue,
     key: &str,
@@ -422,7 +422,7 @@ fn read_positive_duration(
 ) -> Option<Duration> {
     let duration = read::get_duration(root, key)?;
     if duration.is_zero() {
-        report_at_key(diagnostics, root, key, &format!("`{key}` must be longer than 0"));
+        report_error_at_key(diagnostics, root, key, &format!("`{key}` must be longer than 0"));
     }
     Some(duration)
 }

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use crate::template::interfaces::InterfaceAddress;
 
 /// Formats the attribute `name` of each address and joins the results with `separator`.
-pub(super) fn join_attribute(
+pub(super) fn join_address_attributes(
     name: &str,
     separator: &str,
     list: &[InterfaceAddress],

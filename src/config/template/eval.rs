@@ -43,7 +43,7 @@ struct TemplateEvaluator<'a> {
 impl TemplateEvaluator<'_> {
     fn eval_nodes(&mut self, nodes: &[TemplateNode], dot: &TemplateValue) -> Result<(), String> {
         for node in nodes {
-            self.budget.spend(1)?;
+            self.budget.deduct_steps(1)?;
             match node {
                 TemplateNode::Text(text) => self.out.push_str(text),
                 TemplateNode::Print(pipeline) => {
@@ -102,7 +102,7 @@ impl TemplateEvaluator<'_> {
         if list.is_empty() {
             return self.eval_nodes(else_body, dot);
         }
-        self.budget.spend(list.len())?;
+        self.budget.deduct_steps(list.len())?;
         let scope_start = self.variables.len();
         for (index, address) in list.into_iter().enumerate() {
             let value = TemplateValue::Address(address);
@@ -149,7 +149,7 @@ impl TemplateEvaluator<'_> {
         }
         let value = result.ok_or("a value is missing")?;
         if let TemplateValue::Addresses(list) = &value {
-            self.budget.spend(list.len())?;
+            self.budget.deduct_steps(list.len())?;
         }
         match pipeline.variables.as_slice() {
             [] => {}
@@ -258,7 +258,7 @@ impl TemplateValue {
 }
 
 impl TemplateBudget {
-    pub(super) fn spend(&mut self, steps: usize) -> Result<(), String> {
+    pub(super) fn deduct_steps(&mut self, steps: usize) -> Result<(), String> {
         let left = self.0.checked_sub(steps);
         self.0 = left.ok_or_else(|| format!("it takes more than {TEMPLATE_STEPS_MAX} steps"))?;
         Ok(())

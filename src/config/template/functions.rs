@@ -1,6 +1,6 @@
 //! Implements the functions that templates can call.
 
-use crate::template::attribute::{format_attribute, join_attribute};
+use crate::template::attribute::{format_attribute, join_address_attributes};
 use crate::template::eval::{TemplateBudget, TemplateValue};
 use crate::template::filter::{filter_addresses, is_forwardable, is_private};
 use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
@@ -44,7 +44,7 @@ const FUNCTIONS: &[(&str, &str)] = &[
 ///
 /// # Errors
 /// Returns a message, with a suggestion if possible, if the function is unknown.
-pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
+pub(super) fn lookup_function_usage(name: &str) -> Result<&'static str, String> {
     if let Some((_, usage)) = FUNCTIONS.iter().find(|(candidate, _)| *candidate == name) {
         return Ok(usage);
     }
@@ -82,8 +82,8 @@ pub(super) fn call_function(
         TemplateValue::Number(_) | TemplateValue::Bool(_) | TemplateValue::Address(_) => 1,
     });
     let all = if name.starts_with("Get") { interfaces.addresses.len() } else { 0 };
-    budget.spend(1 + all + sizes.sum::<usize>())?;
-    budget.spend(match (name, arguments) {
+    budget.deduct_steps(1 + all + sizes.sum::<usize>())?;
+    budget.deduct_steps(match (name, arguments) {
         // Deduct extra evaluation steps for compiling a regex, and for one pass over the list per
         // `|`-separated value.
         (
@@ -149,7 +149,7 @@ pub(super) fn call_function(
                 TemplateValue::Text(separator),
                 TemplateValue::Addresses(list),
             ],
-        ) => join_attribute(name, separator, list).map(TemplateValue::Text),
+        ) => join_address_attributes(name, separator, list).map(TemplateValue::Text),
         (_, arguments) => {
             call_go_builtin(name, arguments).unwrap_or_else(|| Err(usage_error(name, arguments)))
         }
@@ -175,7 +175,7 @@ fn call_interface_function(
         Ok(list)
     };
     let addresses = |list: Vec<InterfaceAddress>| {
-        join_attribute("address", " ", &list).map(TemplateValue::Text)
+        join_address_attributes("address", " ", &list).map(TemplateValue::Text)
     };
     let first = |list: Vec<InterfaceAddress>| addresses(list.into_iter().take(1).collect());
     Some(match (name, arguments) {
@@ -237,8 +237,8 @@ fn call_go_builtin(
             let found = address.cloned().map(TemplateValue::Address);
             found.ok_or_else(|| format!("`index {index}`: there are only {}", list.len()))
         }
-        ("print", items) => print_values(items, "").map(TemplateValue::Text),
-        ("println", items) => print_values(items, " ").map(|text| TemplateValue::Text(text + "\n")),
+        ("print", items) => join_values_as_text(items, "").map(TemplateValue::Text),
+        ("println", items) => join_values_as_text(items, " ").map(|text| TemplateValue::Text(text + "\n")),
         ("printf", [TemplateValue::Text(format), items @ ..]) => {
             printf(format, items).map(TemplateValue::Text)
         }
@@ -250,7 +250,7 @@ fn length_to_value(length: usize) -> TemplateValue {
     TemplateValue::Number(i64::try_from(length).unwrap_or(i64::MAX))
 }
 
-fn print_values(items: &[TemplateValue], separator: &str) -> Result<String, String> {
+fn join_values_as_text(items: &[TemplateValue], separator: &str) -> Result<String, String> {
     Ok(items.iter().map(TemplateValue::to_text).collect::<Result<Vec<_>, _>>()?.join(separator))
 }
 
@@ -305,6 +305,6 @@ fn usage_error(name: &str, arguments: &[TemplateValue]) -> String {
         [] => "nothing".to_owned(),
         items => items.iter().map(TemplateValue::describe).collect::<Vec<_>>().join(", "),
     };
-    let usage = lookup_usage(name).unwrap_or_default();
+    let usage = lookup_function_usage(name).unwrap_or_default();
     format!("`{name}` was given {given}; write `{usage}`")
 }

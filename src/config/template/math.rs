@@ -17,7 +17,7 @@ pub(super) fn apply_math(
         "address" => {
             (offset_address(net.addr(), parse_signed_offset(value, net)?), net.prefix_len())
         }
-        "network" => (nth_address(net, parse_signed_offset(value, net)?), net.prefix_len()),
+        "network" => (nth_address_in_network(net, parse_signed_offset(value, net)?), net.prefix_len()),
         "mask" => {
             let bits: Option<u8> = value.parse().ok();
             let wider = bits.and_then(|bits| IpNet::new(net.addr(), bits).ok());
@@ -53,7 +53,7 @@ fn offset_address(ip: IpAddr, offset: i64) -> IpAddr {
 
 /// Returns the address at index `number` in the network. Negative indexes count from the end, and
 /// out-of-range indexes wrap around.
-fn nth_address(net: IpNet, number: i64) -> IpAddr {
+fn nth_address_in_network(net: IpNet, number: i64) -> IpAddr {
     let hosts = match net.hostmask() {
         IpAddr::V4(mask) => u128::from(mask.to_bits()),
         IpAddr::V6(mask) => mask.to_bits(),

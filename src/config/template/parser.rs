@@ -107,7 +107,7 @@ impl TemplateParser {
         mut tokens: Vec<TemplateToken>,
         keyword_count: usize,
     ) -> Result<TemplateNode, String> {
-        self.enter_nested()?;
+        self.increase_nesting_depth()?;
         tokens.drain(..keyword_count);
         let pipeline = self.parse_pipeline(tokens)?;
         let (body, end) = self.parse_nodes()?;
@@ -160,7 +160,7 @@ impl TemplateParser {
                     break;
                 }
                 TemplateToken::Punct('(') => {
-                    self.enter_nested()?;
+                    self.increase_nesting_depth()?;
                     let inner = self.parse_commands(tokens)?;
                     tokens.pop_front().ok_or("`(` is not closed")?;
                     self.depth -= 1;
@@ -175,14 +175,14 @@ impl TemplateParser {
         }
         commands.push(validate_command(command)?);
         if let Some(literal) =
-            commands.iter().skip(1).find_map(|command| describe_non_callable(command))
+            commands.iter().skip(1).find_map(|command| describe_non_function_operand(command))
         {
             return Err(format!("`| {literal}` does nothing: a function has to follow `|`"));
         }
         Ok(TemplatePipeline { variables, is_declaration, commands })
     }
 
-    fn enter_nested(&mut self) -> Result<(), String> {
+    fn increase_nesting_depth(&mut self) -> Result<(), String> {
         self.depth += 1;
         if TEMPLATE_DEPTH_MAX < self.depth {
             return Err(format!("the template is nested deeper than {TEMPLATE_DEPTH_MAX} levels"));
@@ -203,7 +203,7 @@ fn parse_operand(token: TemplateToken) -> Result<TemplateOperand, String> {
         TemplateToken::Identifier(word) if word == "true" || word == "false" => {
             TemplateOperand::Bool(word == "true")
         }
-        TemplateToken::Identifier(word) => match functions::lookup_usage(&word) {
+        TemplateToken::Identifier(word) => match functions::lookup_function_usage(&word) {
             Ok(_) => TemplateOperand::Function(word),
             Err(text) => return Err(text),
         },
@@ -241,7 +241,7 @@ fn validate_command(command: Vec<TemplateOperand>) -> Result<Vec<TemplateOperand
 }
 
 /// Formats the command's first operand for an error message, or returns `None` if it is a function.
-fn describe_non_callable(command: &[TemplateOperand]) -> Option<String> {
+fn describe_non_function_operand(command: &[TemplateOperand]) -> Option<String> {
     match command.first()? {
         TemplateOperand::Text(text) => Some(format!("{text:?}")),
         TemplateOperand::Number(number) => Some(number.to_string()),

@@ -35,7 +35,7 @@ pub(super) fn sort_addresses(
     }
     for end in 1..list.len() {
         for index in (1..=end).rev() {
-            budget.spend(keys.len())?;
+            budget.deduct_steps(keys.len())?;
             if !swap_if_out_of_order(&mut list, index - 1, index, comes_before) {
                 break;
             }

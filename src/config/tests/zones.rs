@@ -168,7 +168,7 @@ fn rejected_file_retains_last_good_zone() {
     let write = |name: &str, text: &str| fs::write(path(name), text).unwrap();
     let mut zones: Vec<(PathBuf, Arc<StaticZone>)> = Vec::new();
     let mut reload = |dir: &Path| {
-        zones = load_zones(dir).merge_with_previous(&zones);
+        zones = load_zones(dir).merge_keeping_last_valid_zones(&zones);
         let output = zones
             .iter()
             .map(|(_, zone)| format!("{}{}", format_name(zone.apex()), zone.name_count()));

@@ -51,16 +51,16 @@ async fn exchange_udp(
     // Retransmit once in case of packet loss. Sending the same bytes from the same port gives an
     // attacker no advantage.
     let mut wrong_replies = 0;
-    match timeout(resend_after, receive_reply(&socket, sent_query, &mut wrong_replies)).await {
+    match timeout(resend_after, receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies)).await {
         Ok(verdict) => verdict,
         Err(_) => {
             socket.send(&sent_query.bytes).await?;
-            receive_reply(&socket, sent_query, &mut wrong_replies).await
+            receive_matching_udp_reply(&socket, sent_query, &mut wrong_replies).await
         }
     }
 }
 
-async fn receive_reply(
+async fn receive_matching_udp_reply(
     socket: &UdpSocket,
     sent_query: &EncodedQuery,
     wrong_replies: &mut usize,
@@ -73,7 +73,7 @@ async fn receive_reply(
             QueryTransport::Udp,
             buffer.get(..length).unwrap_or_default(),
         );
-        if !should_keep_waiting(&verdict, wrong_replies) {
+        if !count_mismatch_and_keep_waiting(&verdict, wrong_replies) {
             return Ok(verdict);
         }
     }
@@ -91,7 +91,7 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
         let mut buffer = vec![0; usize::from(length)];
         stream.read_exact(&mut buffer).await?;
         let verdict = classify_reply(sent_query, QueryTransport::Tcp, &buffer);
-        if !should_keep_waiting(&verdict, &mut wrong_replies) {
+        if !count_mismatch_and_keep_waiting(&verdict, &mut wrong_replies) {
             return Ok(verdict);
         }
     }
@@ -99,10 +99,10 @@ async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Re
 
 /// Returns whether to wait for another reply, which is the case after a mismatched reply until
 /// `MISMATCHED_REPLIES_MAX` is reached. Counts mismatched replies in `wrong_replies`.
-fn should_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
+fn count_mismatch_and_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
     let ReplyVerdict::Wrong(reason) = verdict else { return false };
     *wrong_replies += 1;
-    telemetry::count_wrong_reply();
+    telemetry::count_mismatched_reply();
     tracing::trace!(why = ?reason, "a reply does not match the query");
     *wrong_replies < MISMATCHED_REPLIES_MAX
 }

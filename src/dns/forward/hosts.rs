@@ -16,7 +16,7 @@ pub(in crate::forward) type HostAddresses = BTreeMap<(String, u16), Vec<SocketAd
 
 /// Resolves all recursors that are configured by host name. If a lookup fails, the addresses in
 /// `previous` are kept.
-pub(in crate::forward) async fn resolve_hosts(
+pub(in crate::forward) async fn resolve_recursor_host_names(
     recursors: &[Recursor],
     previous: &HostAddresses,
 ) -> HostAddresses {

@@ -15,7 +15,7 @@ use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::probe::{self, ProbeStatus};
 use crate::forward::selector::{ForwardingPath, INITIAL_FORMAT};
-use crate::forward::upstreams::{Upstreams, random_entropy};
+use crate::forward::upstreams::{Upstreams, random_id_and_case_bits};
 use crate::forward::wire::{self, CaseEcho, ReplyVerdict};
 
 /// Probes the recursors periodically until cancelled.
@@ -24,13 +24,13 @@ pub(in crate::forward) async fn run_prober(shared: Arc<ForwarderInner>) {
     loop {
         probe_all_recursors(Arc::clone(&shared)).await;
         sleep(pause).await;
-        let is_any_unhealthy = shared.upstreams.load().is_any_unhealthy();
+        let is_any_unhealthy = shared.upstreams.load().is_any_recursor_unhealthy();
         let interval =
             if is_any_unhealthy { PAUSE_UNHEALTHY } else { shared.options.probe_interval };
         // Wait until a failing or looping recursor triggers a probe, or until the interval elapses.
         let is_triggered = timeout(interval, shared.probe_trigger.notified()).await.is_ok();
         pause = next_probe_delay(pause, is_triggered);
-        shared.refresh_hosts().await;
+        shared.refresh_recursor_addresses().await;
     }
 }
 
@@ -54,7 +54,7 @@ pub(in crate::forward) async fn probe_all_recursors(shared: Arc<ForwarderInner>)
 async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor: SocketAddr) {
     let nonce = rand::random();
     let sent_query = probe::build_probe_query(nonce)
-        .and_then(|query| wire::encode_query(&query, INITIAL_FORMAT, random_entropy()));
+        .and_then(|query| wire::encode_query(&query, INITIAL_FORMAT, random_id_and_case_bits()));
     let Ok(sent_query) = sent_query else { return };
     lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
     let result = exchange_with_recursor(
@@ -77,7 +77,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         upstreams.cache.record_recovery(shared.clock.now());
         tracing::info!(%recursor, "the recursor is responding again");
     }
-    if lock(&upstreams.selector).set_forwarding_path(recursor, ForwardingPath::Onward) {
+    if lock(&upstreams.selector).set_loop_status(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
 }

@@ -87,7 +87,7 @@ impl ScriptedRecursor {
         tcp: &[&'static [ScriptedAction]],
         probe_behavior: ProbeBehavior,
     ) -> Self {
-        Self::serve(bind_socket_pair().await, udp, tcp, probe_behavior)
+        Self::start_on_sockets(bind_udp_and_tcp().await, udp, tcp, probe_behavior)
     }
 
     /// Starts a recursor at the address of one that was stopped.
@@ -98,7 +98,7 @@ impl ScriptedRecursor {
     ) -> Self {
         let udp_socket = UdpSocket::bind(address).await.unwrap();
         let listener = TcpListener::bind(address).await.unwrap();
-        Self::serve((udp_socket, listener), udp, tcp, ProbeBehavior::NxDomain)
+        Self::start_on_sockets((udp_socket, listener), udp, tcp, ProbeBehavior::NxDomain)
     }
 
     /// Stops the recursor and frees its address for [`Self::start_at`].
@@ -106,7 +106,7 @@ impl ScriptedRecursor {
         self.tasks.shutdown().await;
     }
 
-    fn serve(
+    fn start_on_sockets(
         (udp_socket, listener): (UdpSocket, TcpListener),
         udp: &[&'static [ScriptedAction]],
         tcp: &[&'static [ScriptedAction]],
@@ -144,7 +144,7 @@ fn transport_name(transport: QueryTransport) -> &'static str {
 }
 
 /// Binds a UDP socket and a TCP listener to the same port.
-async fn bind_socket_pair() -> (UdpSocket, TcpListener) {
+async fn bind_udp_and_tcp() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()).await {
@@ -155,9 +155,9 @@ async fn bind_socket_pair() -> (UdpSocket, TcpListener) {
 
 impl ScriptedAnswers {
     /// Returns the actions for a received query. Loop probes do not advance the script.
-    fn next_actions(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
+    fn take_actions_for_query(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
         let name = received.query.queries[0].name();
-        if probe::parse_nonce(name).is_some() {
+        if probe::nonce_from_probe_name(name).is_some() {
             if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
                 && let Some(forwarder) = lock(forwarder).as_ref()
             {
@@ -195,7 +195,7 @@ async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
             port: client.port(),
             query: query.clone(),
         };
-        for action in script.next_actions(received) {
+        for action in script.take_actions_for_query(received) {
             match (action, build_reply(*action, &query)) {
                 (ScriptedAction::Late, Some(bytes)) => late.push((bytes, client)),
                 (ScriptedAction::Elsewhere, Some(bytes)) => {
@@ -221,7 +221,7 @@ async fn serve_tcp(listener: TcpListener, script: Arc<ScriptedAnswers>) {
             port: client.port(),
             query: query.clone(),
         };
-        for action in script.next_actions(received) {
+        for action in script.take_actions_for_query(received) {
             let Some(bytes) = build_reply(*action, &query) else { continue };
             stream.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
             stream.write_all(&bytes).await.unwrap();

@@ -12,7 +12,7 @@ use lictor_base::model::time::Now;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::forward::cache::{CacheLookup, ForwardCache, clamp_ttls, shorten_ttls};
+use crate::forward::cache::{CacheLookup, ForwardCache, clamp_ttls, cap_ttls_at_one_second};
 use crate::forward::exchange::exchange_with_recursor;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::hosts::HostAddresses;
@@ -66,8 +66,8 @@ impl Upstreams {
 
     /// Returns whether any recursor is failing or unresolved, in which case probes should run more
     /// often.
-    pub(in crate::forward) fn is_any_unhealthy(&self) -> bool {
-        self.hosts.values().any(Vec::is_empty) || lock(&self.selector).is_any_unhealthy()
+    pub(in crate::forward) fn is_any_recursor_unhealthy(&self) -> bool {
+        self.hosts.values().any(Vec::is_empty) || lock(&self.selector).is_any_recursor_unhealthy()
     }
 
     /// Returns whether a query with the same name and type is in flight, ignoring its flags.
@@ -119,18 +119,18 @@ pub(in crate::forward) fn join_or_start_fetch(
     // `in_flight`.
     drop(in_flight);
     let guard = InFlightGuard { upstreams: Arc::clone(upstreams), query: query.clone() };
-    shared.spawn(run_fetch(Arc::clone(shared), guard, result_sender));
+    shared.spawn(fetch_and_cache_answer(Arc::clone(shared), guard, result_sender));
     Ok(PendingFetch(pending))
 }
 
-async fn run_fetch(
+async fn fetch_and_cache_answer(
     shared: Arc<ForwarderInner>,
     guard: InFlightGuard,
     result_sender: watch::Sender<Option<UpstreamResult>>,
 ) {
     let (upstreams, query) = (&guard.upstreams, &guard.query);
     let started = Instant::now();
-    let fetched = match query_upstreams(&shared, upstreams, query).await {
+    let fetched = match query_recursors_in_order(&shared, upstreams, query).await {
         Ok(answer) => {
             let answer = Arc::new(clamp_ttls(answer));
             upstreams.cache.insert(query.clone(), &answer, shared.clock.now());
@@ -154,7 +154,7 @@ impl Drop for InFlightGuard {
 }
 
 /// Queries the recursors in order until one answers.
-async fn query_upstreams(
+async fn query_recursors_in_order(
     shared: &ForwarderInner,
     upstreams: &Upstreams,
     query: &UpstreamQuery,
@@ -170,7 +170,7 @@ async fn query_upstreams(
         }
         match query_recursor(shared, upstreams, candidate, query, deadline).await {
             Ok(answer) if candidate.is_fallback && is_negative_answer(&answer) => {
-                return handle_negative_from_fallback(upstreams, query, answer, now());
+                return distrust_fallback_negative_answer(upstreams, query, answer, now());
             }
             Ok(answer) => return Ok(answer),
             // Prefer reporting an error response, which is more informative than a timeout.
@@ -192,7 +192,7 @@ fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
 /// Handles a negative answer from a recursor other than the preferred one, which may know the name
 /// and recover soon. If an expired answer is cached, returns an error so that the expired answer is
 /// served. Otherwise returns the negative answer with a short TTL.
-fn handle_negative_from_fallback(
+fn distrust_fallback_negative_answer(
     upstreams: &Upstreams,
     query: &UpstreamQuery,
     negative: UpstreamAnswer,
@@ -201,7 +201,7 @@ fn handle_negative_from_fallback(
     match upstreams.cache.lookup(query, now) {
         CacheLookup::Stale(..) => Err(UpstreamError::Useless),
         CacheLookup::Fresh(_) | CacheLookup::Failed(_) | CacheLookup::Missing => {
-            Ok(shorten_ttls(negative))
+            Ok(cap_ttls_at_one_second(negative))
         }
     }
 }
@@ -217,7 +217,7 @@ async fn query_recursor(
 ) -> Result<UpstreamAnswer, UpstreamError> {
     let now = || shared.clock.now();
     let (format, verdict) =
-        match exchange_with_fallback(upstreams, candidate, query, deadline).await {
+        match exchange_with_format_retries(upstreams, candidate, query, deadline).await {
             Ok(outcome) => outcome,
             Err(error) => {
                 tracing::debug!(recursor = %candidate.address, %error, "a recursor did not answer");
@@ -253,7 +253,7 @@ async fn query_recursor(
 
 /// Queries one recursor, falling back to TCP or dropping EDNS as needed. Returns the final format
 /// and verdict.
-async fn exchange_with_fallback(
+async fn exchange_with_format_retries(
     upstreams: &Upstreams,
     candidate: RecursorCandidate,
     query: &UpstreamQuery,
@@ -262,7 +262,7 @@ async fn exchange_with_fallback(
     let mut format = candidate.format;
     loop {
         let sent_query =
-            wire::encode_query(query, format, random_entropy()).map_err(io::Error::other)?;
+            wire::encode_query(query, format, random_id_and_case_bits()).map_err(io::Error::other)?;
         let time_limit =
             upstreams.config.timeout.min(deadline.saturating_duration_since(Instant::now()));
         telemetry::count_sent_query(format.transport);
@@ -272,7 +272,7 @@ async fn exchange_with_fallback(
         if verdict == ReplyVerdict::OtherCase {
             telemetry::count_case_mismatch();
         }
-        match wire::retry_format(format, &verdict) {
+        match wire::query_format_for_retry(format, &verdict) {
             Some(next) => format = next,
             None => return Ok((format, verdict)),
         }
@@ -281,6 +281,6 @@ async fn exchange_with_fallback(
 
 /// Generates a query's ID and case bits with a cryptographic generator, so that attackers cannot
 /// guess them.
-pub(in crate::forward) fn random_entropy() -> QueryEntropy {
+pub(in crate::forward) fn random_id_and_case_bits() -> QueryEntropy {
     QueryEntropy { id: rand::random(), case_bits: rand::random() }
 }

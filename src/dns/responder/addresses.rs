@@ -18,7 +18,7 @@ pub(super) struct DualStackAddress {
 
 impl DualStackAddress {
     /// Parses a lowercase `addr` label.
-    pub(super) fn from_label(label: &str) -> Option<Self> {
+    pub(super) fn from_hex_label(label: &str) -> Option<Self> {
         if let Some((v4, v6)) = label.split_once('-') {
             return Some(Self { v4: Some(parse_hex_v4(v4)?), v6: Some(parse_hex_v6(v6)?) });
         }
@@ -27,7 +27,7 @@ impl DualStackAddress {
     }
 
     /// Encodes the addresses as an `addr` label, which is empty if there are no addresses.
-    pub(super) fn to_label(self) -> SmallVec<[u8; LABEL_BYTES_MAX]> {
+    pub(super) fn to_hex_label(self) -> SmallVec<[u8; LABEL_BYTES_MAX]> {
         let mut label = SmallVec::new();
         let mut push_hex = |octet: u8| label.extend([octet >> 4, octet & 0xF].map(hex_digit));
         self.v4.iter().flat_map(Ipv4Addr::octets).for_each(&mut push_hex);
@@ -106,9 +106,9 @@ mod tests {
             ("20010db8000000000000000000000010", "2001:db8::10"),
             ("c0000214-20010db8000000000000000000000020", "192.0.2.20 and 2001:db8::20"),
         ] {
-            let found = DualStackAddress::from_label(label).unwrap();
+            let found = DualStackAddress::from_hex_label(label).unwrap();
             assert_eq!(found.to_string(), text);
-            assert_eq!(&found.to_label()[..], label.as_bytes());
+            assert_eq!(&found.to_hex_label()[..], label.as_bytes());
         }
         let long = "20010db8000000000000000000000010";
         for invalid in [
@@ -122,7 +122,7 @@ mod tests {
             &format!("{long}-7f000001"),
             &format!("7f000001-{long}-{long}"),
         ] {
-            assert_eq!(DualStackAddress::from_label(invalid), None, "{invalid}");
+            assert_eq!(DualStackAddress::from_hex_label(invalid), None, "{invalid}");
         }
     }
 }

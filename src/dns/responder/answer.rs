@@ -95,7 +95,7 @@ impl Answer {
 
     /// Applies the shuffle and `answers_max` now, so that other records can be added to the answer
     /// section.
-    pub(super) fn finalize_record_order(&mut self, rng: &mut fastrand::Rng) {
+    pub(super) fn shuffle_and_limit_records(&mut self, rng: &mut fastrand::Rng) {
         let weights = std::mem::take(&mut self.weights);
         match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
             AnswerOrder::Shuffled if weights.is_empty() => rng.shuffle(&mut self.answers),
@@ -103,7 +103,7 @@ impl Answer {
                 let mut order: Vec<u32> = (0..).take(weights.len()).collect();
                 let positions = 0..self.answers_max.min(weights.len());
                 let picked = positions
-                    .map(|position| shuffle::pick_next(&mut order, position, &weights, rng));
+                    .map(|position| shuffle::pick_next_shuffled_index(&mut order, position, &weights, rng));
                 self.answers =
                     picked.filter_map(|number| self.answers.get(number).cloned()).collect();
             }
@@ -139,9 +139,9 @@ pub(super) fn build_answer(
         LookupOutcome::Refused(ede) => {
             return Answer { ede: Some(*ede), ..Answer::empty(ResponseCode::Refused) };
         }
-        LookupOutcome::InZone(zone, found) => return answer_context.zone_answer(zone, found),
-        LookupOutcome::FromRecursor(result) => return answer_context.recursor_answer(result),
-        LookupOutcome::FromServer(result) => return answer_context.server_answer(result),
+        LookupOutcome::InZone(zone, found) => return answer_context.answer_from_zone_lookup(zone, found),
+        LookupOutcome::FromRecursor(result) => return answer_context.answer_from_recursor_response(result),
+        LookupOutcome::FromServer(result) => return answer_context.answer_from_server_response(result),
         LookupOutcome::Pending(lookup) => {
             return Answer {
                 pending: vec![lookup.clone()],
@@ -155,7 +155,7 @@ pub(super) fn build_answer(
                 ..answer_context.negative_answer(ResponseCode::NXDomain, Ttl(0))
             };
         }
-        LookupOutcome::NoData if !answer_context.is_subzone_apex() => {
+        LookupOutcome::NoData if !answer_context.is_intermediate_name_with_soa() => {
             Answer::authoritative(Vec::new())
         }
         LookupOutcome::Apex(servers) => answer_context.apex_answer(servers, rng),
@@ -163,7 +163,7 @@ pub(super) fn build_answer(
         // delegation.
         LookupOutcome::Network | LookupOutcome::NoData => {
             let soa = answer_context
-                .wants_type(RecordType::SOA)
+                .qtype_matches(RecordType::SOA)
                 .then(|| answer_context.soa_record(Ttl(0)));
             Answer::authoritative(soa.into_iter().collect())
         }
@@ -186,7 +186,7 @@ pub(super) fn build_answer(
     };
     if answer.answers.is_empty() {
         return answer_context
-            .negative_answer(ResponseCode::NoError, answer_context.missing_family_ttl(outcome));
+            .negative_answer(ResponseCode::NoError, answer_context.nodata_ttl_for_address_query(outcome));
     }
     let cname_target = answer_context.cname_to_follow(&answer);
     Answer { cname_target, is_from_catalog: true, ..answer }
@@ -228,13 +228,13 @@ impl AnswerContext<'_> {
 
     /// Returns whether the query name is the apex of a subzone such as `service.consul`, and so
     /// owns an SOA record.
-    fn is_subzone_apex(&self) -> bool {
+    fn is_intermediate_name_with_soa(&self) -> bool {
         self.target.kind == NameKind::Empty
             && self.target.soa_labels == self.question.name.label_count()
     }
 
     /// Returns whether the query type is `record_type` or ANY.
-    fn wants_type(&self, record_type: RecordType) -> bool {
+    fn qtype_matches(&self, record_type: RecordType) -> bool {
         self.qtype() == record_type || self.qtype() == RecordType::ANY
     }
 
@@ -242,7 +242,7 @@ impl AnswerContext<'_> {
     ///
     /// This is the TTL of the address records. It is 0 if an instance that is filtered out now, for
     /// example by its health, may have an address of that family.
-    fn missing_family_ttl(&self, outcome: &LookupOutcome<'_>) -> Ttl {
+    fn nodata_ttl_for_address_query(&self, outcome: &LookupOutcome<'_>) -> Ttl {
         let (service, settings) = match outcome {
             _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),
             LookupOutcome::Node(_) => return self.config().settings.node_ttl,
@@ -255,9 +255,9 @@ impl AnswerContext<'_> {
         let mut addresses = service
             .instances
             .values()
-            .map(|it| EffectiveAddress::for_instance(it, self.network_scope()));
+            .map(|it| EffectiveAddress::for_instance(it, self.client_lan_or_wan()));
         let may_have = |address: EffectiveAddress<'_>| {
-            address.cname_target().is_some() || address.ips.iter().any(|ip| self.wants_address(ip))
+            address.cname_target().is_some() || address.ips.iter().any(|ip| self.qtype_matches_address_family(ip))
         };
         if settings.ttl == Ttl(0) || addresses.any(may_have) { Ttl(0) } else { settings.ttl }
     }
@@ -296,10 +296,10 @@ impl AnswerContext<'_> {
     /// Builds the SOA and NS records of the zone apex.
     fn apex_answer(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Answer {
         let mut answer = Answer::authoritative(Vec::new());
-        if self.wants_type(RecordType::SOA) {
+        if self.qtype_matches(RecordType::SOA) {
             answer.answers.push(self.soa_record(Ttl(0)));
         }
-        if self.wants_type(RecordType::NS) {
+        if self.qtype_matches(RecordType::NS) {
             let (servers, glue) = self.ns_records(servers, rng);
             answer.answers.extend(servers);
             answer.additional_sets = glue;
@@ -352,16 +352,16 @@ impl AnswerContext<'_> {
     }
 
     /// Returns whether the query type covers the address family of `ip`.
-    pub(super) fn wants_address(&self, ip: IpAddr) -> bool {
+    pub(super) fn qtype_matches_address_family(&self, ip: IpAddr) -> bool {
         match ip {
-            IpAddr::V4(_) => self.wants_type(RecordType::A),
-            IpAddr::V6(_) => self.wants_type(RecordType::AAAA),
+            IpAddr::V4(_) => self.qtype_matches(RecordType::A),
+            IpAddr::V6(_) => self.qtype_matches(RecordType::AAAA),
         }
     }
 
     /// Returns whether the client gets LAN or WAN addresses.
-    pub(super) fn network_scope(&self) -> NetworkScope {
-        let caller = self.context.upstream.remote_caller();
+    pub(super) fn client_lan_or_wan(&self) -> NetworkScope {
+        let caller = self.context.upstream.forwarding_datacenter_params();
         if caller.is_some_and(|caller| caller.wants_wan) {
             NetworkScope::Wan
         } else {
@@ -371,7 +371,7 @@ impl AnswerContext<'_> {
 
     pub(super) fn node_answer(&self, node: &Node) -> Answer {
         let ttl = self.config().settings.node_ttl;
-        let address = EffectiveAddress::for_node(node, self.network_scope());
+        let address = EffectiveAddress::for_node(node, self.client_lan_or_wan());
         if let Some(host) = address.cname_target() {
             // RFC 1034 §3.6.2: a name with a CNAME has no other records.
             let record =
@@ -380,7 +380,7 @@ impl AnswerContext<'_> {
         }
         let mut answer = Answer::authoritative(self.address_records(address.ips.iter()));
         let txt_data = || meta_to_txt(&node.meta);
-        if self.wants_type(RecordType::TXT) {
+        if self.qtype_matches(RecordType::TXT) {
             answer
                 .answers
                 .extend(txt_data().map(|data| AnswerRecord::new(OwnerName::Question, ttl, data)));
@@ -397,12 +397,12 @@ impl AnswerContext<'_> {
     /// Builds a record for each address that matches the query type.
     fn address_records(&self, ips: impl Iterator<Item = IpAddr>) -> Vec<AnswerRecord> {
         let ttl = self.config().settings.node_ttl;
-        let ips = ips.filter(|ip| self.wants_address(*ip));
+        let ips = ips.filter(|ip| self.qtype_matches_address_family(*ip));
         ips.map(|ip| AnswerRecord::new(OwnerName::Question, ttl, RecordData::Address(ip))).collect()
     }
 
     fn ptr_answer(&self, names: &[WireName]) -> Answer {
-        let names = names.iter().filter(|_| self.wants_type(RecordType::PTR));
+        let names = names.iter().filter(|_| self.qtype_matches(RecordType::PTR));
         let ttl = self.config().settings.node_ttl;
         Answer::authoritative(names.map(|name| dns_sd::ptr_record(name, ttl)).collect())
     }

@@ -76,7 +76,7 @@ struct AnswerCacheEntry {
 impl AnswerCacheEntry {
     /// Returns whether the entry holds only a subset of a large service's instances and is old
     /// enough that a new subset must be chosen.
-    fn is_sample_expired(&self, now: Now) -> bool {
+    fn needs_new_instance_subset(&self, now: Now) -> bool {
         self.encoded.is_sampled
             && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
     }
@@ -105,7 +105,7 @@ impl AnswerCache {
         let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, context.config)
                 && zones.as_ptr() == Arc::as_ptr(context.zones)
-                && acl.is_same_instance(context.acl)
+                && acl.is_clone_of(context.acl)
         });
         if !is_current {
             self.answers.clear();
@@ -118,7 +118,7 @@ impl AnswerCache {
         }
         let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
         let cached =
-            self.answers.get(&key).filter(|cached| !cached.is_sample_expired(context.now))?;
+            self.answers.get(&key).filter(|cached| !cached.needs_new_instance_subset(context.now))?;
         let revision = view.revision();
         if cached.validated_at.get() != revision {
             if !cached.dependency.is_valid_in(view) {
@@ -200,7 +200,7 @@ impl CacheDependency {
             LookupOutcome::Prepared(executed) => executed.cache_dependency(answer, view),
             // A NODATA answer contains the SOA serial, which depends on the whole catalog.
             outcome if !answer.authorities.is_empty() => {
-                outcome.is_in_catalog().then_some(full_view)
+                outcome.is_found_in_catalog().then_some(full_view)
             }
             LookupOutcome::Instances(service) => {
                 let revision = view.service_revision(service.name.folded());
@@ -233,15 +233,15 @@ impl CacheDependency {
             // A client agent may have evicted the service while it still caches some of its
             // instances.
             Self::Service(name, revision) => {
-                view.covers_service(name.folded())
+                view.can_answer_for_service(name.folded())
                     && view.service_revision(name.folded()) == *revision
             }
             Self::Prepared(queries, name, revision) => {
-                view.tables().prepared_queries == *queries
+                view.table_revisions().prepared_queries == *queries
                     && view.service_revision(name.folded()) == *revision
             }
             Self::Node(name, revision) => {
-                view.covers_node(name.folded()) && view.node_revision(name.folded()) == *revision
+                view.can_answer_for_node(name.folded()) && view.node_revision(name.folded()) == *revision
             }
             Self::View(revision) => view.revision() == *revision,
         }

@@ -22,7 +22,7 @@ use crate::zone;
 
 /// Resolves a question and follows its CNAMEs, notifying `observer` of each name. Returns the
 /// answer and, if it is cacheable, its cache dependency.
-pub(super) fn resolve_chain(
+pub(super) fn resolve_following_cnames(
     question: &Question<'_>,
     context: &QueryContext<'_>,
     rng: &mut fastrand::Rng,
@@ -32,7 +32,7 @@ pub(super) fn resolve_chain(
     let target = target::classify_name(section, context);
     let outcome =
         resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
-    resolve_chain_from_outcome(
+    complete_answer_from_lookup(
         &AnswerContext { question: section, target: &target, context },
         &outcome,
         question,
@@ -42,7 +42,7 @@ pub(super) fn resolve_chain(
 }
 
 /// Like `resolve_chain`, for a question whose first name has already been looked up.
-pub(super) fn resolve_chain_from_outcome(
+pub(super) fn complete_answer_from_lookup(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     question: &Question<'_>,
@@ -53,7 +53,7 @@ pub(super) fn resolve_chain_from_outcome(
     let (mut answer, mut dependency) =
         build_answer_for_name(answer_context, outcome, rng, observer);
     if answer.cname_target.is_some() {
-        if should_hide_cname(answer_context, client) {
+        if should_replace_cname_with_nodata(answer_context, client) {
             return (answer_context.negative_answer(ResponseCode::NoError, Ttl(0)), None);
         }
         dependency = None;
@@ -65,9 +65,9 @@ pub(super) fn resolve_chain_from_outcome(
         // are resolved without recursors.
         let is_srv = question.section.qtype == RecordType::SRV;
         let client = DnsClient { recursion_desired: client.recursion_desired && is_srv, ..client };
-        let lookups = resolve_host(&mut answer, &host, client, context, rng);
+        let lookups = lookup_host_addresses(&mut answer, &host, client, context, rng);
         if is_srv {
-            glue::add_target_addresses(&mut answer, &host, &lookups);
+            glue::add_srv_target_glue(&mut answer, &host, &lookups);
         } else {
             add_host_glue(&mut answer, &host, lookups);
         }
@@ -81,7 +81,7 @@ pub(super) fn resolve_chain_from_outcome(
 /// An iterative resolver (RD clear) that minimizes query names first asks for the A records of
 /// `_SERVICE._tcp` (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV
 /// records at its target.
-fn should_hide_cname(answer_context: &AnswerContext<'_>, client: DnsClient) -> bool {
+fn should_replace_cname_with_nodata(answer_context: &AnswerContext<'_>, client: DnsClient) -> bool {
     !client.recursion_desired
         && matches!(answer_context.target.zone, MatchedZone::Domain(_))
         && target::is_srv_name(&answer_context.question.name)
@@ -129,7 +129,7 @@ fn build_answer_for_name(
         (outcome, answer_context.target.zone),
         (LookupOutcome::FromServer(_), MatchedZone::Domain(_))
     ) {
-        glue::link_srv_additionals(&mut answer);
+        glue::attach_glue_to_srv_records(&mut answer);
     }
     let dependency = CacheDependency::for_answer(
         outcome,
@@ -150,7 +150,7 @@ fn follow_cnames(
     observer: &mut impl LookupObserver,
 ) {
     let mut names = vec![WireName::from(&section.name.to_name())];
-    pick_cname(answer, rng);
+    keep_one_cname(answer, rng);
     while let Some(name) = answer.cname_target.take() {
         let name = WireName::from(&name);
         // On a loop or an overlong chain, return the records found so far.
@@ -170,11 +170,11 @@ fn follow_cnames(
 }
 
 /// Picks one of several candidate CNAMEs at random, since a name may have only one (RFC 2181 §10.1).
-fn pick_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
+fn keep_one_cname(answer: &mut Answer, rng: &mut fastrand::Rng) {
     if answer.order == AnswerOrder::Fixed {
         return;
     }
-    answer.finalize_record_order(rng);
+    answer.shuffle_and_limit_records(rng);
     if let Some(name) = answer.answers.first().and_then(|record| record.record.data.cname_target())
     {
         answer.cname_target = Some(name.clone());
@@ -188,7 +188,7 @@ fn append_cname_target(
     name: &WireName,
     rng: &mut fastrand::Rng,
 ) {
-    next.finalize_record_order(rng);
+    next.shuffle_and_limit_records(rng);
     let offset = answer.additional_sets.len();
     for set in &mut next.additional_sets {
         make_owner_explicit(&mut set.owner, name);
@@ -244,7 +244,7 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
         };
         if !hosts.contains(&host)
             && hosts.len() < DNS_GLUE_HOSTS_MAX
-            && !has_addresses(answer, &host)
+            && !has_glue_for_host(answer, &host)
         {
             hosts.push(host);
         }
@@ -254,7 +254,7 @@ fn hosts_without_glue(answer: &Answer, section: &QuestionSection<'_>) -> Vec<Wir
 
 /// Returns whether the additional section, such as that of an upstream answer, already has
 /// addresses for `host`.
-fn has_addresses(answer: &Answer, host: &WireName) -> bool {
+fn has_glue_for_host(answer: &Answer, host: &WireName) -> bool {
     let is_address = |data: &RecordData| match data {
         RecordData::Address(_) => true,
         RecordData::Srv { .. } => false,
@@ -286,7 +286,7 @@ fn target_host(data: &RecordData) -> Option<(WireName, bool)> {
 
 /// Returns the answer sections for the A and AAAA records of a host, and adds pending lookups to
 /// `answer`.
-fn resolve_host(
+fn lookup_host_addresses(
     answer: &mut Answer,
     host: &WireName,
     client: DnsClient,
@@ -346,7 +346,7 @@ fn delegation_glue(section: &QuestionSection<'_>, context: &QueryContext<'_>) ->
         return Vec::new();
     };
     let name = section.name.to_name();
-    let sets = zone.addresses(&name).filter(|set| set.record_type() == section.qtype);
+    let sets = zone.address_rrsets_at(&name).filter(|set| set.record_type() == section.qtype);
     let record = |set: &zone::Rrset| {
         let records = set.data().iter();
         let ttl = set.ttl();

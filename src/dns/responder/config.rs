@@ -49,7 +49,7 @@ impl ResponderConfig {
         let apexes = config.primary.zones.union(&config.server_zones);
         let mut dynamic_index = ApexIndex::default();
         let apexes =
-            apexes.filter_map(|apex| parse_zone_name(apex)).filter(|apex| dynamic_index.push(apex));
+            apexes.filter_map(|apex| parse_zone_name(apex)).filter(|apex| dynamic_index.insert_apex(apex));
         let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
         Self { config, domain, alt_domain, dynamic_zones, dynamic_index }
     }
@@ -74,11 +74,11 @@ impl ResponderConfig {
         if self.dynamic_zones.is_empty() {
             return None;
         }
-        self.dynamic_zones.get(self.dynamic_index.longest_suffix(&name.to_name(), labels)?)
+        self.dynamic_zones.get(self.dynamic_index.find_enclosing_apex_position(&name.to_name(), labels)?)
     }
 
     /// Returns whether a catalog domain or a zone in `dns_zones` is at or below `name`.
-    pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
+    pub(super) fn has_apex_at_or_below(&self, name: &QName<'_>) -> bool {
         let mut domains = self.domains().filter_map(|domain| QName::parse(domain.apex.bytes()));
         domains.any(|domain| domain.ends_with(name.folded()))
             || !self.dynamic_zones.is_empty()

@@ -31,13 +31,13 @@ use crate::responder::target::NameKind;
 use crate::responder::wire_name::WireName;
 
 /// Returns the `DOMAIN` part of a name such as `b._dns-sd._udp.DOMAIN` (RFC 6763 §11).
-pub(super) fn browse_domain(name: &QName<'_>) -> Option<WireName> {
+pub(super) fn domain_after_dns_sd_labels(name: &QName<'_>) -> Option<WireName> {
     WireName::root().prepend_labels(name.labels().skip(3))
 }
 
 /// Returns the DNS-SD service type of each service that has an eligible instance (RFC 6763 §9).
-pub(super) fn service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec<WireName> {
-    let Some(domain) = browse_domain(name) else { return Vec::new() };
+pub(super) fn list_dns_sd_service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec<WireName> {
+    let Some(domain) = domain_after_dns_sd_labels(name) else { return Vec::new() };
     // RFC 6763 §7.2 limits the length of service names, and Apple's clients reject longer ones.
     let services =
         context.view.services().filter(|it| it.name.folded().len() <= SERVICE_TYPE_BYTES_MAX);
@@ -141,7 +141,7 @@ impl AnswerContext<'_> {
             let srv = self.srv_answer([instance].into_iter(), ttl, usize::MAX, &mut |_, _| {});
             let srv = srv.answers.into_iter().map(|record| record.record.data);
             let records =
-                srv.chain([instance_txt(instance, self.config()).into()]).map(|data| (ttl, data));
+                srv.chain([build_instance_txt_rdata(instance, self.config()).into()]).map(|data| (ttl, data));
             answer
                 .additional_sets
                 .push(AdditionalSet { owner: OwnerName::Named(name), records: records.collect() });
@@ -156,7 +156,7 @@ pub(super) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
 
 /// Builds the TXT record of an instance, with a `KEY=VALUE` string for each published metadata
 /// entry that fits (RFC 6763 §6).
-pub(super) fn instance_txt(instance: &Instance, config: &DnsConfig) -> RData {
+pub(super) fn build_instance_txt_rdata(instance: &Instance, config: &DnsConfig) -> RData {
     let is_published = |key: &str| {
         config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))
     };

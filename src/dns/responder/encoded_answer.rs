@@ -133,9 +133,9 @@ pub(super) fn encode_answer(
         for (ttl, data) in &set.records {
             let owner = match target {
                 Some(target) => target,
-                None => encode_span(&mut encoder, |encoder| encoder.write_owner(&set.owner))?,
+                None => write_and_get_byte_range(&mut encoder, |encoder| encoder.write_owner(&set.owner))?,
             };
-            let body = encode_span(&mut encoder, |encoder| {
+            let body = write_and_get_byte_range(&mut encoder, |encoder| {
                 encoder.write_record_after_owner(*ttl, data).map(drop)
             })?;
             set_records.push(EncodedAdditional { owner, body });
@@ -211,7 +211,7 @@ fn encode_records(
     let mut records = Vec::with_capacity(entries.len());
     for entry in entries {
         let mut target_at = 0;
-        let span = encode_span(encoder, |encoder| {
+        let span = write_and_get_byte_range(encoder, |encoder| {
             target_at = encoder.write_record(&entry.record)?;
             Ok(())
         })?;
@@ -226,7 +226,7 @@ fn encode_records(
 }
 
 /// Calls `write` and returns the span of the bytes that it appended.
-fn encode_span<'a>(
+fn write_and_get_byte_range<'a>(
     encoder: &mut RecordEncoder<'a>,
     write: impl FnOnce(&mut RecordEncoder<'a>) -> Result<(), ProtoError>,
 ) -> Result<ByteSpan, ProtoError> {
@@ -297,7 +297,7 @@ impl EncodedAnswer {
     }
 
     /// Returns the records of an additional set, each as its owner name and the remaining bytes.
-    pub(super) fn additional_set(&self, number: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(super) fn additional_set_records(&self, number: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
         let records = self.extra.as_ref().and_then(|extra| {
             let (start, end) = *extra.sets.get(number)?;
             extra.set_records.get(start as usize..end as usize)

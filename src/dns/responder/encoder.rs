@@ -113,14 +113,14 @@ impl<'a> RecordEncoder<'a> {
                 self.write_address(RecordType::AAAA, ttl, &ip.octets());
             }
             RecordData::Srv { weight, port, target } => {
-                return self.write_length_prefixed(RecordType::SRV, ttl, |encoder| {
+                return self.write_fields_and_rdata(RecordType::SRV, ttl, |encoder| {
                     let at = encoder.write_srv_data([SRV_PRIORITY, *weight, *port], target.bytes());
                     encoder.bytes.get_mut(at..).unwrap_or_default().make_ascii_lowercase();
                     Ok(Some(at))
                 });
             }
             RecordData::Other(data) => {
-                return self.write_length_prefixed(data.record_type(), ttl, |encoder| {
+                return self.write_fields_and_rdata(data.record_type(), ttl, |encoder| {
                     encoder.write_rdata(data)
                 });
             }
@@ -143,7 +143,7 @@ impl<'a> RecordEncoder<'a> {
 
     /// Writes the type, class and TTL, then the RDATA that `write` produces, preceded by its
     /// length.
-    fn write_length_prefixed(
+    fn write_fields_and_rdata(
         &mut self,
         record_type: RecordType,
         ttl: Ttl,
@@ -219,7 +219,7 @@ impl<'a> RecordEncoder<'a> {
         let folded = if self.is_case_preserved { name.bytes().into() } else { name.folded() };
         let mut written = 0;
         for label in name.labels() {
-            if let Some(pointer) = self.find_name_offset(folded.get(written..).unwrap_or_default())
+            if let Some(pointer) = self.find_compression_target(folded.get(written..).unwrap_or_default())
             {
                 self.add_compression_targets(&folded, written, at);
                 self.write_pointer(pointer);
@@ -235,7 +235,7 @@ impl<'a> RecordEncoder<'a> {
     }
 
     /// Returns the message offset of an earlier occurrence of the name.
-    fn find_name_offset(&self, folded: &[u8]) -> Option<usize> {
+    fn find_compression_target(&self, folded: &[u8]) -> Option<usize> {
         let question = self.compressible_qname?;
         let is_suffix = if self.is_case_preserved {
             question

@@ -23,7 +23,7 @@ use crate::responder::wire_name::WireName;
 ///
 /// If the target is a CNAME, which RFC 2782 forbids but cloud providers require, the addresses at
 /// the end of the chain get the target's name and the lowest TTL in the chain.
-pub(super) fn add_target_addresses(
+pub(super) fn add_srv_target_glue(
     answer: &mut Answer,
     target: &WireName,
     lookups: &[Vec<AnswerRecord>],
@@ -51,7 +51,7 @@ pub(super) fn add_target_addresses(
 /// Links each SRV record in a server's response to its additional records, so that the answer is
 /// truncated like one built from the local catalog. Answers with other record types are left
 /// unchanged.
-pub(super) fn link_srv_additionals(answer: &mut Answer) {
+pub(super) fn attach_glue_to_srv_records(answer: &mut Answer) {
     let is_srv = |record: &AnswerRecord| {
         record.record.owner == OwnerName::Question && srv_target(record).is_some()
     };
@@ -93,7 +93,7 @@ pub(super) fn link_srv_additionals(answer: &mut Answer) {
 
 /// Returns whether a node's metadata is added to SRV answers as TXT records. No entry may exceed
 /// `TXT_BYTES_MAX`, because an RRset is sent completely or not at all (RFC 2181 §5).
-pub(super) fn should_add_meta_txt(meta: &Meta) -> bool {
+pub(super) fn node_meta_fits_srv_answer(meta: &Meta) -> bool {
     // Quoting at most doubles the length, so most entries can be accepted without formatting them.
     let is_short = |(key, value): (&String, &String)| {
         2 * (key.len() + value.len()) < TXT_BYTES_MAX

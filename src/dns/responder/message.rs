@@ -35,7 +35,7 @@ pub(super) struct ResponseEnvelope<'a> {
 
 impl ResponseEnvelope<'_> {
     /// Returns the "stale answer" extended error if the answer comes from a stale catalog.
-    pub(super) fn stale_ede(
+    pub(super) fn extended_error_if_stale(
         &self,
         is_from_catalog: bool,
         rcode: ResponseCode,
@@ -52,7 +52,7 @@ impl ResponseEnvelope<'_> {
             rcode: encoded.rcode,
             is_truncated,
             is_cached: false,
-            is_stale: self.stale_ede(encoded.is_from_catalog, encoded.rcode).is_some(),
+            is_stale: self.extended_error_if_stale(encoded.is_from_catalog, encoded.rcode).is_some(),
         }
     }
 }
@@ -207,7 +207,7 @@ struct MessageWriter<'a> {
 
 impl MessageWriter<'_> {
     /// Appends `bytes` and returns their offset, or `None` if they do not fit.
-    fn push(&mut self, bytes: &[u8]) -> Option<usize> {
+    fn append_if_fits(&mut self, bytes: &[u8]) -> Option<usize> {
         let at = self.out.len();
         if self.bytes_max < at + bytes.len() {
             return None;
@@ -232,12 +232,12 @@ impl MessageWriter<'_> {
         }
         for index in 0..limit {
             let chosen = if is_shuffled {
-                shuffle::pick_next(&mut scratch.order, index, encoded.weights(), rng)
+                shuffle::pick_next_shuffled_index(&mut scratch.order, index, encoded.weights(), rng)
             } else {
                 index
             };
             let Some((bytes, record)) = encoded.answer_record(chosen) else { return index };
-            let Some(at) = self.push(bytes) else { return index };
+            let Some(at) = self.append_if_fits(bytes) else { return index };
             if let Some(record) = record {
                 scratch.written.push((*record, at));
             }
@@ -268,7 +268,7 @@ impl MessageWriter<'_> {
 
     fn write_authorities(&mut self, scratch: &mut ScratchBuffers) -> usize {
         for (index, record) in self.encoded.authorities().iter().enumerate() {
-            let Some(at) = self.push(self.encoded.record_bytes(record)) else { return index };
+            let Some(at) = self.append_if_fits(self.encoded.record_bytes(record)) else { return index };
             scratch.written.push((*record, at));
         }
         self.encoded.authorities().len()
@@ -312,7 +312,7 @@ impl MessageWriter<'_> {
             glue.is_for_target && self.encoded.is_compressed && target_at <= POINTER_OFFSET_MAX;
         let owner_length =
             |owner: &[u8]| if is_compressible { owner.len().min(2) } else { owner.len() };
-        let records = self.encoded.additional_set(glue.set_index);
+        let records = self.encoded.additional_set_records(glue.set_index);
         records.map(|(owner, body)| owner_length(owner) + body.len()).sum()
     }
 
@@ -325,14 +325,14 @@ impl MessageWriter<'_> {
         let mut owner_at =
             Some(target_at).filter(|at| glue.is_for_target && is_in_pointer_range(at));
         let mut count = 0;
-        for (owner, body) in self.encoded.additional_set(glue.set_index) {
+        for (owner, body) in self.encoded.additional_set_records(glue.set_index) {
             let pointer =
                 owner_at.and_then(|at| u16::try_from(at).ok()).map(|at| POINTER_BITS | at);
             let written = match pointer {
-                Some(pointer) if 2 < owner.len() => self.push(&pointer.to_be_bytes()),
-                Some(_) | None => self.push(owner),
+                Some(pointer) if 2 < owner.len() => self.append_if_fits(&pointer.to_be_bytes()),
+                Some(_) | None => self.append_if_fits(owner),
             };
-            if written.is_none() || self.push(body).is_none() {
+            if written.is_none() || self.append_if_fits(body).is_none() {
                 self.out.truncate(start);
                 return 0;
             }

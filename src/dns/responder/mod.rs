@@ -166,7 +166,7 @@ impl QueryContext<'_> {
         // A client agent (incomplete view) that has lost all servers is stale at once, without
         // waiting for `STALE_AGE_MIN`. Its age is zero while it is connected to a server.
         STALE_AGE_MIN <= self.age
-            || (!self.view.is_complete()
+            || (!self.view.has_entire_catalog()
                 && !self.age.is_zero()
                 && self.upstream.has_lost_all_servers())
     }
@@ -230,11 +230,11 @@ pub fn respond(
 ) -> QueryDisposition {
     let is_primary = !context.config.primary.is_empty();
     let question = match question::parse_query(incoming, is_primary) {
-        Ok(question) if is_primary && question.needs_primary_server() => {
+        Ok(question) if is_primary && question.is_signed_or_update_or_transfer() => {
             return QueryDisposition::ForPrimary;
         }
         // A client agent has no TSIG keys, so it forwards signed updates to a server.
-        Err(_) if !context.view.is_complete() && primary::is_signed_update(incoming) => {
+        Err(_) if !context.view.has_entire_catalog() && primary::is_signed_update(incoming) => {
             return QueryDisposition::ForPrimary;
         }
         Ok(question) => question,
@@ -254,20 +254,20 @@ pub fn respond(
     let (section, edns) = (Some(&question.section), question.edns.as_ref());
     let envelope =
         ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
-    if let Some(answer) = answer_without_catalog(&question, context, incoming) {
+    if let Some(answer) = answer_if_denied_or_chaos(&question, context, incoming) {
         return QueryDisposition::Reply(write_uncached_answer(&envelope, &answer, worker, out));
     }
     respond_with_lookup(&envelope, &question, worker, out)
 }
 
 /// Answers queries that need no name lookup: those from denied clients and those of class CHAOS.
-fn answer_without_catalog(
+fn answer_if_denied_or_chaos(
     question: &Question<'_>,
     context: &QueryContext<'_>,
     incoming: &IncomingQuery<'_>,
 ) -> Option<Answer> {
     if !context.config.access.allows(incoming.source.ip())
-        && !context.upstream.is_client_already_checked()
+        && !context.upstream.is_client_access_already_checked()
     {
         let ede = Some(ExtendedErrorKind::Prohibited);
         return Some(Answer { ede, ..Answer::empty(ResponseCode::Refused) });
@@ -303,7 +303,7 @@ fn respond_with_lookup(
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
     let answer_context = AnswerContext { question: section, target: &target, context };
-    let (answer, dependency) = chain::resolve_chain_from_outcome(
+    let (answer, dependency) = chain::complete_answer_from_lookup(
         &answer_context,
         &outcome,
         question,

@@ -15,7 +15,7 @@ use crate::responder::wire_name::WireName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 
 impl AnswerContext<'_> {
-    pub(super) fn zone_answer(&self, zone: &StaticZone, found: &ZoneAnswer<'_>) -> Answer {
+    pub(super) fn answer_from_zone_lookup(&self, zone: &StaticZone, found: &ZoneAnswer<'_>) -> Answer {
         let steps = found.cname_chain.iter().map(|step| {
             let data = step.data.clone().into_owned();
             AnswerRecord::new(self.owner_name(&step.owner), step.ttl, data)
@@ -90,7 +90,7 @@ impl AnswerContext<'_> {
         OwnerName::Named(name.into())
     }
 
-    pub(super) fn recursor_answer(&self, result: &UpstreamResult) -> Answer {
+    pub(super) fn answer_from_recursor_response(&self, result: &UpstreamResult) -> Answer {
         let upstream = match result {
             UpstreamResult::Answered(upstream) => upstream,
             UpstreamResult::Failed(failure) => {
@@ -114,16 +114,16 @@ impl AnswerContext<'_> {
 
     /// Converts a server's response to this client agent's answer. It is authoritative, because the
     /// server has the full catalog.
-    pub(super) fn server_answer(&self, result: &UpstreamResult) -> Answer {
+    pub(super) fn answer_from_server_response(&self, result: &UpstreamResult) -> Answer {
         let UpstreamResult::Answered(upstream) = result else {
             return Answer {
                 ede: Some(ExtendedErrorKind::NoServer),
                 ..Answer::empty(ResponseCode::ServFail)
             };
         };
-        let cname_target = self.unresolved_cname(upstream);
+        let cname_target = self.unresolved_cname_target(upstream);
         let answer =
-            Answer { is_authoritative: true, cname_target, ..self.recursor_answer(result) };
+            Answer { is_authoritative: true, cname_target, ..self.answer_from_recursor_response(result) };
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
@@ -138,7 +138,7 @@ impl AnswerContext<'_> {
     /// cache can answer while no server is reachable.
     fn dynamic_zone_answer(&self, mut upstream: Answer) -> Answer {
         let catalog_cname = upstream.answers.iter().enumerate().find_map(|(at, entry)| {
-            let name = entry.record.data.cname_target().filter(|name| self.is_in_catalog(name))?;
+            let name = entry.record.data.cname_target().filter(|name| self.is_in_catalog_domain(name))?;
             Some((at, name.clone()))
         });
         if let Some((at, name)) = catalog_cname.filter(|_| self.question.should_follow_cnames()) {
@@ -155,7 +155,7 @@ impl AnswerContext<'_> {
         Answer { is_authoritative, requires_all_sections: is_referral, ..upstream }
     }
 
-    fn is_in_catalog(&self, name: &Name) -> bool {
+    fn is_in_catalog_domain(&self, name: &Name) -> bool {
         QName::parse(WireName::from(name).bytes()).is_some_and(|name| {
             matches!(
                 MatchedZone::longest_match(&name, name.label_count(), self.context),
@@ -166,7 +166,7 @@ impl AnswerContext<'_> {
 
     /// Returns the target of a final CNAME that the server did not follow. Servers do not query
     /// recursors on behalf of other agents.
-    fn unresolved_cname(
+    fn unresolved_cname_target(
         &self,
         UpstreamAnswer { rcode, answers, authorities, .. }: &UpstreamAnswer,
     ) -> Option<Name> {

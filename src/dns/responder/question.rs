@@ -101,7 +101,7 @@ pub(super) enum QueryParseError<'q> {
 }
 
 impl Question<'_> {
-    pub(super) fn needs_primary_server(&self) -> bool {
+    pub(super) fn is_signed_or_update_or_transfer(&self) -> bool {
         self.signature_at.is_some()
             || self.header.opcode == OpCode::Update
             || self.section.is_transfer()
@@ -327,7 +327,7 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
         let (code, length) = (cursor.read_u16()?, cursor.read_u16()?);
         let value = cursor.read_bytes(usize::from(length))?;
         match code {
-            OPTION_COOKIE if cookie::is_well_formed(value) => {
+            OPTION_COOKIE if cookie::has_valid_cookie_length(value) => {
                 // RFC 7873 §5.2: only the first cookie is used.
                 options.cookie.get_or_insert(value);
             }

@@ -137,11 +137,11 @@ pub(super) fn service_name(service: &ServiceName, domain: &CatalogDomain) -> Opt
 }
 
 /// Builds `HEX.addr.DC.DOMAIN`.
-pub(super) fn address_name(
+pub(super) fn hex_addr_dns_name(
     addresses: DualStackAddress,
     domain: &CatalogDomain,
 ) -> Option<WireName> {
-    domain.addresses.prepend_labels(std::iter::once(&*addresses.to_label()))
+    domain.addresses.prepend_labels(std::iter::once(&*addresses.to_hex_label()))
 }
 
 pub(super) fn prepend_label(label: &str, suffix: &WireName) -> Option<WireName> {
@@ -168,12 +168,12 @@ pub(super) fn format_meta_entry(key: &str, value: &str) -> String {
     if prefix.is_some_and(|start| start.eq_ignore_ascii_case(BARE_KEY_PREFIX)) {
         value.to_owned()
     } else {
-        format!("{}={}", quote_key(key), value.replace('`', "``"))
+        format!("{}={}", escape_txt_key(key), value.replace('`', "``"))
     }
 }
 
 /// Escapes backquotes, `=`, and leading and trailing spaces in a key with a backquote (RFC 1464 §2).
-fn quote_key(key: &str) -> String {
+fn escape_txt_key(key: &str) -> String {
     let leading = key.len() - key.trim_start_matches(' ').len();
     let trailing = key.trim_end_matches(' ').len();
     let mut quoted = String::with_capacity(key.len());

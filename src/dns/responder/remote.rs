@@ -18,7 +18,7 @@ use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
 
 /// Resolves a name that the client agent has not cached. Returns `None` if the local view is
 /// sufficient to answer.
-pub(super) fn resolve_uncached<'k>(
+pub(super) fn resolve_if_not_cached_locally<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,
@@ -26,13 +26,13 @@ pub(super) fn resolve_uncached<'k>(
 ) -> Option<LookupOutcome<'k>> {
     let view = context.view;
     let is_covered = match &target.kind {
-        NameKind::Apex | NameKind::NameServer => view.covers_service(CONSUL_SERVICE),
+        NameKind::Apex | NameKind::NameServer => view.can_answer_for_service(CONSUL_SERVICE),
         NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {
-            view.covers_service(name)
+            view.can_answer_for_service(name)
         }
-        NameKind::Node { name } => view.covers_node(name),
+        NameKind::Node { name } => view.can_answer_for_node(name),
         NameKind::Query { .. } | NameKind::ServiceTypes => {
-            return Some(query_server(question, client, context));
+            return Some(server_result_or_pending(question, client, context));
         }
         NameKind::Network(_)
         | NameKind::Supernet
@@ -50,10 +50,10 @@ pub(super) fn resolve_uncached<'k>(
     }
     // An invalid name cannot be registered, so the local NXDOMAIN is correct.
     let key = catalog_cache_key(target)?;
-    match context.upstream.cache_fetch_failure(&key) {
+    match context.upstream.catalog_cache_fill_failure(&key) {
         None => Some(LookupOutcome::Pending(PendingLookup::Excerpt(key))),
         Some(ExcerptMiss::NotFound) => None,
-        Some(ExcerptMiss::TooLarge) => Some(query_server(question, client, context)),
+        Some(ExcerptMiss::TooLarge) => Some(server_result_or_pending(question, client, context)),
         Some(ExcerptMiss::Failed) => Some(LookupOutcome::NotReady(ExtendedErrorKind::NoServer)),
     }
 }
@@ -72,12 +72,12 @@ fn catalog_cache_key(target: &Target<'_>) -> Option<ExcerptKey> {
 
 /// Resolves a reverse name through a server, and falls back to recursors, since most addresses are
 /// not in the catalog.
-pub(super) fn resolve_reverse<'k>(
+pub(super) fn resolve_reverse_via_server<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let from_server = query_server(question, client, context);
+    let from_server = server_result_or_pending(question, client, context);
     let (is_found, is_failed) = match &from_server {
         LookupOutcome::FromServer(UpstreamResult::Answered(answer)) => {
             (!answer.answers.is_empty(), answer.stale_for.is_some())
@@ -102,12 +102,12 @@ pub(super) fn resolve_reverse<'k>(
 
 /// Resolves a name in a dynamic zone through a server. If no server answers, falls back to
 /// recursors, which may reach a secondary, but only accepts NOERROR from them.
-pub(super) fn resolve_in_dynamic_zone<'k>(
+pub(super) fn resolve_dynamic_zone_via_server<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let from_server = query_server(question, client, context);
+    let from_server = server_result_or_pending(question, client, context);
     if !matches!(from_server, LookupOutcome::FromServer(UpstreamResult::Failed(_))) {
         return from_server;
     }
@@ -141,7 +141,7 @@ fn is_datacenter_reachable(
     // In a name such as `host.consul`, `host` could be a datacenter, but the name usually comes
     // from a resolver's search list. While no server is reachable, do not make the resolver wait
     // for a datacenter lookup.
-    let is_cut_off = !context.view.is_complete() && STALE_AGE_MIN <= context.age;
+    let is_cut_off = !context.view.has_entire_catalog() && STALE_AGE_MIN <= context.age;
     context.upstream.can_reach_datacenter(datacenter)
         && !(fallback == InvalidNameReason::Form && is_cut_off)
 }
@@ -166,7 +166,7 @@ pub(super) fn resolve_in_datacenter<'k>(
     }
 }
 
-pub(super) fn query_server<'k>(
+pub(super) fn server_result_or_pending<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
     context: &QueryContext<'k>,

@@ -3,7 +3,7 @@
 /// Picks a random element of `order[position..]`, swaps it to `position` and returns it. The choice
 /// is uniform if `weights` is empty.
 #[inline]
-pub(super) fn pick_next(
+pub(super) fn pick_next_shuffled_index(
     order: &mut [u32],
     position: usize,
     weights: &[u32],
@@ -38,7 +38,7 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         let draw = |_| {
             let mut order = [0, 1, 2];
-            [0, 1, 2].map(|position| pick_next(&mut order, position, &weights, &mut rng))
+            [0, 1, 2].map(|position| pick_next_shuffled_index(&mut order, position, &weights, &mut rng))
         };
         (0..10_000).map(draw).collect()
     }

@@ -47,9 +47,9 @@ pub fn format_message(message: &[u8]) -> String {
 /// SOA serials, which count catalog changes, are replaced with `SERIAL`.
 #[must_use]
 pub fn normalize_for_comparison(formatted: &str) -> String {
-    let mut lines: Vec<String> = formatted.lines().map(hide_serial).collect();
+    let mut lines: Vec<String> = formatted.lines().map(replace_soa_serial).collect();
     lines.sort_by(|left, right| {
-        let (left_section, right_section) = (line_section(left), line_section(right));
+        let (left_section, right_section) = (section_of_formatted_line(left), section_of_formatted_line(right));
         // The sort is stable, so header lines and CNAME chains keep their order.
         left_section.cmp(&right_section).then_with(|| {
             let keeps_order = left_section == TextSection::Head
@@ -75,7 +75,7 @@ enum TextSection {
     Additional,
 }
 
-fn line_section(line: &str) -> TextSection {
+fn section_of_formatted_line(line: &str) -> TextSection {
     match line.split(' ').next() {
         Some("answer") => TextSection::Answer,
         Some("authority") => TextSection::Authority,
@@ -84,11 +84,11 @@ fn line_section(line: &str) -> TextSection {
     }
 }
 
-fn hide_serial(line: &str) -> String {
+fn replace_soa_serial(line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     match words.as_slice() {
         [section, owner, ttl, class, "SOA", mname, rname, _serial, timers @ ..]
-            if line_section(section) != TextSection::Head =>
+            if section_of_formatted_line(section) != TextSection::Head =>
         {
             let mut hidden = vec![*section, *owner, *ttl, *class, "SOA", *mname, *rname, "SERIAL"];
             hidden.extend(timers);

@@ -55,7 +55,7 @@ pub trait UpstreamSource {
 
     /// Returns why a client agent could not cache the service or node with this key, or `None` if
     /// it has not tried to fetch it yet.
-    fn cache_fetch_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn catalog_cache_fill_failure(&self, _: &ExcerptKey) -> Option<ExcerptMiss> {
         None
     }
 
@@ -77,7 +77,7 @@ pub trait UpstreamSource {
     }
 
     /// Returns the forwarding datacenter's parameters if the query came from another datacenter.
-    fn remote_caller(&self) -> Option<&RemoteCaller> {
+    fn forwarding_datacenter_params(&self) -> Option<&RemoteCaller> {
         None
     }
 
@@ -88,7 +88,7 @@ pub trait UpstreamSource {
 
     /// Returns whether the query comes from another agent, which has already checked the client
     /// against its own access lists.
-    fn is_client_already_checked(&self) -> bool {
+    fn is_client_access_already_checked(&self) -> bool {
         false
     }
 }

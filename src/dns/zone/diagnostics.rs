@@ -27,7 +27,7 @@ pub enum RecordAnomaly {
 
 impl RecordAnomaly {
     /// Returns the warning text in singular and plural form.
-    fn descriptions(self) -> [&'static str; 2] {
+    fn singular_and_plural_message(self) -> [&'static str; 2] {
         match self {
             Self::Occluded => [
                 "is never served: it is at or below a delegation",
@@ -109,7 +109,7 @@ impl AnomalyReport {
 impl AnomalySummary {
     fn to_warning(&self, anomaly: RecordAnomaly) -> Option<ConfigError> {
         let (first, others) = self.examples.split_first()?;
-        let [singular, plural] = anomaly.descriptions();
+        let [singular, plural] = anomaly.singular_and_plural_message();
         let mut message = match self.record_count {
             1 => format!("{} {singular}", first.message),
             records => {
@@ -178,7 +178,7 @@ impl ZoneDiagnostics {
             for (mark, name) in &marks.examples {
                 diagnostics.add(Diagnostic::new(*mark, name.clone()));
             }
-            let examples = sources.locate_diagnostics(&diagnostics);
+            let examples = sources.to_errors_with_locations(&diagnostics);
             (*anomaly, AnomalySummary { record_count: marks.record_count, zone_count: 1, examples })
         });
         AnomalyReport(summary.collect())

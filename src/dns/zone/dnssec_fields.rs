@@ -116,7 +116,7 @@ pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
 }
 
 /// Parses a base32 hash and appends it with a length prefix.
-pub(super) fn encode_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+pub(super) fn encode_nsec3_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
     let invalid = || {
         ZoneSyntaxError::new(
@@ -132,7 +132,7 @@ pub(super) fn encode_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<()
 }
 
 /// Formats a length-prefixed hash in base32.
-pub(super) fn format_hash(wire: &[u8]) -> Option<String> {
+pub(super) fn format_nsec3_hash(wire: &[u8]) -> Option<String> {
     wire.split_first().map(|(_, hash)| BASE32_DNSSEC.encode(hash))
 }
 

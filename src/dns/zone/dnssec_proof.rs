@@ -46,12 +46,12 @@ impl StaticZone {
             // RFC 6672 §5.3.1: a synthesized CNAME is unsigned; the DNAME's signature authenticates
             // it.
             if let Cow::Borrowed(data) = step.data {
-                builder.prove_rrset(&step.owner, data.record_type());
+                builder.add_rrset_dnssec_proof(&step.owner, data.record_type());
             }
         }
         let name = &answer.name;
         match &answer.outcome {
-            ZoneOutcome::Data(set) => builder.prove_rrset(name, set.record_type()),
+            ZoneOutcome::Data(set) => builder.add_rrset_dnssec_proof(name, set.record_type()),
             ZoneOutcome::NoData => {
                 builder.add_soa_signatures();
                 match self.locate_name(name) {
@@ -69,7 +69,7 @@ impl StaticZone {
                 builder.prove_nxdomain(name);
             }
             ZoneOutcome::Referral(referral) => match referral.ds {
-                Some(ds) => builder.prove_delegation(&referral.cut, ds),
+                Some(ds) => builder.add_signed_ds_records(&referral.cut, ds),
                 None => builder.prove_nodata(&referral.cut),
             },
             ZoneOutcome::OutOfZone | ZoneOutcome::NameTooLong | ZoneOutcome::ChainOnly => {}
@@ -87,10 +87,10 @@ struct ProofBuilder<'z, 'p> {
 impl<'z> ProofBuilder<'z, '_> {
     /// Adds the signatures of an RRset and, for a wildcard match, the proof that no exact match
     /// exists.
-    fn prove_rrset(&mut self, owner: &Name, record_type: RecordType) {
+    fn add_rrset_dnssec_proof(&mut self, owner: &Name, record_type: RecordType) {
         if record_type == RecordType::NSEC {
-            if let Some((link, true)) = self.chain.find_covering(owner) {
-                self.proof.answers.extend(signatures(
+            if let Some((link, true)) = self.chain.find_matching_or_covering(owner) {
+                self.proof.answers.extend(rrsigs_covering_type(
                     &link.rrsets,
                     record_type,
                     owner,
@@ -106,7 +106,7 @@ impl<'z> ProofBuilder<'z, '_> {
             NameMatch::Dname { .. } | NameMatch::NotFound => return,
         };
         let ttl = sets.get(record_type).map_or(Ttl(0), Rrset::ttl);
-        self.proof.answers.extend(signatures(sets, record_type, owner, ttl));
+        self.proof.answers.extend(rrsigs_covering_type(sets, record_type, owner, ttl));
         // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: a wildcard answer must prove that the queried name
         // does not exist.
         if is_expanded && self.chain.is_nsec3() {
@@ -119,16 +119,16 @@ impl<'z> ProofBuilder<'z, '_> {
     /// Adds the signatures of the SOA record in a negative answer.
     fn add_soa_signatures(&mut self) {
         let (apex, ttl) = (self.zone.apex(), self.zone.negative_ttl());
-        let signatures = signatures(&self.zone.tree().value, RecordType::SOA, apex, ttl);
+        let signatures = rrsigs_covering_type(&self.zone.tree().value, RecordType::SOA, apex, ttl);
         self.proof.authorities.extend(signatures);
     }
 
     /// Adds the DS records of a signed delegation and their signatures.
-    fn prove_delegation(&mut self, cut: &Name, ds: &'z Rrset) {
+    fn add_signed_ds_records(&mut self, cut: &Name, ds: &'z Rrset) {
         let record = |data| ProofRecord { owner: cut.clone(), ttl: ds.ttl(), data };
         self.proof.authorities.extend(ds.data().iter().map(record));
         if let NameMatch::Delegated(at) = self.zone.locate_name(cut) {
-            let signatures = signatures(&at.node.value, RecordType::DS, cut, ds.ttl());
+            let signatures = rrsigs_covering_type(&at.node.value, RecordType::DS, cut, ds.ttl());
             self.proof.authorities.extend(signatures);
         }
     }
@@ -150,7 +150,7 @@ impl<'z> ProofBuilder<'z, '_> {
 
     /// Proves that `name` exists but has no records of the queried type (RFC 4035 §3.1.3.1).
     fn prove_nodata(&mut self, name: &Name) {
-        match self.chain.find_covering(name) {
+        match self.chain.find_matching_or_covering(name) {
             // RFC 5155 §7.2.4: with opt-out, an unsigned delegation may have no NSEC3 record.
             Some((_, false)) if self.chain.is_nsec3() => self.prove_closest_encloser(name),
             // For an empty non-terminal, the preceding NSEC record proves that only names below it
@@ -165,7 +165,7 @@ impl<'z> ProofBuilder<'z, '_> {
         let apex = self.zone.apex().iter().len();
         let deepest = self.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
         for labels in (apex..=deepest).rev() {
-            if let Some((link, true)) = self.chain.find_covering(&name_suffix(name, labels)) {
+            if let Some((link, true)) = self.chain.find_matching_or_covering(&name_suffix(name, labels)) {
                 self.add_nsec(link);
                 self.add_covering_nsec(&name_suffix(name, labels + 1));
                 return;
@@ -175,7 +175,7 @@ impl<'z> ProofBuilder<'z, '_> {
 
     /// Adds the NSEC or NSEC3 record that matches or covers `name`.
     fn add_covering_nsec(&mut self, name: &Name) {
-        if let Some((link, _)) = self.chain.find_covering(name) {
+        if let Some((link, _)) = self.chain.find_matching_or_covering(name) {
             self.add_nsec(link);
         }
     }
@@ -193,7 +193,7 @@ impl<'z> ProofBuilder<'z, '_> {
             ttl,
             data,
         }));
-        authorities.extend(signatures(&link.rrsets, record_type, owner, ttl));
+        authorities.extend(rrsigs_covering_type(&link.rrsets, record_type, owner, ttl));
     }
 
     /// Returns the label count of the longest suffix of `name` that exists in the zone.
@@ -211,7 +211,7 @@ impl<'z> ProofBuilder<'z, '_> {
 
 /// Returns the RRSIG records that cover `record_type`, with the owner and TTL that the RRset has in
 /// the answer (RFC 4034 §3).
-fn signatures<'z>(
+fn rrsigs_covering_type<'z>(
     sets: &'z NodeRrsets,
     record_type: RecordType,
     owner: &Name,

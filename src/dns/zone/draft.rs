@@ -69,7 +69,7 @@ impl ZoneDraft {
             }
             return;
         }
-        if record.type_code == SOA && self.register_soa(owner, record.mark, diagnostics) {
+        if record.type_code == SOA && self.set_apex_or_reject_soa(owner, record.mark, diagnostics) {
             return;
         }
         let sets = if is_nsec_or_its_signature(&record) {
@@ -118,7 +118,7 @@ impl ZoneDraft {
 
     /// Sets the apex from the first SOA. For a later SOA below the apex, reports an error and
     /// returns `true`.
-    fn register_soa(
+    fn set_apex_or_reject_soa(
         &mut self,
         owner: &Name,
         mark: SourceMark,

@@ -34,7 +34,7 @@ impl StaticZone {
             std::mem::replace(&mut self.tree.get_or_insert(path()).value, build_rrsets(records));
         self.name_count = self.name_count + usize::from(!records.is_empty())
             - usize::from(!previous.0.is_empty());
-        self.tree.prune(path(), |sets| sets.0.is_empty());
+        self.tree.remove_empty_leaves(path(), |sets| sets.0.is_empty());
         if path().len() == 0
             && let Some(apex_zone) = Self::from_apex_records(name.clone(), records)
         {

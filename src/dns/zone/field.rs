@@ -33,7 +33,7 @@ impl<'w, 't> TokenCursor<'w, 't> {
     }
 
     /// Returns the next token, or an error that names the missing field.
-    pub(super) fn next_required(
+    pub(super) fn expect_next_token(
         &mut self,
         field_name: &str,
     ) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
@@ -115,7 +115,7 @@ pub(super) fn parse_rdata(
 }
 
 /// Returns the raw bytes of `RData::Unknown`, or `None` for data that hickory has decoded.
-pub(super) fn opaque_rdata(data: &RData) -> Option<&[u8]> {
+pub(super) fn undecoded_rdata_bytes(data: &RData) -> Option<&[u8]> {
     match data {
         RData::Unknown { rdata, .. } => Some(&rdata.anything),
         _ => None,
@@ -124,7 +124,7 @@ pub(super) fn opaque_rdata(data: &RData) -> Option<&[u8]> {
 
 /// Returns the Type Covered field of an RRSIG record (RFC 4034 §3.1.1).
 pub(super) fn type_covered(signature: &RData) -> Option<u16> {
-    let (type_code, _) = opaque_rdata(signature)?.split_first_chunk::<2>()?;
+    let (type_code, _) = undecoded_rdata_bytes(signature)?.split_first_chunk::<2>()?;
     Some(u16::from_be_bytes(*type_code))
 }
 
@@ -133,7 +133,7 @@ pub(super) fn type_covered(signature: &RData) -> Option<u16> {
 pub(super) fn target_name(data: &RData) -> Option<Name> {
     match data {
         RData::CNAME(name) => Some(name.0.clone()),
-        _ => wire::split_name(opaque_rdata(data)?).map(|(name, _)| name),
+        _ => wire::split_off_leading_name(undecoded_rdata_bytes(data)?).map(|(name, _)| name),
     }
 }
 
@@ -162,10 +162,10 @@ fn encode_generic_rdata(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let length = tokens.next_required("a number of bytes")?;
+    let length = tokens.expect_next_token("a number of bytes")?;
     let bytes = token::parse_number(length, "length", u32::from(u16::MAX))?;
     if tokens.peek().is_some() {
-        encode_hex_field(tokens, wire)?;
+        encode_remaining_hex_tokens(tokens, wire)?;
     }
     if usize::try_from(bytes).is_ok_and(|bytes| bytes == wire.len()) {
         return Ok(());
@@ -183,24 +183,24 @@ fn encode_field(
 ) -> Result<(), ZoneSyntaxError> {
     match field {
         RdataField::Name => {
-            wire.extend(token::encode_name(tokens.next_required("a name")?, origin)?);
+            wire.extend(token::encode_name(tokens.expect_next_token("a name")?, origin)?);
         }
         RdataField::Ipv4 => {
             let address: Ipv4Addr =
-                parse_token(tokens.next_required("an IPv4 address")?, "IPv4 address")?;
+                parse_token(tokens.expect_next_token("an IPv4 address")?, "IPv4 address")?;
             wire.extend(address.octets());
         }
         RdataField::Ipv6 => {
             let address: Ipv6Addr =
-                parse_token(tokens.next_required("an IPv6 address")?, "IPv6 address")?;
+                parse_token(tokens.expect_next_token("an IPv6 address")?, "IPv6 address")?;
             wire.extend(address.octets());
         }
         RdataField::U8(field_name) => {
-            encode_u8(tokens.next_required(field_name)?, field_name, wire)?;
+            encode_u8(tokens.expect_next_token(field_name)?, field_name, wire)?;
         }
         RdataField::U16(field_name) => {
             let number = token::parse_number(
-                tokens.next_required(field_name)?,
+                tokens.expect_next_token(field_name)?,
                 field_name,
                 u32::from(u16::MAX),
             )?;
@@ -208,26 +208,26 @@ fn encode_field(
         }
         RdataField::U32(field_name) => {
             wire.extend(
-                token::parse_number(tokens.next_required(field_name)?, field_name, u32::MAX)?
+                token::parse_number(tokens.expect_next_token(field_name)?, field_name, u32::MAX)?
                     .to_be_bytes(),
             );
         }
         RdataField::Seconds(field_name) => {
             wire.extend(
-                token::parse_seconds(tokens.next_required(field_name)?, field_name, u32::MAX)?
+                token::parse_seconds(tokens.expect_next_token(field_name)?, field_name, u32::MAX)?
                     .to_be_bytes(),
             );
         }
         RdataField::Algorithm => {
             encode_u8_or_mnemonic(
-                tokens.next_required("an algorithm")?,
+                tokens.expect_next_token("an algorithm")?,
                 "algorithm",
                 ALGORITHMS,
                 wire,
             )?;
         }
         RdataField::CertType => {
-            let token = tokens.next_required("a certificate type")?;
+            let token = tokens.expect_next_token("a certificate type")?;
             let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
             let number = match entry {
                 Some((_, number)) => u32::from(*number),
@@ -235,49 +235,49 @@ fn encode_field(
             };
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
-        RdataField::String => encode_character_string(tokens.next_required("a string")?, wire)?,
+        RdataField::String => encode_character_string(tokens.expect_next_token("a string")?, wire)?,
         RdataField::Strings => {
-            encode_txt_token(tokens.next_required("a string")?, wire)?;
+            encode_txt_token(tokens.expect_next_token("a string")?, wire)?;
             while let Some(token) = tokens.next() {
                 encode_txt_token(token, wire)?;
             }
         }
-        RdataField::CaaTag => encode_caa_tag(tokens.next_required("a tag")?, wire)?,
+        RdataField::CaaTag => encode_caa_tag(tokens.expect_next_token("a tag")?, wire)?,
         RdataField::Text => {
             wire.extend(token::parse_string(
-                tokens.next_required("a string")?,
+                tokens.expect_next_token("a string")?,
                 usize::from(u16::MAX),
             )?);
         }
         RdataField::Hex => {
             tokens
                 .peek()
-                .map_or_else(|| tokens.next_required("hexadecimal data").map(|_| ()), |_| Ok(()))?;
-            encode_hex_field(tokens, wire)?;
+                .map_or_else(|| tokens.expect_next_token("hexadecimal data").map(|_| ()), |_| Ok(()))?;
+            encode_remaining_hex_tokens(tokens, wire)?;
         }
-        RdataField::Base64 => encode_base64_field(tokens, wire)?,
-        RdataField::Eui(bytes) => encode_eui(tokens.next_required("an EUI")?, bytes, wire)?,
+        RdataField::Base64 => encode_remaining_base64_tokens(tokens, wire)?,
+        RdataField::Eui(bytes) => encode_eui(tokens.expect_next_token("an EUI")?, bytes, wire)?,
         RdataField::TypeBitmap => dnssec_fields::encode_type_bitmap(tokens, wire)?,
         RdataField::Location => loc::encode_loc(tokens, wire)?,
         RdataField::SvcParams => svc_params::encode_svc_params(tokens, wire)?,
         RdataField::AplPrefixes => rare_fields::encode_apl_prefixes(tokens, wire)?,
         RdataField::IpsecGateway => rare_fields::encode_ipsec_gateway(tokens, origin, wire)?,
         RdataField::Locator => {
-            rare_fields::encode_locator(tokens.next_required("a locator")?, wire)?;
+            rare_fields::encode_locator(tokens.expect_next_token("a locator")?, wire)?;
         }
         RdataField::Nsap => {
-            rare_fields::encode_nsap(tokens.next_required("an OSI address")?, wire)?;
+            rare_fields::encode_nsap(tokens.expect_next_token("an OSI address")?, wire)?;
         }
         RdataField::WksServices => rare_fields::encode_wks_services(tokens, wire)?,
         RdataField::NxtBitmap => rare_fields::encode_nxt_bitmap(tokens, wire)?,
         RdataField::Type => {
-            dnssec_fields::encode_record_type(tokens.next_required("a type")?, wire)?;
+            dnssec_fields::encode_record_type(tokens.expect_next_token("a type")?, wire)?;
         }
         RdataField::Timestamp => {
-            dnssec_fields::encode_timestamp(tokens.next_required("a timestamp")?, wire)?;
+            dnssec_fields::encode_timestamp(tokens.expect_next_token("a timestamp")?, wire)?;
         }
-        RdataField::Salt => dnssec_fields::encode_salt(tokens.next_required("a salt")?, wire)?,
-        RdataField::Hash => dnssec_fields::encode_hash(tokens.next_required("a hash")?, wire)?,
+        RdataField::Salt => dnssec_fields::encode_salt(tokens.expect_next_token("a salt")?, wire)?,
+        RdataField::Hash => dnssec_fields::encode_nsec3_hash(tokens.expect_next_token("a hash")?, wire)?,
     }
     Ok(())
 }
@@ -355,7 +355,7 @@ fn encode_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSy
 }
 
 /// Decodes the remaining tokens as hexadecimal. A byte may be split across two tokens.
-fn encode_hex_field(
+fn encode_remaining_hex_tokens(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
@@ -380,11 +380,11 @@ fn encode_hex_field(
     }
 }
 
-pub(super) fn encode_base64_field(
+pub(super) fn encode_remaining_base64_tokens(
     tokens: &mut TokenCursor<'_, '_>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let first = tokens.next_required("base 64 data")?;
+    let first = tokens.expect_next_token("base 64 data")?;
     let mut text = first.raw.to_owned();
     while let Some(token) = tokens.next() {
         text.push_str(token.raw);

@@ -23,8 +23,8 @@ pub(super) fn expand_generate_directive(
     at: u32,
     mut tokens: TokenCursor<'_, '_>,
 ) -> Result<(), ZoneSyntaxError> {
-    let range = GenerateRange::parse(tokens.next_required("a range")?)?;
-    let segments = parse_template(&read_template(&mut tokens)?, at)?;
+    let range = GenerateRange::parse(tokens.expect_next_token("a range")?)?;
+    let segments = parse_template(&read_generate_record_template(&mut tokens)?, at)?;
     let mut step = range.first;
     let mut line = String::new();
     while step <= range.last && !reader.draft.is_over_record_limit() {
@@ -82,18 +82,18 @@ impl GenerateRange {
 }
 
 /// Joins the remaining tokens into the record template, preserving quotes and escapes.
-fn read_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxError> {
+fn read_generate_record_template(tokens: &mut TokenCursor<'_, '_>) -> Result<String, ZoneSyntaxError> {
     let at = tokens.offset();
-    let mut line = token_with_quotes(tokens.next_required("an owner")?);
+    let mut line = token_with_quotes(tokens.expect_next_token("an owner")?);
     let mnemonic = loop {
-        let token = tokens.next_required("a type")?;
+        let token = tokens.expect_next_token("a type")?;
         let _ = write!(line, " {}", token_with_quotes(token));
         let is_ttl = token.raw.starts_with(|ch: char| ch.is_ascii_digit());
         if !is_ttl && !is_class(token.raw) {
             break token.raw;
         }
     };
-    let first = tokens.next_required("data")?;
+    let first = tokens.expect_next_token("data")?;
     // BIND accepts several data fields inside one pair of quotes.
     let is_string = layout::find_by_mnemonic(mnemonic)
         .and_then(|layout| layout.fields.first())
@@ -168,7 +168,7 @@ fn parse_template(template: &str, at: u32) -> Result<Vec<GenerateSegment>, ZoneS
             text.push('$');
             rest = after;
         } else {
-            let (segment, after) = parse_substitution(after, at)?;
+            let (segment, after) = parse_dollar_modifiers(after, at)?;
             segments.push(GenerateSegment::Text(std::mem::take(&mut text)));
             segments.push(segment);
             rest = after;
@@ -180,7 +180,7 @@ fn parse_template(template: &str, at: u32) -> Result<Vec<GenerateSegment>, ZoneS
 
 /// Parses the optional `{OFFSET,WIDTH,BASE}` after a `$`. Returns the segment and the remaining
 /// text.
-fn parse_substitution(text: &str, at: u32) -> Result<(GenerateSegment, &str), ZoneSyntaxError> {
+fn parse_dollar_modifiers(text: &str, at: u32) -> Result<(GenerateSegment, &str), ZoneSyntaxError> {
     let Some(modifier) = text.strip_prefix('{') else {
         return Ok((
             GenerateSegment::Number { offset: 0, width: 0, base: NumberFormat::Decimal },

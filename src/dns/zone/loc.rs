@@ -11,13 +11,13 @@ pub(super) fn encode_loc(
 ) -> Result<(), ZoneSyntaxError> {
     let latitude = parse_angle(tokens, "latitude", 90, ["N", "S"])?;
     let longitude = parse_angle(tokens, "longitude", 180, ["E", "W"])?;
-    let altitude = parse_altitude(tokens.next_required("an altitude")?)?;
+    let altitude = parse_altitude(tokens.expect_next_token("an altitude")?)?;
     // RFC 1876 §3: size, horizontal precision and vertical precision default to 1 m, 10,000 m and
     // 10 m.
     let mut sizes = [0x12, 0x16, 0x13];
     for size in &mut sizes {
         match tokens.next() {
-            Some(token) => *size = parse_precision(token)?,
+            Some(token) => *size = parse_size_or_precision(token)?,
             None => break,
         }
     }
@@ -40,7 +40,7 @@ pub(super) fn format_loc(bytes: &[u8]) -> Option<String> {
     let altitude = u64::from(u32::from_be_bytes(*altitude));
     let sign = if altitude < SEA_LEVEL { "-" } else { "" };
     let (metres, part) = (altitude.abs_diff(SEA_LEVEL) / 100, altitude.abs_diff(SEA_LEVEL) % 100);
-    let sizes: Option<Vec<String>> = sizes.iter().map(|size| format_precision(*size)).collect();
+    let sizes: Option<Vec<String>> = sizes.iter().map(|size| format_size_or_precision(*size)).collect();
     let sizes = sizes?.join(" ");
     Some(format!("{latitude} {longitude} {sign}{metres}.{part:02}m {sizes}"))
 }
@@ -55,7 +55,7 @@ fn format_angle(angle: u32, degrees_max: u32, [positive, negative]: [&str; 2]) -
 }
 
 /// Formats a size or precision in metres, with two decimals if it has a fractional part.
-fn format_precision(size: u8) -> Option<String> {
+fn format_size_or_precision(size: u8) -> Option<String> {
     let (digit, power) = (u64::from(size >> 4), u32::from(size & 0xF));
     // RFC 1876 §2: the base and the exponent must each be in 0..=9.
     let is_size = digit <= 9 && power <= 9;
@@ -73,11 +73,11 @@ fn parse_angle(
     degrees_max: u32,
     [positive, negative]: [&str; 2],
 ) -> Result<u32, ZoneSyntaxError> {
-    let first = tokens.next_required(field_name)?;
+    let first = tokens.expect_next_token(field_name)?;
     let mut total = token::parse_number(first, field_name, degrees_max)? * DEGREE;
     let mut unit = 60_000;
     loop {
-        let token = tokens.next_required("a direction")?;
+        let token = tokens.expect_next_token("a direction")?;
         if token.raw.eq_ignore_ascii_case(positive) || token.raw.eq_ignore_ascii_case(negative) {
             if degrees_max * DEGREE < total {
                 return Err(ZoneSyntaxError::new(
@@ -123,7 +123,7 @@ fn parse_altitude(token: ZoneToken<'_>) -> Result<u32, ZoneSyntaxError> {
 
 /// Parses a size in metres. Returns centimetres encoded as a digit (high nibble) and a power of ten
 /// (low nibble).
-fn parse_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
+fn parse_size_or_precision(token: ZoneToken<'_>) -> Result<u8, ZoneSyntaxError> {
     let metres = token.raw.strip_suffix(['m', 'M']).unwrap_or(token.raw);
     let centimetres = parse_fixed_point(metres, 2).filter(|centimetres| *centimetres <= SIZE_MAX);
     let mut digit = centimetres.ok_or_else(|| {

@@ -176,7 +176,7 @@ impl StaticZone {
 
     /// Returns whether `name` is at or below the apex.
     #[must_use]
-    pub fn covers(&self, name: &Name) -> bool {
+    pub fn is_at_or_below_apex(&self, name: &Name) -> bool {
         let mut labels = labels_from_root(name);
         labels_from_root(&self.apex)
             .all(|label| labels.next().is_some_and(|l| l.eq_ignore_ascii_case(label)))
@@ -186,7 +186,7 @@ impl StaticZone {
     /// delegation or DNAME. Wildcard matches are excluded.
     #[must_use]
     pub fn has_name(&self, name: &Name) -> bool {
-        self.covers(name)
+        self.is_at_or_below_apex(name)
             && !matches!(self.locate_name(name), NameMatch::NotFound | NameMatch::Wildcard(_))
     }
 
@@ -196,7 +196,7 @@ impl StaticZone {
     pub fn lookup(&self, name: &Name, qtype: RecordType) -> ZoneAnswer<'_> {
         let mut answer = ZoneAnswer::new(name.clone(), ZoneOutcome::ChainOnly);
         loop {
-            match self.lookup_step(&mut answer, qtype) {
+            match self.lookup_or_follow_cname(&mut answer, qtype) {
                 Some(outcome) => {
                     answer.outcome = outcome;
                     return answer;
@@ -210,8 +210,8 @@ impl StaticZone {
 
     /// Returns the A and AAAA RRsets at exactly `name`, even below a zone cut, for use as glue or
     /// additional records.
-    pub fn addresses(&self, name: &Name) -> impl Iterator<Item = &Rrset> {
-        let mut node = self.covers(name).then_some(&self.tree);
+    pub fn address_rrsets_at(&self, name: &Name) -> impl Iterator<Item = &Rrset> {
+        let mut node = self.is_at_or_below_apex(name).then_some(&self.tree);
         for label in labels_from_root(name).skip(self.apex_labels) {
             node = node.and_then(|node| node.child(label));
         }
@@ -252,12 +252,12 @@ impl StaticZone {
 
     /// Looks up `answer.name`. Returns the outcome, or `None` after following a CNAME or DNAME and
     /// updating `answer`.
-    fn lookup_step<'z>(
+    fn lookup_or_follow_cname<'z>(
         &'z self,
         answer: &mut ZoneAnswer<'z>,
         qtype: RecordType,
     ) -> Option<ZoneOutcome<'z>> {
-        if !self.covers(&answer.name) {
+        if !self.is_at_or_below_apex(&answer.name) {
             return Some(ZoneOutcome::OutOfZone);
         }
         let node = match self.locate_name(&answer.name) {
@@ -302,7 +302,7 @@ impl StaticZone {
     }
 
     fn nsec_at(&self, name: &Name) -> Option<&Rrset> {
-        let (link, is_at_name) = self.nsec_chain.as_ref()?.find_covering(name)?;
+        let (link, is_at_name) = self.nsec_chain.as_ref()?.find_matching_or_covering(name)?;
         link.rrsets.get(RecordType::NSEC).filter(|_| is_at_name)
     }
 
@@ -336,7 +336,7 @@ impl StaticZone {
             _ => None,
         });
         let glue = servers
-            .flat_map(|owner| self.addresses(owner).map(move |set| GlueRrset { owner, set }));
+            .flat_map(|owner| self.address_rrsets_at(owner).map(move |set| GlueRrset { owner, set }));
         Referral {
             cut: name_suffix(name, cut.labels),
             ns: cut.ns,

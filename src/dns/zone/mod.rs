@@ -163,11 +163,11 @@ pub fn parse_zone_file(
     let ZoneReader { sources, mut diagnostics, draft, .. } = reader;
     let zone = validate::build_zone(draft, &mut diagnostics);
     let (warnings, anomalies) =
-        (sources.locate_diagnostics(&diagnostics.warnings), diagnostics.anomaly_report(&sources));
+        (sources.to_errors_with_locations(&diagnostics.warnings), diagnostics.anomaly_report(&sources));
     match zone {
         Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
         None => Err(ZoneParseError {
-            errors: sources.locate_diagnostics(&diagnostics.errors),
+            errors: sources.to_errors_with_locations(&diagnostics.errors),
             warnings,
             anomalies,
         }),

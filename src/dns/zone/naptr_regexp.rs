@@ -16,7 +16,7 @@ pub(super) fn is_valid_naptr_regexp(text: &[u8]) -> bool {
     !matches!(delimiter, b'0'..=b'9' | b'\\' | b'i')
         && !text.contains(&0)
         && flags.iter().all(|flag| *flag == b'i')
-        && count_groups(pattern).is_some_and(|groups| has_valid_backrefs(replacement, groups))
+        && validate_and_count_groups(pattern).is_some_and(|groups| has_valid_backrefs(replacement, groups))
 }
 
 /// The kind of the most recently parsed token in a regular expression.
@@ -33,7 +33,7 @@ enum LastRegexToken {
 }
 
 /// Returns the number of capture groups, or `None` if the pattern is invalid.
-fn count_groups(mut rest: &[u8]) -> Option<u8> {
+fn validate_and_count_groups(mut rest: &[u8]) -> Option<u8> {
     let (mut groups, mut open, mut last) = (0_u8, 0_u8, LastRegexToken::Start);
     while !rest.is_empty() {
         (last, rest) = match (rest, last) {

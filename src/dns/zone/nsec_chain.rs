@@ -70,7 +70,7 @@ impl NsecChain {
 
     /// Returns the NSEC or NSEC3 record that matches `name`, or else the preceding one, which
     /// covers `name`. The flag is `true` for an exact match.
-    pub(super) fn find_covering(&self, name: &Name) -> Option<(&NsecLink, bool)> {
+    pub(super) fn find_matching_or_covering(&self, name: &Name) -> Option<(&NsecLink, bool)> {
         let hashed = match &self.nsec3 {
             Some(nsec3) => Some(nsec3.hashed_owner(name, &self.links.first()?.owner.base_name())?),
             None => None,
@@ -99,7 +99,7 @@ impl Nsec3Params {
     /// it uses SHA-1 and a supported iteration count.
     fn from_rdata(data: &RData) -> Option<(u8, Self)> {
         let ([algorithm, flags, high, low, length], rest) =
-            field::opaque_rdata(data)?.split_first_chunk::<5>()?;
+            field::undecoded_rdata_bytes(data)?.split_first_chunk::<5>()?;
         let iterations = u16::from_be_bytes([*high, *low]);
         let is_supported = *algorithm == 1 && iterations <= NSEC3_ITERATIONS_MAX;
         let salt = rest.get(..usize::from(*length))?;

@@ -54,7 +54,7 @@ fn format_fields(type_code: u16, wire: &[u8]) -> Option<String> {
 fn format_field(field: RdataField, bytes: &[u8]) -> Option<String> {
     let number = || bytes.iter().fold(0_u32, |number, byte| number << 8 | u32::from(*byte));
     let text = match field {
-        RdataField::Name => token::format_name(&wire::split_name(bytes)?.0),
+        RdataField::Name => token::format_name(&wire::split_off_leading_name(bytes)?.0),
         RdataField::Ipv4 => Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?).to_string(),
         RdataField::Ipv6 => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string(),
         RdataField::U8(_)
@@ -90,7 +90,7 @@ fn format_field(field: RdataField, bytes: &[u8]) -> Option<String> {
         RdataField::Type => layout::format_type_code(u16::try_from(number()).ok()?),
         RdataField::Timestamp => dnssec_fields::format_timestamp(number()),
         RdataField::Salt => dnssec_fields::format_salt(bytes)?,
-        RdataField::Hash => dnssec_fields::format_hash(bytes)?,
+        RdataField::Hash => dnssec_fields::format_nsec3_hash(bytes)?,
     };
     Some(text)
 }

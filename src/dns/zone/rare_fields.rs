@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hickory_proto::rr::Name;
 
-use crate::zone::field::{TokenCursor, encode_base64_field};
+use crate::zone::field::{TokenCursor, encode_remaining_base64_tokens};
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
 use crate::zone::{layout, presentation, token, wire};
 
@@ -78,15 +78,15 @@ pub(super) fn encode_ipsec_gateway(
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
 ) -> Result<(), ZoneSyntaxError> {
-    let gateway_type = tokens.next_required("a gateway type")?;
+    let gateway_type = tokens.expect_next_token("a gateway type")?;
     let number = token::parse_number(gateway_type, "gateway type", 3)?;
     let algorithm = token::parse_number(
-        tokens.next_required("an algorithm")?,
+        tokens.expect_next_token("an algorithm")?,
         "algorithm",
         u32::from(u8::MAX),
     )?;
     wire.extend([number, algorithm].map(|number| u8::try_from(number).unwrap_or(u8::MAX)));
-    let gateway = tokens.next_required("a gateway")?;
+    let gateway = tokens.expect_next_token("a gateway")?;
     let invalid = || {
         let text = format!(
             "`{}` is not a valid gateway of type {number}",
@@ -106,7 +106,7 @@ pub(super) fn encode_ipsec_gateway(
     if algorithm == 0 && tokens.peek().is_none() {
         Ok(())
     } else {
-        encode_base64_field(tokens, wire)
+        encode_remaining_base64_tokens(tokens, wire)
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) fn format_ipsec_gateway(wire: &[u8]) -> Option<String> {
             (Ipv6Addr::from(*octets).to_string(), key)
         }
         3 => {
-            let (name, key) = wire::split_name(rest)?;
+            let (name, key) = wire::split_off_leading_name(rest)?;
             (token::format_name(&name), key)
         }
         _ => return None,
@@ -184,7 +184,7 @@ pub(super) fn encode_wks_services(
 ) -> Result<(), ZoneSyntaxError> {
     wire.push(
         u8::try_from(parse_number_or_mnemonic(
-            tokens.next_required("a protocol")?,
+            tokens.expect_next_token("a protocol")?,
             PROTOCOLS,
             255,
         )?)

@@ -17,17 +17,17 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
             rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
         }
         (SVCB | HTTPS, [_, _, rest @ ..]) => {
-            wire::split_name(rest).is_some_and(|(_, rest)| svc_params::are_valid_svc_params(rest))
+            wire::split_off_leading_name(rest).is_some_and(|(_, rest)| svc_params::are_valid_svc_params(rest))
         }
         (NAPTR, [_, _, _, _, strings @ ..]) => {
             third_character_string(strings).is_some_and(is_valid_naptr_regexp)
         }
-        (SSHFP, [_, hash, digest @ ..]) => has_digest_length(*hash, digest, &[(1, 20), (2, 32)]),
+        (SSHFP, [_, hash, digest @ ..]) => has_valid_digest_length(*hash, digest, &[(1, 20), (2, 32)]),
         (DS | CDS | TA | DLV, [_, _, _, hash, digest @ ..]) => {
-            has_digest_length(*hash, digest, &[(1, 20), (2, 32), (4, 48)])
+            has_valid_digest_length(*hash, digest, &[(1, 20), (2, 32), (4, 48)])
         }
         (ZONEMD, [_, _, _, _, _, hash, digest @ ..]) => {
-            12 <= digest.len() && has_digest_length(*hash, digest, &[(1, 48), (2, 64)])
+            12 <= digest.len() && has_valid_digest_length(*hash, digest, &[(1, 48), (2, 64)])
         }
         // Reject a KEY whose flags mean "no key" (RFC 2535 §3.1.2), and a SIG(0), which signs a
         // message (RFC 2931 §3).
@@ -35,7 +35,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         // RFC 4034 §A.1.1: the key of a private algorithm (253) begins with a domain name.
         (KEY | DNSKEY | CDNSKEY, [_, _, _, algorithm, key @ ..])
         | (RKEY, [0, 0, _, algorithm, key @ ..]) => {
-            !key.is_empty() && (*algorithm != 253 || wire::split_name(key).is_some())
+            !key.is_empty() && (*algorithm != 253 || wire::split_off_leading_name(key).is_some())
         }
         // A LOC size or precision of 0 must have an exponent of 0.
         (LOC, [0, rest @ ..]) => {
@@ -52,13 +52,13 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         (HIP, [tag @ 1..=255, _, high, low, rest @ ..]) => {
             let key = usize::from(u16::from_be_bytes([*high, *low]));
             let servers = rest.get(usize::from(*tag) + key..);
-            0 < key && servers.is_some_and(|names| wire::is_list_of(F::Name, names))
+            0 < key && servers.is_some_and(|names| wire::consists_of_repeated_field(F::Name, names))
         }
         (A6, [prefix @ 0..=128, rest @ ..]) => is_valid_a6(*prefix, rest),
         // A bitmap must not end with a zero byte.
         (WKS, [_, _, _, _, _, bits @ ..]) => bits.len() <= 8_192 && bits.last() != Some(&0),
-        (CSYNC, [_, _, _, _, _, _, windows @ ..]) => is_bitmap_trimmed(windows),
-        (NXT, _) => wire::split_name(wire).is_some_and(|(_, bits)| {
+        (CSYNC, [_, _, _, _, _, _, windows @ ..]) => bitmap_has_no_trailing_zeros(windows),
+        (NXT, _) => wire::split_off_leading_name(wire).is_some_and(|(_, bits)| {
             bits.len() <= 16 && bits.last() != Some(&0) && bits.first() < Some(&0x80)
         }),
         (X25, [4..=255, address @ ..]) | (ATMA, [1, address @ ..]) => {
@@ -67,7 +67,7 @@ pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
         (ISDN, _) => third_character_string(wire).is_none(),
         // For these types, data that matched none of the patterns above is malformed.
         (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
-        _ => opaque_type_fields(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
+        _ => fields_of_generic_only_type(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
     }
 }
 
@@ -83,12 +83,12 @@ pub(super) fn locate_embedded_names(type_code: u16, wire: &[u8]) -> Option<(usiz
             // Names fill the rest of the record, and each takes at least one byte.
             Some((offset, vec![F::Name; wire.len().saturating_sub(offset)]))
         }
-        _ => opaque_type_fields(type_code).map(|fields| (0, fields.to_vec())),
+        _ => fields_of_generic_only_type(type_code).map(|fields| (0, fields.to_vec())),
     }
 }
 
 /// Returns the fields of a type that BIND validates but lictor only supports in generic format.
-fn opaque_type_fields(type_code: u16) -> Option<&'static [F]> {
+fn fields_of_generic_only_type(type_code: u16) -> Option<&'static [F]> {
     Some(match type_code {
         NSAP_PTR => &[F::Name],
         GPOS => &[F::String, F::String, F::String],
@@ -105,7 +105,7 @@ fn opaque_type_fields(type_code: u16) -> Option<&'static [F]> {
 
 /// Checks the length of a digest. `lengths` maps known hash algorithms to lengths; other algorithms
 /// accept any non-empty digest.
-fn has_digest_length(hash: u8, digest: &[u8], lengths: &[(u8, usize)]) -> bool {
+fn has_valid_digest_length(hash: u8, digest: &[u8], lengths: &[(u8, usize)]) -> bool {
     !digest.is_empty() && lengths.iter().all(|it| it.0 != hash || it.1 == digest.len())
 }
 
@@ -149,7 +149,7 @@ fn is_valid_a6(prefix: u8, wire: &[u8]) -> bool {
 }
 
 /// Returns whether every window of a type bitmap ends with a nonzero byte (RFC 4034 §4.1.2).
-fn is_bitmap_trimmed(mut windows: &[u8]) -> bool {
+fn bitmap_has_no_trailing_zeros(mut windows: &[u8]) -> bool {
     while let [_, length, rest @ ..] = windows
         && let Some(([.., 1..=255], rest)) = rest.split_at_checked(usize::from(*length))
     {

@@ -60,11 +60,11 @@ impl<'f> ZoneReader<'f> {
 
     /// Reads a file and the files that it includes.
     pub(super) fn read(&mut self, name: &str, bytes: &[u8], origin: Option<Name>) {
-        self.read_with_owner(PreviousOwner::None, name, bytes, origin);
+        self.read_file_with_inherited_owner(PreviousOwner::None, name, bytes, origin);
     }
 
     /// Reads a file whose leading indented records inherit `owner` from the including file.
-    fn read_with_owner(
+    fn read_file_with_inherited_owner(
         &mut self,
         owner: PreviousOwner,
         name: &str,
@@ -101,18 +101,18 @@ impl<'f> ZoneReader<'f> {
             None => self.read_record(context, entry, None),
             Some(directive) => {
                 let mut tokens = TokenCursor::new(entry);
-                let token = tokens.next_required("a directive")?;
+                let token = tokens.expect_next_token("a directive")?;
                 match directive.to_ascii_uppercase().as_str() {
                     "ORIGIN" => {
                         let origin = token::parse_name(
-                            tokens.next_required("a name")?,
+                            tokens.expect_next_token("a name")?,
                             context.origin.as_ref(),
                         )?;
                         context.origin = Some(origin);
                         tokens.expect_end()
                     }
                     "TTL" => {
-                        self.default_ttl = Some(token::parse_ttl(tokens.next_required("a TTL")?)?);
+                        self.default_ttl = Some(token::parse_ttl(tokens.expect_next_token("a TTL")?)?);
                         tokens.expect_end()
                     }
                     "INCLUDE" => self.read_include(context, token, tokens),
@@ -139,7 +139,7 @@ impl<'f> ZoneReader<'f> {
         directive: ZoneToken<'_>,
         mut tokens: TokenCursor<'_, '_>,
     ) -> Result<(), ZoneSyntaxError> {
-        let path = tokens.next_required("a file")?;
+        let path = tokens.expect_next_token("a file")?;
         let origin = match tokens.next() {
             Some(token) => Some(token::parse_name(token, context.origin.as_ref())?),
             None => context.origin.clone(),
@@ -163,7 +163,7 @@ impl<'f> ZoneReader<'f> {
             let text = format!("`{printable}` includes itself");
             return Err(ZoneSyntaxError::new(path.offset, text).hint("remove this line"));
         }
-        self.read_with_owner(context.owner.clone(), &file.name, &file.bytes, origin);
+        self.read_file_with_inherited_owner(context.owner.clone(), &file.name, &file.bytes, origin);
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl<'f> ZoneReader<'f> {
         let offset = directive_offset.unwrap_or(tokens.offset());
         if !entry.is_indented {
             let owner =
-                token::parse_name(tokens.next_required("an owner")?, context.origin.as_ref());
+                token::parse_name(tokens.expect_next_token("an owner")?, context.origin.as_ref());
             context.owner = owner
                 .as_ref()
                 .map_or(PreviousOwner::Invalid, |owner| PreviousOwner::Valid(owner.clone()));
@@ -242,9 +242,9 @@ struct RecordHeader {
 fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader, ZoneSyntaxError> {
     let (mut ttl, mut has_class) = (None, false);
     loop {
-        let token = tokens.next_required("a type")?;
+        let token = tokens.expect_next_token("a type")?;
         if is_class(token.raw) {
-            check_class(token, has_class)?;
+            require_single_in_class(token, has_class)?;
             has_class = true;
         } else if token.raw.starts_with(|ch: char| ch.is_ascii_digit()) {
             if ttl.is_some() {
@@ -275,7 +275,7 @@ pub(super) fn is_class(token: &str) -> bool {
     is_numbered || names.iter().any(|name| name.eq_ignore_ascii_case(token))
 }
 
-fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
+fn require_single_in_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
     if is_repeated {
         return Err(ZoneSyntaxError::new(token.offset, "the class is given twice"));
     }

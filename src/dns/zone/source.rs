@@ -135,7 +135,7 @@ impl SourceMap {
             }
             Ok(content) => (Arc::from(content), None),
             Err(TextDecodeError { kind: TextErrorKind::NotUtf8, .. })
-                if fits_when_escaped(readable) =>
+                if fits_size_limit_when_escaped(readable) =>
             {
                 (Arc::from(escape_invalid_utf8(readable, &mut escapes)), None)
             }
@@ -181,7 +181,7 @@ impl SourceMap {
     }
 
     /// Resolves the positions of diagnostics to lines and columns, scanning each file once.
-    pub(super) fn locate_diagnostics(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
+    pub(super) fn to_errors_with_locations(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
         for diagnostic in &diagnostics.entries {
             marks.insert(diagnostic.mark);
@@ -247,7 +247,7 @@ fn escape_invalid_utf8(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
     text
 }
 
-fn fits_when_escaped(bytes: &[u8]) -> bool {
+fn fits_size_limit_when_escaped(bytes: &[u8]) -> bool {
     let invalid_bytes: usize = bytes.utf8_chunks().map(|chunk| chunk.invalid().len()).sum();
     bytes.len().saturating_add(invalid_bytes.saturating_mul(3)) <= ZONE_BYTES_MAX
 }

@@ -53,7 +53,7 @@ pub(super) fn encode_svc_params(
 /// Formats SVCB parameters as text. Returns `None` if a value is malformed for its key.
 pub(super) fn format_svc_params(wire: &[u8]) -> Option<String> {
     let mut tokens = Vec::new();
-    for (key, value) in split_params(wire)? {
+    for (key, value) in split_wire_svc_params(wire)? {
         tokens.push(match format_value(key, value)? {
             text if text.is_empty() => key_name(key),
             text => format!("{}={text}", key_name(key)),
@@ -65,7 +65,7 @@ pub(super) fn format_svc_params(wire: &[u8]) -> Option<String> {
 /// Returns whether each value is valid for its key and the parameters are mutually consistent (RFC
 /// 9460 §7, §8; RFC 9461 §5).
 pub(super) fn are_valid_svc_params(wire: &[u8]) -> bool {
-    let Some(pairs) = split_params(wire) else { return false };
+    let Some(pairs) = split_wire_svc_params(wire) else { return false };
     let present: BTreeSet<u16> = pairs.iter().map(|(key, _)| *key).collect();
     let is_valid = |&(key, value): &(u16, &[u8])| match key {
         MANDATORY => {
@@ -73,16 +73,16 @@ pub(super) fn are_valid_svc_params(wire: &[u8]) -> bool {
             keys.clone().is_sorted_by(|one, next| one < next)
                 && keys.all(|key| key != MANDATORY && present.contains(&key))
         }
-        ALPN => !value.is_empty() && wire::is_list_of(RdataField::CaaTag, value),
+        ALPN => !value.is_empty() && wire::consists_of_repeated_field(RdataField::CaaTag, value),
         NO_DEFAULT_ALPN => present.contains(&ALPN),
-        DOH_PATH => str::from_utf8(value).is_ok_and(is_doh_path),
+        DOH_PATH => str::from_utf8(value).is_ok_and(is_valid_doh_path_template),
         _ => true,
     };
     format_svc_params(wire).is_some() && pairs.iter().all(is_valid)
 }
 
 /// Returns whether `path` is a URI template (RFC 6570 §2) for a path that uses the variable `dns`.
-fn is_doh_path(path: &str) -> bool {
+fn is_valid_doh_path_template(path: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let is_text = |text: &str| {
         !text.contains(|it: char| it.is_control() || " \"'<>\\^`|}".contains(it))
@@ -113,7 +113,7 @@ fn strip_template_modifier(variable: &str) -> &str {
 }
 
 /// Splits wire-format parameters into key-value pairs. Returns `None` if the data is truncated.
-pub(super) fn split_params(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
+pub(super) fn split_wire_svc_params(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
     let mut pairs = Vec::new();
     while let Some((key, rest)) = wire.split_first_chunk::<2>() {
         let (length, rest) = rest.split_first_chunk::<2>()?;

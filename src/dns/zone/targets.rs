@@ -22,7 +22,7 @@ impl RecordTargets {
     /// Looks up each target in the finished zone and adds any warnings.
     pub(super) fn warn_about_bad_targets(&self, zone: &StaticZone, warnings: &mut DiagnosticList) {
         for record in &self.0 {
-            check_target(zone, record, warnings);
+            warn_if_bad_target(zone, record, warnings);
         }
     }
 }
@@ -56,9 +56,9 @@ fn collect_targets(node: &NameTree<Vec<DraftRrset>>, found: &mut Vec<RecordTarge
 }
 
 /// Warns if the target is a CNAME, or is a name server without an address.
-fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut DiagnosticList) {
+fn warn_if_bad_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut DiagnosticList) {
     // A target of `.` means that the service is not available (RFC 7505, RFC 2782).
-    if record.name.is_root() || !zone.covers(&record.name) {
+    if record.name.is_root() || !zone.is_at_or_below_apex(&record.name) {
         return;
     }
     let (mnemonic, target) =
@@ -71,7 +71,7 @@ fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut Diagnos
         warnings.add(diagnostic.hint("use the canonical name"));
     } else if record.type_code == NS {
         let has_address = match found.outcome {
-            ZoneOutcome::Referral(_) => zone.addresses(&record.name).next().is_some(),
+            ZoneOutcome::Referral(_) => zone.address_rrsets_at(&record.name).next().is_some(),
             ZoneOutcome::Data(_) => true,
             _ => {
                 matches!(zone.lookup(&record.name, RecordType::AAAA).outcome, ZoneOutcome::Data(_))

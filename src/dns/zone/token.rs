@@ -28,7 +28,7 @@ pub(super) fn encode_name(
     let mut wire = Vec::with_capacity(NAME_BYTES_MAX);
     let mut is_absolute = token.raw == ".";
     if !is_origin && !is_absolute {
-        is_absolute = append_labels(token, &mut wire)?;
+        is_absolute = append_wire_labels(token, &mut wire)?;
     }
     if !is_absolute {
         let origin = origin.ok_or_else(|| {
@@ -51,7 +51,7 @@ pub(super) fn encode_name(
 
 /// Appends the token's labels, each with a length prefix. Returns whether the token ends with a
 /// dot.
-fn append_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSyntaxError> {
+fn append_wire_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneSyntaxError> {
     let mut start = 0;
     let mut is_absolute = false;
     wire.push(0);
@@ -63,7 +63,7 @@ fn append_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneS
         }
         is_absolute = ch.is_unescaped(b'.');
         if is_absolute {
-            finish_label(token, start, wire)?;
+            validate_and_write_label_length(token, start, wire)?;
             continue;
         }
         wire.push(ch.byte);
@@ -75,13 +75,13 @@ fn append_labels(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<bool, ZoneS
         }
     }
     if !is_absolute {
-        finish_label(token, start, wire)?;
+        validate_and_write_label_length(token, start, wire)?;
     }
     Ok(is_absolute)
 }
 
 /// Validates the label at `start` and fills in its length byte.
-fn finish_label(
+fn validate_and_write_label_length(
     token: ZoneToken<'_>,
     start: usize,
     wire: &mut [u8],

@@ -39,14 +39,14 @@ impl<T: Default> NameTree<T> {
 
     /// Removes empty leaf nodes along the path `labels`. Returns whether this node is now an empty
     /// leaf.
-    pub(super) fn prune<'l>(
+    pub(super) fn remove_empty_leaves<'l>(
         &mut self,
         mut labels: impl Iterator<Item = &'l [u8]>,
         is_empty: fn(&T) -> bool,
     ) -> bool {
         if let (Some(label), Some(children)) =
             (labels.next().map(FoldedLabel::new), &mut self.children)
-            && children.0.get_mut(label.as_bytes()).is_some_and(|next| next.prune(labels, is_empty))
+            && children.0.get_mut(label.as_bytes()).is_some_and(|next| next.remove_empty_leaves(labels, is_empty))
         {
             children.0.remove(label.as_bytes());
         }
@@ -54,7 +54,7 @@ impl<T: Default> NameTree<T> {
     }
 
     /// Removes and returns the subtree at `labels`.
-    pub(super) fn detach<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> Self {
+    pub(super) fn remove_subtree<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> Self {
         std::mem::take(self.get_or_insert(labels))
     }
 

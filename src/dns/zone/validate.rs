@@ -32,7 +32,7 @@ pub(super) fn build_zone(
         }
         return None;
     };
-    let mut node = root.detach(labels_from_root(&apex));
+    let mut node = root.remove_subtree(labels_from_root(&apex));
     let mut path: Vec<Vec<u8>> = Vec::new();
     report_out_of_zone(&root, &mut path, diagnostics);
     let has_ns = node.value.iter().any(|set| set.type_code == NS);
@@ -147,10 +147,10 @@ fn validate_subtree(
     // records.
     let is_wildcard = path.last().is_some_and(|label| label == b"*");
     match occlusion {
-        Occlusion::Cut => drop_occluded(&mut node.value, path, &[], context, diagnostics),
+        Occlusion::Cut => drop_rrsets_hidden_by_delegation(&mut node.value, path, &[], context, diagnostics),
         // A CNAME at a zone cut is retained so that it is reported as an error below.
         Occlusion::None if is_cut && !is_wildcard => {
-            drop_occluded(&mut node.value, path, &[NS, DS, CNAME, RRSIG], context, diagnostics);
+            drop_rrsets_hidden_by_delegation(&mut node.value, path, &[NS, DS, CNAME, RRSIG], context, diagnostics);
         }
         Occlusion::None | Occlusion::Dname(_) => {}
     }
@@ -161,7 +161,7 @@ fn validate_subtree(
             let first = set.source_position();
             for (_, mark) in set.data.iter().skip(1) {
                 let message =
-                    format!("`{}` has a second {mnemonic}, the first is at", format_path(path));
+                    format!("`{}` has a second {mnemonic}, the first is at", format_labels_as_name(path));
                 diagnostics
                     .errors
                     .add(Diagnostic::new(*mark, message).related(first).hint("keep one of them"));
@@ -178,7 +178,7 @@ fn validate_subtree(
     };
     for set in sets {
         if let Some((message, related, hint)) =
-            find_conflict(set.type_code, path, occlusion, mark_of(CNAME))
+            find_cname_or_dname_conflict(set.type_code, path, occlusion, mark_of(CNAME))
         {
             diagnostics
                 .errors
@@ -199,7 +199,7 @@ fn validate_subtree(
 
 /// Drops the RRsets that a delegation hides, except for `retained_types` and glue. Queries for them
 /// get a referral to the child zone (RFC 1034 §4.3.2).
-fn drop_occluded(
+fn drop_rrsets_hidden_by_delegation(
     sets: &mut Vec<DraftRrset>,
     path: &[Vec<u8>],
     retained_types: &[u16],
@@ -229,14 +229,14 @@ fn report_anomaly(
 ) {
     for (_, mark) in &set.data {
         let name =
-            || format!("{} of `{}`", layout::format_type_code(set.type_code), format_path(path));
+            || format!("{} of `{}`", layout::format_type_code(set.type_code), format_labels_as_name(path));
         diagnostics.record_anomaly(anomaly, *mark, name);
     }
 }
 
 /// Checks whether an RRset conflicts with a DNAME above it or a CNAME at the same name. Returns the
 /// message, the conflicting record's position and a hint.
-fn find_conflict(
+fn find_cname_or_dname_conflict(
     type_code: u16,
     path: &[Vec<u8>],
     occlusion: Occlusion,
@@ -245,7 +245,7 @@ fn find_conflict(
     let mnemonic = layout::format_type_code(type_code);
     // RFC 6672 §2.4 forbids records below a DNAME. NSD and Knot also reject them.
     if let Occlusion::Dname(dname) = occlusion {
-        let message = format!("{mnemonic} of `{}` is below the DNAME at", format_path(path));
+        let message = format!("{mnemonic} of `{}` is below the DNAME at", format_labels_as_name(path));
         return Some((
             message,
             dname,
@@ -254,7 +254,7 @@ fn find_conflict(
     }
     // A CNAME must not coexist with other data (RFC 1034 §3.6.2), except its signatures (RFC 4035 §2.5).
     let cname = cname.filter(|_| !matches!(type_code, CNAME | RRSIG))?;
-    let message = format!("`{}` has {mnemonic} and also the CNAME at", format_path(path));
+    let message = format!("`{}` has {mnemonic} and also the CNAME at", format_labels_as_name(path));
     Some((message, cname, "a name with a CNAME cannot have other records"))
 }
 
@@ -275,7 +275,7 @@ fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut Diagno
         if !is_new {
             let mnemonic = layout::format_type_code(type_code);
             let message =
-                format!("{mnemonic} of `{}` is a duplicate and is ignored", format_path(path));
+                format!("{mnemonic} of `{}` is a duplicate and is ignored", format_labels_as_name(path));
             warnings.add(Diagnostic::new(*mark, message));
         }
         is_new
@@ -283,7 +283,7 @@ fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut Diagno
 }
 
 /// Formats labels, ordered from the root down, as a domain name.
-fn format_path(path: &[Vec<u8>]) -> String {
+fn format_labels_as_name(path: &[Vec<u8>]) -> String {
     format_labels(path.iter().rev().map(Vec::as_slice))
 }
 

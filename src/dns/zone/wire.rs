@@ -18,7 +18,7 @@ pub(super) fn matches_layout(fields: &[RdataField], wire: &[u8]) -> bool {
 }
 
 /// Returns whether `wire` is zero or more repetitions of `field`, which must be self-delimiting.
-pub(super) fn is_list_of(field: RdataField, mut wire: &[u8]) -> bool {
+pub(super) fn consists_of_repeated_field(field: RdataField, mut wire: &[u8]) -> bool {
     while let Some(rest) = skip_field(field, wire) {
         wire = rest;
     }
@@ -26,7 +26,7 @@ pub(super) fn is_list_of(field: RdataField, mut wire: &[u8]) -> bool {
 }
 
 /// Parses the uncompressed name at the start of `wire`. Returns it with the remaining bytes.
-pub(super) fn split_name(wire: &[u8]) -> Option<(Name, &[u8])> {
+pub(super) fn split_off_leading_name(wire: &[u8]) -> Option<(Name, &[u8])> {
     let mut labels = Vec::new();
     let mut rest = wire;
     loop {
@@ -46,7 +46,7 @@ pub(super) fn split_name(wire: &[u8]) -> Option<(Name, &[u8])> {
 /// Returns the bytes after `field`, or `None` if the field is malformed.
 pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
     match field {
-        RdataField::Name => split_name(wire).map(|(_, rest)| rest),
+        RdataField::Name => split_off_leading_name(wire).map(|(_, rest)| rest),
         RdataField::Ipv4 | RdataField::U32(_) | RdataField::Seconds(_) | RdataField::Timestamp => {
             wire.get(4..)
         }
@@ -54,7 +54,7 @@ pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
         RdataField::U8(_) | RdataField::Algorithm => wire.get(1..),
         RdataField::U16(_) | RdataField::CertType | RdataField::Type => wire.get(2..),
         RdataField::String | RdataField::Salt => skip_string(wire),
-        RdataField::Strings => is_list_of(RdataField::String, skip_string(wire)?).then_some(&[]),
+        RdataField::Strings => consists_of_repeated_field(RdataField::String, skip_string(wire)?).then_some(&[]),
         RdataField::CaaTag | RdataField::Hash => {
             skip_string(wire).filter(|_| wire.first() != Some(&0))
         }
@@ -96,7 +96,7 @@ fn skip_type_bitmap(wire: &[u8]) -> Option<&[u8]> {
 
 /// Skips SVCB parameters, whose keys must be in ascending order (RFC 9460 §2.2).
 fn skip_svc_params(wire: &[u8]) -> Option<&[u8]> {
-    svc_params::split_params(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
+    svc_params::split_wire_svc_params(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
 }
 
 /// Maximum label length (RFC 1035 §2.3.4). A larger length byte is a compression pointer.

@@ -32,7 +32,7 @@ impl ZoneSet {
     #[must_use]
     pub fn new(zones: impl IntoIterator<Item = Arc<StaticZone>>) -> Self {
         let mut index = ApexIndex::default();
-        let all = zones.into_iter().filter(|zone| index.push(zone.apex())).collect();
+        let all = zones.into_iter().filter(|zone| index.insert_apex(zone.apex())).collect();
         Self { index: Arc::new(index), zones: all }
     }
 
@@ -48,8 +48,8 @@ impl ZoneSet {
     /// Returns the zone whose apex is the longest suffix of `name`. A catalog domain such as
     /// `consul` may be a longer match; the caller has to check that.
     #[must_use]
-    pub fn find(&self, name: &Name) -> Option<&StaticZone> {
-        self.find_within_labels(name, name.iter().len())
+    pub fn find_enclosing_zone(&self, name: &Name) -> Option<&StaticZone> {
+        self.find_zone_with_max_labels(name, name.iter().len())
     }
 
     /// Iterates over the zones in insertion order.
@@ -71,15 +71,15 @@ impl ZoneSet {
     /// Returns the most specific zone that contains `name` and whose apex has at most `labels_max`
     /// labels.
     #[must_use]
-    pub fn find_within_labels(&self, name: &Name, labels_max: usize) -> Option<&StaticZone> {
-        self.zones.get(self.index.longest_suffix(name, labels_max)?).map(AsRef::as_ref)
+    pub fn find_zone_with_max_labels(&self, name: &Name, labels_max: usize) -> Option<&StaticZone> {
+        self.zones.get(self.index.find_enclosing_apex_position(name, labels_max)?).map(AsRef::as_ref)
     }
 }
 
 impl ApexIndex {
     /// Adds an apex and assigns it the next list position. Returns `false` if the apex is already
     /// indexed.
-    pub fn push(&mut self, apex: &Name) -> bool {
+    pub fn insert_apex(&mut self, apex: &Name) -> bool {
         let position = &mut self.tree.get_or_insert(labels_from_root(apex)).value;
         let is_new = position.is_none();
         position.get_or_insert(self.count);
@@ -90,7 +90,7 @@ impl ApexIndex {
     /// Returns the position of the longest apex that is a suffix of `name` and has at most
     /// `labels_max` labels.
     #[must_use]
-    pub fn longest_suffix(&self, name: &Name, labels_max: usize) -> Option<usize> {
+    pub fn find_enclosing_apex_position(&self, name: &Name, labels_max: usize) -> Option<usize> {
         let mut node = &self.tree;
         let mut found = node.value;
         for label in labels_from_root(name).take(labels_max) {

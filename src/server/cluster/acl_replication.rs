@@ -93,7 +93,7 @@ impl AclReplicator {
         let has_changed = !commands.is_empty();
         for command in commands {
             if !self.proposer.cluster_status().is_leader
-                || is_command_outdated(&command, &planned, &self.reader.load())
+                || would_undo_newer_change(&command, &planned, &self.reader.load())
             {
                 return Ok(true);
             }
@@ -120,9 +120,9 @@ impl AclReplicator {
 
 /// Returns whether `command`, which was computed from the older view `planned`, would undo a
 /// snapshot restore or token update that has happened since.
-fn is_command_outdated(command: &Command, planned: &View, current: &View) -> bool {
+fn would_undo_newer_change(command: &Command, planned: &View, current: &View) -> bool {
     let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
-    planned.tables().restored != current.tables().restored
+    planned.table_revisions().restored != current.table_revisions().restored
         || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))
 }
 

@@ -50,7 +50,7 @@ impl AutopilotRunner {
         let mut last_step_down = None;
         loop {
             self.step_down_if_disk_full(&mut last_step_down).await;
-            self.reconcile_peers(&mut clock).await;
+            self.reconcile_raft_peers(&mut clock).await;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -72,14 +72,14 @@ impl AutopilotRunner {
         }
         *last_step_down = Some(Instant::now());
         tracing::warn!("this server's disk is full; transferring leadership to another server");
-        let transferred = self.raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        let transferred = self.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
             tracing::warn!(error = %error, "cannot transfer leadership to another server");
         }
     }
 
     /// Adds, promotes and removes servers one at a time, while this server is the leader.
-    async fn reconcile_peers(&self, servers: &mut AutopilotPlanner) {
+    async fn reconcile_raft_peers(&self, servers: &mut AutopilotPlanner) {
         loop {
             let cluster = self.raft.cluster_status();
             if !cluster.is_leader {
@@ -90,20 +90,20 @@ impl AutopilotRunner {
             let local = (&self.node, &self.datacenter);
             let members = self.pool.members();
             let Some(change) =
-                servers.next_change(clock::now(), &cluster, local, &members, &settings)
+                servers.plan_next_membership_change(clock::now(), &cluster, local, &members, &settings)
             else {
                 return;
             };
             if let PeerChange::Add(peer) = &change
                 && let Err(reason) = self.raft.check_can_join(peer).await
             {
-                if servers.record_refusal(clock::now(), peer.id) {
+                if servers.record_join_refusal(clock::now(), peer.id) {
                     tracing::error!(%reason, "server `{}` is not added: {SEPARATE_CLUSTERS_HINT}", peer.node);
                 }
                 continue;
             }
             let description = describe_peer_change(&change, &cluster);
-            if let Err(error) = self.raft.change_peers(&Principal::Agent, change).await {
+            if let Err(error) = self.raft.change_raft_peers(&Principal::Agent, change).await {
                 tracing::warn!(error = %error, "cannot change the Raft peers: {description}");
                 return;
             }

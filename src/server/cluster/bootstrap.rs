@@ -65,10 +65,10 @@ impl BootstrapCoordinator {
     /// Returns a message for the operator if Raft has a storage error, or if this server is waiting
     /// for the servers of an earlier cluster to come back.
     pub(in crate::server) fn operator_warning(&self) -> Option<String> {
-        self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait())
+        self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait_for_earlier_cluster())
     }
 
-    fn describe_wait(&self) -> Option<String> {
+    fn describe_wait_for_earlier_cluster(&self) -> Option<String> {
         let (reason, since) = lock(&self.state).waiting.clone()?;
         let left =
             GoDuration(Duration::from_secs(self.wait.saturating_sub(since.elapsed()).as_secs()));
@@ -93,7 +93,7 @@ impl BootstrapCoordinator {
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
         tracing::warn!(reason, "starting over without the data of the earlier cluster");
         lock(&self.state).is_starting_over = cluster_id.is_none();
-        let missing = MissingCluster::find(cluster_id, &self.pool.members()).unwrap_or_default();
+        let missing = MissingCluster::find_among_members(cluster_id, &self.pool.members()).unwrap_or_default();
         for server in &missing.failed_servers {
             self.pool.force_leave(server, false).await?;
         }
@@ -102,18 +102,18 @@ impl BootstrapCoordinator {
 
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         stop.run_until_cancelled(async {
-            tokio::join!(self.advertise_tags(), self.run_bootstrap_loop())
+            tokio::join!(self.advertise_cluster_gossip_tags(), self.run_bootstrap_loop())
         })
         .await;
     }
 
     /// Keeps this server's `cluster` and `start_over` gossip tags up to date. Returns once the
     /// server has a cluster ID, after which neither tag changes.
-    async fn advertise_tags(&self) {
+    async fn advertise_cluster_gossip_tags(&self) {
         loop {
             let cluster_id = self.raft.cluster_id();
             let is_starting_over = cluster_id.is_none() && lock(&self.state).is_starting_over;
-            let cluster = cluster_id.map_or(ClusterTag::Empty, ClusterTag::Id).value();
+            let cluster = cluster_id.map_or(ClusterTag::Empty, ClusterTag::Id).to_tag_value();
             let tags = [
                 (ClusterTag::KEY, cluster),
                 (START_OVER_TAG, is_starting_over.then(|| "1".to_owned())),
@@ -132,11 +132,11 @@ impl BootstrapCoordinator {
         loop {
             let reason = match self.raft.cluster_id() {
                 None => self.try_bootstrap(&mut logged).await,
-                cluster_id => MissingCluster::find(cluster_id, &members.members())
+                cluster_id => MissingCluster::find_among_members(cluster_id, &members.members())
                     .as_ref()
-                    .map(describe_missing_cluster),
+                    .map(describe_signs_of_earlier_cluster),
             };
-            if self.record_wait(reason).is_some_and(|waited| self.wait <= waited)
+            if self.record_wait_for_earlier_cluster(reason).is_some_and(|waited| self.wait <= waited)
                 && let Err(reason) = self.abandon_earlier_cluster().await
             {
                 tracing::warn!(reason, "cannot start over");
@@ -151,14 +151,14 @@ impl BootstrapCoordinator {
 
     /// Records why this server is waiting for an earlier cluster, and returns the time waited so
     /// far. A `reason` of `None` ends the wait.
-    fn record_wait(&self, reason: Option<String>) -> Option<Duration> {
+    fn record_wait_for_earlier_cluster(&self, reason: Option<String>) -> Option<Duration> {
         let mut state = lock(&self.state);
         let before = state.waiting.take();
         let since = before.as_ref().map_or_else(Instant::now, |(_, since)| *since);
         state.waiting = Some((reason?, since));
         drop(state);
         if before.is_none()
-            && let Some(notice) = self.describe_wait()
+            && let Some(notice) = self.describe_wait_for_earlier_cluster()
         {
             tracing::warn!("{notice}");
         }
@@ -218,23 +218,23 @@ impl BootstrapCoordinator {
         if lock(&self.state).is_starting_over || members.iter().any(requests_start_over) {
             return None;
         }
-        if let Some(missing) = MissingCluster::find(None, &members) {
-            return Some(describe_missing_cluster(&missing));
+        if let Some(missing) = MissingCluster::find_among_members(None, &members) {
+            return Some(describe_signs_of_earlier_cluster(&missing));
         }
         // No running agent belongs to an earlier cluster, but unreachable `retry_join` addresses
         // may still be the servers of one.
         let initial_servers =
             members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
-        let unreachable = self.pool.find_replaced_seeds(&self.seeds, initial_servers).await;
-        if let Some(missing) = MissingCluster::find(None, &self.pool.members()) {
-            return Some(describe_missing_cluster(&missing));
+        let unreachable = self.pool.find_unreachable_earlier_servers(&self.seeds, initial_servers).await;
+        if let Some(missing) = MissingCluster::find_among_members(None, &self.pool.members()) {
+            return Some(describe_signs_of_earlier_cluster(&missing));
         }
         let is_majority = servers.len() / 2 < unreachable.len();
         is_majority.then(|| format!("{} in `retry_join` do not answer", unreachable.join(", ")))
     }
 }
 
-fn describe_missing_cluster(missing: &MissingCluster) -> String {
+fn describe_signs_of_earlier_cluster(missing: &MissingCluster) -> String {
     let names: Vec<&str> = missing.failed_servers.iter().map(NodeName::as_str).collect();
     match missing.client_count {
         _ if !names.is_empty() => format!("its servers have failed ({})", names.join(", ")),

@@ -48,7 +48,7 @@ pub(super) async fn probe_on_disconnect(
                     raft.cluster_status().peers.into_iter().find(|peer| peer.address == address);
                 peer.inspect(|peer| raft.on_connection_lost(peer.id))
             }
-            CatalogBackend::Remote(remote) => remote.handle_disconnect(address),
+            CatalogBackend::Remote(remote) => remote.fail_over_after_disconnect(address),
         };
         // Client agents are identified by their gossip address.
         let has_address =

@@ -85,8 +85,8 @@ impl PoolJoiner {
                 loop {
                     self.join_until_server_found().await;
                     tokio::select! {
-                        () = pool.wait_until_no_servers() => {}
-                        () = self.run_partition_repair() => {}
+                        () = pool.wait_until_no_other_servers() => {}
+                        () = self.join_missing_seeds_periodically() => {}
                     }
                 }
             }
@@ -148,11 +148,11 @@ impl PoolJoiner {
 
     /// On a server, periodically joins the seeds that are not in the pool. If addresses changed
     /// during a network partition, neither side could otherwise find the other.
-    async fn run_partition_repair(&self) {
+    async fn join_missing_seeds_periodically(&self) {
         let mut known = BTreeSet::new();
         while self.pool.members().first().is_some_and(Member::is_server) {
             sleep(PARTITION_REPAIR_INTERVAL).await;
-            self.pool.join_unknown_seeds(&self.settings.retry_join, &mut known).await;
+            self.pool.join_seeds_missing_from_pool(&self.settings.retry_join, &mut known).await;
         }
         std::future::pending::<()>().await;
     }

@@ -117,7 +117,7 @@ impl RpcEndpoint {
     }
 
     /// Builds the handler and the options for the RPC server.
-    pub(in crate::server) fn build_handler(
+    pub(in crate::server) fn build_rpc_server_handler(
         &self,
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
@@ -127,7 +127,7 @@ impl RpcEndpoint {
         let per_client_max = config.limits.rpc_max_conns_per_client;
         let limiter =
             ConnectionLimiter::new(RPC_CONNECTION_METRICS, files.rpc_connections, per_client_max);
-        self.relay_handler.set_refusal_signal(raft.subscribe_client_redirect());
+        self.relay_handler.set_disk_unavailable_signal(raft.subscribe_should_redirect_clients());
         let options = RpcServerOptions {
             limiter: Arc::new(limiter),
             on_disconnect: self.on_disconnect.clone(),
@@ -212,10 +212,10 @@ impl ClusterService {
             backend.raft().map(RaftNode::id),
         );
         let server = settings::build_wan_member(config, identity, &sockets, &member);
-        let tag = backend.cluster_tag().value().filter(|_| sockets.lan.is_some());
+        let tag = backend.cluster_tag().to_tag_value().filter(|_| sockets.lan.is_some());
         Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
-            let (handler, options) = endpoint.build_handler(context, raft, files, &stop);
+            let (handler, options) = endpoint.build_rpc_server_handler(context, raft, files, &stop);
             tasks.spawn(rpc::serve(listener, endpoint.tls, handler, options, stop.clone()));
         }
         let lan_pool =
@@ -225,7 +225,7 @@ impl ClusterService {
         spawn_with_restart_on_panic("joining", &stop, &mut tasks, move |stop| {
             joiner.clone().run(stop)
         });
-        let role = spawn_role_tasks(context, &lan_pool, &stop, &mut tasks);
+        let role = spawn_server_or_client_tasks(context, &lan_pool, &stop, &mut tasks);
         spawn_acl_replication(config, catalog, &stop, &mut tasks);
         if let Some(error) = &sockets.wan_error {
             let reason = error.source().map(ToString::to_string);
@@ -287,7 +287,7 @@ impl ClusterService {
         while self.tasks.join_next().await.is_some() {}
     }
 
-    pub(in crate::server) async fn stop_pools(self) {
+    pub(in crate::server) async fn stop_gossip_pools(self) {
         self.stop_gossip.cancel();
         self.lan_pool.wait_until_stopped().await;
         if let Some(servers) = &self.wan_pool {
@@ -298,7 +298,7 @@ impl ClusterService {
 
 /// Spawns the bootstrap and autopilot tasks on a server, or the catalog cache tasks on a client
 /// agent.
-fn spawn_role_tasks(
+fn spawn_server_or_client_tasks(
     ClusterContext { config, identity, catalog, .. }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
     stop: &CancellationToken,
@@ -374,14 +374,14 @@ async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {
         return;
     }
     if cluster.is_leader && is_voter(raft.id()) {
-        let transferred = raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        let transferred = raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
         if let Err(error) = transferred {
             tracing::warn!(error = %error, "cannot transfer leadership before shutdown");
         }
     }
     if is_leave {
         let remove = PeerChange::Remove(raft.id());
-        if let Err(error) = raft.change_peers(&Principal::Agent, remove).await {
+        if let Err(error) = raft.change_raft_peers(&Principal::Agent, remove).await {
             tracing::warn!(error = %error, "cannot remove this server from the Raft configuration");
         }
     }

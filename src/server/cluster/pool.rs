@@ -96,7 +96,7 @@ impl PoolHandle {
     }
 
     /// Returns the members that are unreachable over UDP, if any.
-    pub(in crate::server) fn blocked_udp(&self) -> Option<BlockedUdp> {
+    pub(in crate::server) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.watch_blocked_udp().borrow().clone()
     }
 
@@ -125,7 +125,7 @@ impl PoolHandle {
     }
 
     /// Waits until no other server is alive.
-    pub(super) async fn wait_until_no_servers(&mut self) {
+    pub(super) async fn wait_until_no_other_servers(&mut self) {
         let kind = self.kind;
         if self.members.wait_for(|members| !contains_other_server(members, kind)).await.is_err() {
             // The pool has stopped or gossip is disabled, so the members will never change.
@@ -152,7 +152,7 @@ impl PoolHandle {
     /// Returns the combined error messages if none responded.
     pub(in crate::server) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
         let Some(pool) = &self.pool else {
-            let key = self.kind.port_setting();
+            let key = self.kind.port_setting_name();
             return Err(format!("this agent has no port for other agents (`{key}`)"));
         };
         let (addresses, mut errors) = self.resolve_seeds(pool, seeds).await;
@@ -166,7 +166,7 @@ impl PoolHandle {
 
     /// Joins the seeds that are not live members of the pool. `known` remembers the joined
     /// addresses, so that a member that advertises a different address is not joined repeatedly.
-    pub(super) async fn join_unknown_seeds(
+    pub(super) async fn join_seeds_missing_from_pool(
         &self,
         seeds: &[SeedAddress],
         known: &mut BTreeSet<SocketAddr>,
@@ -190,7 +190,7 @@ impl PoolHandle {
 
     /// Returns the unreachable seeds, which may be earlier servers that `servers` have replaced.
     /// Returns an empty list if all of `servers` are seeds themselves.
-    pub(super) async fn find_replaced_seeds(
+    pub(super) async fn find_unreachable_earlier_servers(
         &self,
         seeds: &[SeedAddress],
         mut servers: impl Iterator<Item = &Member>,
@@ -301,7 +301,7 @@ impl PoolHandle {
     }
 
     /// Runs a keyring operation on this agent only.
-    pub(in crate::server) fn apply_keyring_op(
+    pub(in crate::server) fn apply_keyring_op_locally(
         &self,
         operation: &KeyringOperation,
     ) -> Option<MemberKeyringReport> {
@@ -318,7 +318,7 @@ impl PoolHandle {
         let Some(pool) = self.pool.clone() else { return };
         let agent = agent.clone();
         spawn_with_restart_on_panic("user events", stop, tasks, move |stop| {
-            deliver_events(pool.clone(), agent.clone(), stop)
+            deliver_user_events(pool.clone(), agent.clone(), stop)
         });
     }
 
@@ -330,7 +330,7 @@ impl PoolHandle {
 
     pub(in crate::server) async fn wait_until_stopped(&self) {
         if let Some(pool) = &self.pool {
-            pool.stopped().await;
+            pool.wait_until_stopped().await;
         }
     }
 }
@@ -362,9 +362,9 @@ fn keyring_from_config(kind: PoolKind, config: &Config) -> Keyring {
     Keyring::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
 }
 
-async fn deliver_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
+async fn deliver_user_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
     while let Some(Some(event)) = stop.run_until_cancelled(pool.next_event()).await {
-        agent.handle_event(event);
+        agent.handle_user_event(event);
     }
 }
 
@@ -378,7 +378,7 @@ impl PoolKind {
     }
 
     /// Returns the name of the setting for this pool's port.
-    fn port_setting(self) -> &'static str {
+    fn port_setting_name(self) -> &'static str {
         match self {
             Self::Lan => "ports.serf_lan",
             Self::Wan => "ports.serf_wan",

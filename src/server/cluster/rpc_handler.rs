@@ -41,7 +41,7 @@ impl ServerRpcHandler {
     ) -> Self {
         Self {
             raft: raft.clone(),
-            shedding: raft.subscribe_client_redirect(),
+            shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
             dns: Arc::clone(&dns.responder),
@@ -117,7 +117,7 @@ impl RpcHandler for ServerRpcHandler {
             },
             RpcMethod::SubscribePrimary => Box::pin(async move {
                 let primary = match &self.datacenters {
-                    Some(datacenters) => datacenters.forward_to_primary(body).await,
+                    Some(datacenters) => datacenters.forward_subscription_to_primary_dc(body).await,
                     None => None,
                 };
                 let no_primary =
@@ -145,7 +145,7 @@ impl RpcHandler for ServerRpcHandler {
                     .await)
                 })
             }
-            RpcMethod::Resolve => Box::pin(async move { self.dns.answer_forwarded(&body).await }),
+            RpcMethod::Resolve => Box::pin(async move { self.dns.answer_forwarded_query(&body).await }),
             RpcMethod::Diagnostics => Box::pin(async move {
                 self.diagnostics.handle_request(self.dns.token.tokens(), &body).await
             }),

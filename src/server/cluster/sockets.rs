@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 use crate::server::ServerError;
 use crate::server::sockets::{
-    BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_with_port,
+    BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_and_return_port,
 };
 
 /// The sockets that other agents connect to. Each is `None` if its port is disabled.
@@ -35,7 +35,7 @@ impl ClusterSockets {
     ) -> Result<Self, ServerError> {
         let rpc_port = config.ports.server.filter(|_| config.server);
         let rpc = binder
-            .bind_all(&[config.bind_addr], rpc_port, |at| bind_tcp_with_port(at, "servers"))?;
+            .bind_all(&[config.bind_addr], rpc_port, |at| bind_tcp_and_return_port(at, "servers"))?;
         let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
         let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
         let mut bind_pool = |ip, port: Option<u16>, purpose| {

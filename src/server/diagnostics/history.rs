@@ -70,7 +70,7 @@ impl ClusterDiagnostics {
 
     pub(super) fn local_history(&self) -> AgentHistory {
         let catalog =
-            self.reader.load().is_complete().then(|| self.reader.history().snapshot(self.started));
+            self.reader.load().has_entire_catalog().then(|| self.reader.recent_catalog_changes().snapshot(self.started));
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 

@@ -18,7 +18,7 @@ impl ClusterDiagnostics {
     ///
     /// A client agent also reports them to a server, because it authorizes DNS queries and agent
     /// endpoints locally. Each report contains all rules, in case the server has restarted.
-    pub(in crate::server) async fn watch_missing_rules(self: Arc<Self>, stop: CancellationToken) {
+    pub(in crate::server) async fn report_missing_rules_periodically(self: Arc<Self>, stop: CancellationToken) {
         let mut seen = BTreeMap::new();
         while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
             let mut rules = self.local_missing.list();
@@ -31,13 +31,13 @@ impl ClusterDiagnostics {
                 *count -= before.map_or(0, |(_, count)| count);
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);
             }
-            if !rules.is_empty() && !self.reader.load().is_complete() {
-                stop.run_until_cancelled(self.send_missing_rules(rules)).await;
+            if !rules.is_empty() && !self.reader.load().has_entire_catalog() {
+                stop.run_until_cancelled(self.send_missing_rules_to_server(rules)).await;
             }
         }
     }
 
-    async fn send_missing_rules(&self, rules: Vec<MissingRule>) {
+    async fn send_missing_rules_to_server(&self, rules: Vec<MissingRule>) {
         let report = DiagnosticsRequest::Report(rules);
         for server in self.proposer.cluster_status().peers {
             if self.query_server::<()>(server.address, &report).await.is_ok() {
@@ -46,14 +46,14 @@ impl ClusterDiagnostics {
         }
     }
 
-    pub(super) fn record_reported_rules(&self, rules: Vec<MissingRule>) {
+    pub(super) fn record_rules_from_client_agent(&self, rules: Vec<MissingRule>) {
         // Drop reported rules for the `acl` resource. No default policy grants ACL management, so
         // an agent must not be able to suggest that an operator grant it.
         for missed in rules
             .into_iter()
             .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
         {
-            self.reported_missing.add(missed);
+            self.reported_missing.record_missing_rule(missed);
         }
     }
 
@@ -90,7 +90,7 @@ impl ClusterDiagnostics {
             .into_iter()
             .chain([self.known_missing_rules()])
             .flatten()
-            .for_each(|missed| all.add(missed));
+            .for_each(|missed| all.record_missing_rule(missed));
         (all.list(), unreachable)
     }
 

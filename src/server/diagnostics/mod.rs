@@ -83,7 +83,7 @@ impl ClusterDiagnostics {
                 Ok(encode_message(&self.serve_missing_rules(tokens, &principal).await?))
             }
             DiagnosticsRequest::Report(rules) => {
-                self.record_reported_rules(rules);
+                self.record_rules_from_client_agent(rules);
                 Ok(encode_message(&()))
             }
         }

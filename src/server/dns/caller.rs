@@ -30,33 +30,33 @@ impl DnsCaller {
         permissions: Option<DnsPermissions>,
     ) -> Self {
         let delegated = permissions.map(|permissions| {
-            let acl = permissions.rules.authorizer();
+            let acl = permissions.rules.to_authorizer();
             (permissions, acl)
         });
         Self { client, wants_wan, remote: None, delegated }
     }
 
     /// Creates the caller of a forwarded query. `tokens` is this server's token resolver.
-    pub(super) async fn from_request(request: ResolveRequest, tokens: &dyn TokenResolver) -> Self {
+    pub(super) async fn from_forwarded_request(request: ResolveRequest, tokens: &dyn TokenResolver) -> Self {
         let ResolveRequest { client, wants_wan, visit, rights: permissions, .. } = request;
         let Some(visit) = visit else { return Self::new(client, wants_wan, permissions) };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
         let remote = Some(RemoteCaller { wants_wan: visit.wants_wan, query });
         let acl = match &permissions {
-            Some(permissions) => Some(permissions.cross_dc_authorizer(tokens).await),
+            Some(permissions) => Some(permissions.authorizer_for_cross_dc_query(tokens).await),
             None => None,
         };
         Self { client, wants_wan, remote, delegated: permissions.zip(acl) }
     }
 
     /// Returns the authorizer to use instead of this agent's DNS token, if any.
-    pub(super) fn delegated_acl(&self) -> Option<&Authorizer> {
+    pub(super) fn forwarding_agent_authorizer(&self) -> Option<&Authorizer> {
         self.delegated.as_ref().map(|(_, acl)| acl)
     }
 
     /// Returns whether the query was forwarded by another agent, which has already checked the
     /// client against its own access lists.
-    pub(super) fn is_admitted_by_other_agent(&self) -> bool {
+    pub(super) fn is_forwarded_by_other_agent(&self) -> bool {
         self.remote.is_some() || self.delegated.is_some()
     }
 
@@ -80,7 +80,7 @@ pub(super) struct ForwardedCaller {
 
 impl ForwardedCaller {
     /// Builds the RPC request for a server. `visit` is set if that server is in another datacenter.
-    pub(super) fn build_request(
+    pub(super) fn build_resolve_request(
         &self,
         query: &[u8],
         visit: Option<CrossDcQuery>,

@@ -42,7 +42,7 @@ impl DnsResponder {
             return Ok(None);
         }
         let snapshot = self.snapshot_for_caller(Some(&caller));
-        let upstream = self.fetcher.upstream_source(&results, Some(&caller));
+        let upstream = self.fetcher.results_as_upstream_source(&results, Some(&caller));
         let context = self.query_context(&snapshot, &upstream);
         let explained =
             responder::explain::explain(&context, &incoming, &mut self.new_worker().rng, viewer);

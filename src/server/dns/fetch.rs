@@ -100,17 +100,17 @@ impl UpstreamFetcher {
         responder: &DnsResponder,
         pending: PendingQuery,
     ) -> Option<Vec<u8>> {
-        responder.token.ensure_resolved().await;
+        responder.token.fetch_unless_cached().await;
         let mut results = FetchResults::default();
         let mut lookups = pending.lookups;
         let caller = &pending.caller;
         let permit = self.permits.try_acquire();
         if permit.is_ok() && lookups.is_empty() {
-            responder.wait_for_stored_catalog().await;
+            responder.wait_until_catalog_loaded().await;
         }
         for lookup in &lookups {
             if let PendingLookup::Recursor(upstream_query) = lookup {
-                self.forwarder.observe_client_query(caller.client, upstream_query);
+                self.forwarder.probe_if_loop_suspected(caller.client, upstream_query);
             }
         }
         // Each round follows one more CNAME, so the chain limit bounds the rounds. A service that
@@ -119,12 +119,12 @@ impl UpstreamFetcher {
             let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
             let fetches = lookups
                 .into_iter()
-                .map(|lookup| self.perform_lookup(responder, lookup, caller, may_fetch));
+                .map(|lookup| self.perform_upstream_lookup(responder, lookup, caller, may_fetch));
             results.extend(join_all(fetches).await);
-            let upstream = self.upstream_source(&results, Some(caller));
+            let upstream = self.results_as_upstream_source(&results, Some(caller));
             let (bytes, transport) = (&*pending.bytes, pending.transport);
             let incoming = IncomingQuery { bytes, transport, source: pending.source };
-            match self.try_answer(responder, &upstream, &incoming) {
+            match self.try_answer_from_available_data(responder, &upstream, &incoming) {
                 Ok(reply) => return reply,
                 Err(more) => lookups = more,
             }
@@ -142,7 +142,7 @@ impl UpstreamFetcher {
     ) -> FetchResults {
         let mut results = FetchResults::default();
         let Some(servers) = &self.servers else { return results };
-        responder.token.ensure_resolved().await;
+        responder.token.fetch_unless_cached().await;
         // First refresh the cached services and nodes that the query needs, because they may lag
         // behind a very recent change.
         join_all(
@@ -153,7 +153,7 @@ impl UpstreamFetcher {
         .await;
         for _ in 0..=DNS_CNAME_CHAIN_MAX {
             let QueryDisposition::Fetch(mut lookups) = ({
-                let upstream = self.upstream_source(&results, None);
+                let upstream = self.results_as_upstream_source(&results, None);
                 let (snapshot, mut worker) = (responder.snapshot(), responder.new_worker());
                 responder.respond_with_upstream(
                     &snapshot,
@@ -171,7 +171,7 @@ impl UpstreamFetcher {
             }
             let fetches = lookups
                 .into_iter()
-                .map(|lookup| self.perform_lookup(responder, lookup, caller, true));
+                .map(|lookup| self.perform_upstream_lookup(responder, lookup, caller, true));
             results.extend(join_all(fetches).await);
         }
         results
@@ -185,8 +185,8 @@ impl UpstreamFetcher {
         incoming: &IncomingQuery<'_>,
     ) -> Vec<ExcerptKey> {
         let (snapshot, upstream) =
-            (responder.snapshot(), self.upstream_source(FetchResults::NONE, None));
-        let empty_view = View::from_excerpts(Catalog::default(), ExcerptSet::default());
+            (responder.snapshot(), self.results_as_upstream_source(FetchResults::NONE, None));
+        let empty_view = View::from_client_cache(Catalog::default(), ExcerptSet::default());
         let context =
             QueryContext { view: &empty_view, ..responder.query_context(&snapshot, &upstream) };
         let answer =
@@ -204,7 +204,7 @@ impl UpstreamFetcher {
 
     /// Wraps `results` as an `UpstreamSource`. A `caller` of `None` means a client that queried
     /// this agent directly.
-    pub(in crate::server) fn upstream_source<'a>(
+    pub(in crate::server) fn results_as_upstream_source<'a>(
         &'a self,
         results: &'a FetchResults,
         caller: Option<&'a DnsCaller>,
@@ -215,7 +215,7 @@ impl UpstreamFetcher {
     /// Tries to answer a query from local data and the results fetched so far.
     /// # Errors
     /// Returns the lookups that are still needed.
-    pub(in crate::server) fn try_answer(
+    pub(in crate::server) fn try_answer_from_available_data(
         &self,
         responder: &DnsResponder,
         upstream: &FetchedUpstream<'_>,
@@ -235,7 +235,7 @@ impl UpstreamFetcher {
         }
     }
 
-    async fn perform_lookup(
+    async fn perform_upstream_lookup(
         &self,
         responder: &DnsResponder,
         lookup: PendingLookup,
@@ -247,14 +247,14 @@ impl UpstreamFetcher {
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lookup, servers) {
             (PendingLookup::Recursor(upstream_query), _) if may_fetch => {
-                let result = self.forwarder.fetch(upstream_query.clone()).await;
+                let result = self.forwarder.answer_from_cache_or_recursors(upstream_query.clone()).await;
                 FetchOutcome::FromRecursor(upstream_query, result)
             }
             (PendingLookup::Recursor(upstream_query), _) => FetchOutcome::FromRecursor(
                 upstream_query,
                 UpstreamResult::Failed(UpstreamError::Overloaded),
             ),
-            (PendingLookup::Excerpt(key), Some(servers)) => match servers.subscribe(&key).await {
+            (PendingLookup::Excerpt(key), Some(servers)) => match servers.fetch_and_subscribe(&key).await {
                 None => FetchOutcome::Cached,
                 Some(reason) => FetchOutcome::Missing(key, reason),
             },
@@ -267,7 +267,7 @@ impl UpstreamFetcher {
                 | PendingLookup::Failover(.., upstream_query),
                 Some(servers),
             ) => {
-                let result = servers.resolve(&upstream_query, &forwarded()).await;
+                let result = servers.resolve_through_server(&upstream_query, &forwarded()).await;
                 FetchOutcome::FromServer(upstream_query, result)
             }
             (PendingLookup::Server(upstream_query), None) => FetchOutcome::FromServer(
@@ -355,7 +355,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
         forwarder.lookup_cached(upstream_query)
     }
 
-    fn cache_fetch_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn catalog_cache_fill_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.results.missing.iter().find(|(missing, _)| missing == key).map(|(_, reason)| *reason)
     }
 
@@ -367,7 +367,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
     fn can_reach_datacenter(&self, folded_datacenter: &str) -> bool {
         // Never forward a query that came from another datacenter, or two datacenters could send it
         // back and forth forever.
-        self.remote_caller().is_none()
+        self.forwarding_datacenter_params().is_none()
             && match &self.fetcher.datacenters {
                 Some(context) => context.is_remote_datacenter(folded_datacenter),
                 None => self.fetcher.servers.is_some(),
@@ -377,14 +377,14 @@ impl UpstreamSource for FetchedUpstream<'_> {
     fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
         // A prepared query sent by another datacenter runs only here. The originating server
         // continues the failover.
-        let is_remote_query = self.remote_caller().is_some_and(|remote| remote.query.is_some());
+        let is_remote_query = self.forwarding_datacenter_params().is_some_and(|remote| remote.query.is_some());
         let context = self.fetcher.datacenters.as_ref().filter(|_| !is_remote_query);
         context
             .map(|context| failover.candidate_datacenters(&context.remote_datacenters()))
             .unwrap_or_default()
     }
 
-    fn remote_caller(&self) -> Option<&RemoteCaller> {
+    fn forwarding_datacenter_params(&self) -> Option<&RemoteCaller> {
         self.caller?.remote.as_ref()
     }
 
@@ -392,7 +392,7 @@ impl UpstreamSource for FetchedUpstream<'_> {
         self.fetcher.servers.as_ref().is_some_and(|servers| servers.cache.has_lost_all_servers())
     }
 
-    fn is_client_already_checked(&self) -> bool {
-        self.caller.is_some_and(DnsCaller::is_admitted_by_other_agent)
+    fn is_client_access_already_checked(&self) -> bool {
+        self.caller.is_some_and(DnsCaller::is_forwarded_by_other_agent)
     }
 }

@@ -155,7 +155,7 @@ impl DnsServer {
     }
 
     /// Returns the service that answers DNS-over-HTTPS queries on the HTTPS port.
-    pub(in crate::server) fn https_service(&self) -> Arc<DnsStreamService> {
+    pub(in crate::server) fn dns_over_https_service(&self) -> Arc<DnsStreamService> {
         Arc::clone(&self.stream.service)
     }
 
@@ -173,7 +173,7 @@ impl DnsServer {
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
         self.zone_files = zone_files.reload(config.settings.zones_dir.clone()).await;
-        self.responder.configure(config.to_dns_config(node), self.zone_files.zones());
+        self.responder.replace_settings_and_zones(config.to_dns_config(node), self.zone_files.zones());
     }
 
     /// Stops accepting queries and waits for in-flight answers.

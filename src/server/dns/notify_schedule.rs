@@ -28,7 +28,7 @@ pub(super) struct NotifyTarget {
 
 impl NotifySchedule {
     /// Loads the secondaries from the configuration and marks all their zones as pending.
-    pub(super) fn configure(&mut self, config: &DnsConfig) {
+    pub(super) fn load_secondaries_from_config(&mut self, config: &DnsConfig) {
         let signed = config.primary.keys.iter().flat_map(|(name, key)| {
             key.notify.iter().map(move |address| (address, &key.transfer, Some(name)))
         });
@@ -98,7 +98,7 @@ mod tests {
         let zones = (0..1_000).map(|number| format!("z{number}.")).chain(["consul.".to_owned()]);
         config.primary.secondaries.insert(secondary, zones.collect());
         let mut schedule = NotifySchedule::default();
-        schedule.configure(&config);
+        schedule.load_secondaries_from_config(&config);
         // Runs one round and returns the number of zones visited and the number of messages due.
         let round = |schedule: &mut NotifySchedule, serial, is_confirmed| {
             let mut visited = 0;

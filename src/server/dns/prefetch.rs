@@ -22,7 +22,7 @@ impl DnsResponder {
 
     /// Keeps the selection of services to prefetch up to date until `stop` is cancelled. Returns
     /// immediately on a server.
-    pub(in crate::server) async fn run_prefetch(
+    pub(in crate::server) async fn run_service_prefetch(
         self: Arc<Self>,
         members: PoolHandle,
         stop: CancellationToken,
@@ -49,7 +49,7 @@ impl DnsResponder {
                 cache.configure_prefetch(PrefetchScope {
                     rules: authorizer
                         .unwrap_or_else(|_unknown| Authorizer::deny_all())
-                        .catalog_rules(),
+                        .node_and_service_rules(),
                     instances_max: self.config.load().settings.prefetch_limit,
                     agent_count: u32::try_from(members.members().len()).unwrap_or(u32::MAX),
                 });

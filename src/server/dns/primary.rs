@@ -94,7 +94,7 @@ impl PrimaryState {
         let (mut logged, now) = (lock(&self.logged), clock::now());
         if logged.next_deadline().is_some_and(|due| due <= now) {
             let count: u32 =
-                logged.poll(now).iter().map(|summary| summary.count).fold(0, u32::saturating_add);
+                logged.take_due_summaries(now).iter().map(|summary| summary.count).fold(0, u32::saturating_add);
             if 0 < count {
                 tracing::warn!(
                     count,
@@ -102,12 +102,12 @@ impl PrimaryState {
                 );
             }
         }
-        if logged.record(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
+        if logged.record_and_should_log(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
             tracing::warn!(%client, cause, "{message}");
         }
     }
 
-    fn check_update_rate(&self, key: &str) -> Result<(), PrimaryError> {
+    fn enforce_update_rate_limit(&self, key: &str) -> Result<(), PrimaryError> {
         let ((second, counts), now) = (&mut *lock(&self.rates), clock::now().0 / 1_000);
         if std::mem::replace(second, now) != now {
             counts.clear();
@@ -123,7 +123,7 @@ impl PrimaryState {
         }
     }
 
-    pub(super) async fn commit_update(
+    pub(super) async fn commit_update_through_raft(
         &self,
         update: &ZoneUpdate,
     ) -> Result<UpdateOutcome, PrimaryError> {
@@ -153,20 +153,20 @@ impl PrimaryState {
 impl DnsResponder {
     /// Starts answering a TSIG-signed query, a dynamic update or a zone transfer request. Returns
     /// `None` if too many are in progress.
-    pub(in crate::server) fn start_primary_request(
+    pub(in crate::server) fn start_signed_or_transfer_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
         let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.start_primary_request_with_nonce(
+        self.start_request_with_update_nonce(
             incoming,
-            primary::needs_nonce(incoming).then(next_nonce),
+            primary::update_needs_deduplication_nonce(incoming).then(next_nonce),
         )
     }
 
     /// Like `start_primary_request`, but with the nonce chosen by the agent that first received the
     /// message. The nonce distinguishes separate updates that have the same TSIG signature.
-    pub(super) fn start_primary_request_with_nonce(
+    pub(super) fn start_request_with_update_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
@@ -175,11 +175,11 @@ impl DnsResponder {
         let (responder, message) = (Arc::clone(self), OwnedQuery::from_incoming(incoming));
         Some(Box::pin(async move {
             let _permit = permit;
-            responder.answer_as_primary(message, nonce).await.unwrap_or_default()
+            responder.answer_signed_or_transfer_request(message, nonce).await.unwrap_or_default()
         }))
     }
 
-    async fn answer_as_primary(
+    async fn answer_signed_or_transfer_request(
         self: Arc<Self>,
         message: OwnedQuery,
         nonce: Option<u64>,
@@ -193,7 +193,7 @@ impl DnsResponder {
             if let Some((builder, rejection)) = refused {
                 return Some(self.build_rcode_reply(builder, Err(rejection), client));
             }
-            return Some(match servers.forward_update(incoming.bytes, client, nonce).await {
+            return Some(match servers.forward_dynamic_update(incoming.bytes, client, nonce).await {
                 Some(reply) => Some(reply.into()).into(),
                 None => DnsReplies::servfail(incoming.bytes),
             });
@@ -211,7 +211,7 @@ impl DnsResponder {
             }
             Ok(PrimaryTask::Transfer) => match self.primary.transfers.acquire(client).await {
                 Some(permit) => {
-                    return spawn_blocking(move || self.handle_transfer(&message, builder, permit))
+                    return spawn_blocking(move || self.handle_zone_transfer(&message, builder, permit))
                         .await
                         .ok();
                 }
@@ -228,14 +228,14 @@ impl DnsResponder {
                 if self.reader.load().previous_update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
-                self.handle_update(&key, &update, client).await
+                self.handle_dynamic_update(&key, &update, client).await
             }
             Err(rejection) => Err(rejection),
         };
         Some(self.build_rcode_reply(builder, result, client))
     }
 
-    fn handle_transfer(
+    fn handle_zone_transfer(
         &self,
         message: &OwnedQuery,
         mut builder: ReplyBuilder,
@@ -259,7 +259,7 @@ impl DnsResponder {
         }
     }
 
-    async fn handle_update(
+    async fn handle_dynamic_update(
         self: &Arc<Self>,
         key: &str,
         update: &ZoneUpdate,
@@ -271,11 +271,11 @@ impl DnsResponder {
         let outcome = match recorded {
             Some(outcome) => outcome,
             None => {
-                self.primary.check_update_rate(key)?;
+                self.primary.enforce_update_rate_limit(key)?;
                 // Import the zone file first, or the update would create the zone without the
                 // file's records.
                 self.import_zone_file(&update.zone).await?;
-                let outcome = self.primary.commit_update(update).await?;
+                let outcome = self.primary.commit_update_through_raft(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =
                     (update.changes.first().map(|(name, _)| name), update.changes.len());
@@ -284,7 +284,7 @@ impl DnsResponder {
             }
         };
         // Refresh before replying, so that the client's next query sees its update.
-        self.refresh_zones().await;
+        self.rebuild_zones_on_blocking_thread().await;
         primary::outcome_to_rcode(update, outcome)
     }
 
@@ -331,12 +331,12 @@ mod tests {
     async fn update_rate_is_limited_per_key() {
         let primary = PrimaryState::new(None, 0);
         let work = async {
-            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.check_update_rate("a").is_ok()));
+            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.enforce_update_rate_limit("a").is_ok()));
             assert!(
-                primary.check_update_rate("a").is_err() && primary.check_update_rate("b").is_ok()
+                primary.enforce_update_rate_limit("a").is_err() && primary.enforce_update_rate_limit("b").is_ok()
             );
             sleep(Duration::from_secs(1)).await;
-            assert!(primary.check_update_rate("a").is_ok());
+            assert!(primary.enforce_update_rate_limit("a").is_ok());
         };
         SimProcess::new("n1", 0, Instant::now()).run(work).await;
     }

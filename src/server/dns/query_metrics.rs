@@ -69,13 +69,13 @@ impl QueryMetrics {
     }
 
     /// Starts timing a batch of queries.
-    pub(in crate::server) fn start_batch(&mut self) -> Instant {
+    pub(in crate::server) fn start_batch_timer(&mut self) -> Instant {
         (self.answered, self.answered_ptr) = (0, 0);
         clock::monotonic()
     }
 
     /// Records the latency of a batch, dividing the elapsed time equally among its answers.
-    pub(in crate::server) fn finish_batch(&mut self, started: Instant) {
+    pub(in crate::server) fn record_batch_latency(&mut self, started: Instant) {
         let Ok(count) = u32::try_from(self.answered) else { return };
         if count == 0 {
             return;
@@ -100,8 +100,8 @@ impl QueryMetrics {
         if stats.is_stale {
             self.stale.increment(1);
         }
-        let (qtype, qtype_name) = qtype_label(stats.qtype);
-        let (rcode, rcode_name) = rcode_label(stats.rcode);
+        let (qtype, qtype_name) = qtype_index_and_label(stats.qtype);
+        let (rcode, rcode_name) = rcode_index_and_label(stats.rcode);
         if let Some(counter) = self.answers.get_mut(qtype).and_then(|row| row.get_mut(rcode)) {
             let transport = self.transport;
             let counter = counter.get_or_insert_with(|| {
@@ -123,7 +123,7 @@ impl QueryMetrics {
 
 /// Returns a qtype's row in `answers` and its label. Uncommon types share one label, so that
 /// clients cannot create new time series.
-fn qtype_label(qtype: Option<RecordType>) -> (usize, &'static str) {
+fn qtype_index_and_label(qtype: Option<RecordType>) -> (usize, &'static str) {
     match qtype {
         Some(RecordType::A) => (0, "A"),
         Some(RecordType::AAAA) => (1, "AAAA"),
@@ -140,7 +140,7 @@ fn qtype_label(qtype: Option<RecordType>) -> (usize, &'static str) {
 }
 
 /// Returns an rcode's column in `answers` and its label.
-fn rcode_label(rcode: ResponseCode) -> (usize, &'static str) {
+fn rcode_index_and_label(rcode: ResponseCode) -> (usize, &'static str) {
     match rcode {
         ResponseCode::NoError => (0, "NOERROR"),
         ResponseCode::FormErr => (1, "FORMERR"),

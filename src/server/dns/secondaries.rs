@@ -61,12 +61,12 @@ impl DnsResponder {
                 // Otherwise visit only the updated zones.
                 let changes = std::mem::take(&mut *lock(&self.zones.changes));
                 if changes.is_rebuilt {
-                    schedule.configure(&self.config.load());
-                    digests = self.settings_digests();
+                    schedule.load_secondaries_from_config(&self.config.load());
+                    digests = self.hash_dns_settings();
                     imports = self.zones.seed_files.load().keys().cloned().collect();
                 }
                 imports.extend(
-                    changes.updated.iter().filter(|zone| self.needs_reimport(zone)).cloned(),
+                    changes.updated.iter().filter(|zone| self.needs_zone_file_reimport(zone)).cloned(),
                 );
                 schedule.pending.extend(changes.updated);
                 self.import_zone_files(&mut imports).await;
@@ -91,7 +91,7 @@ impl DnsResponder {
 
     /// Returns two hashes of the settings that affect the records served from the catalog: one for
     /// a restricted DNS token, and one for a token that allows everything.
-    fn settings_digests(&self) -> [u64; 2] {
+    fn hash_dns_settings(&self) -> [u64; 2] {
         let config = self.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
         // Zone apexes are included, because a zone below the domain shadows names in it.
@@ -116,10 +116,10 @@ impl DnsResponder {
         let (acl, _) = self.token.current_authorizer(clock::now());
         let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match previous {
-            Some((old, permissions)) => *old == digest && permissions.is_same_instance(&acl),
+            Some((old, permissions)) => *old == digest && permissions.is_clone_of(&acl),
             // First check since this task started. The catalog does not store the previous DNS
             // permissions, so assume that they changed unless they allow everything.
-            None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
+            None => self.reader.load().table_revisions().dns_settings == Some(digest) && acl.allows_all(),
         };
         let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });
         if is_same || proposer.propose(&Principal::Agent, command).await.is_ok() {

@@ -41,7 +41,7 @@ impl DnsToken {
     }
 
     /// Asks a server to resolve the DNS token, unless the token is already cached.
-    pub(in crate::server) async fn ensure_resolved(&self) {
+    pub(in crate::server) async fn fetch_unless_cached(&self) {
         if let Some(lookup) = self.tokens.fetch_token(&Principal::Dns) {
             // Ignore the result: if the token cannot be resolved, `current_authorizer` denies
             // everything.

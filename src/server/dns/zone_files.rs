@@ -23,7 +23,7 @@ impl ZoneFiles {
             log_load_results(&dir, lictor_config::load_zones(&dir))
         });
         match loaded.await {
-            Ok(loaded) => Self { zones: loaded.merge_with_previous(&self.zones) },
+            Ok(loaded) => Self { zones: loaded.merge_keeping_last_valid_zones(&self.zones) },
             Err(error) => {
                 tracing::error!(error = %error, "the zone files could not be read; this is a bug");
                 self

@@ -14,7 +14,7 @@ use crate::server::dns::responder::DnsResponder;
 impl DnsResponder {
     /// Returns whether a dynamic zone was emptied by a snapshot restore and has a zone file to
     /// import its records from.
-    pub(super) fn needs_reimport(&self, zone: &str) -> bool {
+    pub(super) fn needs_zone_file_reimport(&self, zone: &str) -> bool {
         self.zones.seed_files.load().contains_key(zone)
             && self.reader.load().dynamic_zone(zone).is_some_and(|stored| stored.is_reset)
     }
@@ -75,7 +75,7 @@ impl DnsResponder {
         let receipt =
             UpdateReceipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
         let update = import.into_update(stored.as_ref(), receipt);
-        let is_imported = self.primary.commit_update(&update).await? == UpdateOutcome::Done;
+        let is_imported = self.primary.commit_update_through_raft(&update).await? == UpdateOutcome::Done;
         if is_imported {
             tracing::info!(zone, names, "Imported a zone file into a dynamic zone");
         }

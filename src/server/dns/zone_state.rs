@@ -37,7 +37,7 @@ pub(super) struct ZoneChanges {
 impl DnsResponder {
     /// Publishes a zone set with the catalog's current dynamic zones. If `files` is given, it
     /// replaces the file-based zones.
-    pub(super) fn publish_zones(&self, files: Option<ZoneSet>) {
+    pub(super) fn rebuild_served_zones(&self, files: Option<ZoneSet>) {
         let mut served = lock(&self.zones.served);
         let config = self.config.load_full();
         if let Some(files) = files {
@@ -51,7 +51,7 @@ impl DnsResponder {
             }
             self.zones.seed_files.store(Arc::new(seed_files));
         }
-        let change = served.sync_with(&self.reader.load(), &config);
+        let change = served.sync_with_catalog(&self.reader.load(), &config);
         // Do not publish an unchanged set, because a new pointer would clear the answer caches.
         if change == ServedZonesChange::Updated(Vec::new()) {
             return;
@@ -66,21 +66,21 @@ impl DnsResponder {
 
     /// Runs `publish_zones` on a blocking thread, because it can be slow: after a snapshot restore,
     /// every name in the dynamic zones has changed.
-    pub(super) async fn refresh_zones(self: &Arc<Self>) {
+    pub(super) async fn rebuild_zones_on_blocking_thread(self: &Arc<Self>) {
         if !self.config.load().primary.zones.is_empty() {
             let responder = Arc::clone(self);
             // The only possible error is a panic, which has already been logged.
-            let _ = spawn_blocking(move || responder.publish_zones(None)).await;
+            let _ = spawn_blocking(move || responder.rebuild_served_zones(None)).await;
         }
     }
 
     /// Republishes the zones on every catalog change, such as an update accepted by another server,
     /// until `stop` is cancelled.
-    pub(in crate::server) async fn watch_zones(self: Arc<Self>, stop: CancellationToken) {
+    pub(in crate::server) async fn keep_served_zones_updated(self: Arc<Self>, stop: CancellationToken) {
         let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
-        self.refresh_zones().await;
+        self.rebuild_zones_on_blocking_thread().await;
         while stop.run_until_cancelled(waiter.changed()).await.is_some() {
-            self.refresh_zones().await;
+            self.rebuild_zones_on_blocking_thread().await;
         }
     }
 }

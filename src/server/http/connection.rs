@@ -20,10 +20,10 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::{self, Connection};
 use hyper::service::Service;
 use hyper_util::rt::TokioIo;
-use lictor_api::response::guarded_body::attach_guard;
+use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_api::{EndlessStream, HttpCaller};
-use lictor_base::accept::{ConnectionPermit, PeerAddress, lingering_close};
+use lictor_base::accept::{ConnectionPermit, PeerAddress, shutdown_and_discard_input};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio_util::sync::CancellationToken;
 
@@ -60,18 +60,18 @@ pub(super) async fn serve_connection(
         // Poll the connection first, so that a response does not wait for the cancellation token's
         // lock.
         biased;
-        result = drive_connection(&mut connection, &phase) => result,
+        result = poll_connection_until_done(&mut connection, &phase) => result,
         () = server.stop.cancelled() => {
             Pin::new(&mut connection).graceful_shutdown();
-            drive_connection(&mut connection, &phase).await
+            poll_connection_until_done(&mut connection, &phase).await
         }
     };
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
     // The handler has been dropped, so stop hiding the client's EOF. The lingering close below
     // waits for it.
-    phase.set_must_complete(false);
-    lingering_close(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
+    phase.set_complete_despite_disconnect(false);
+    shutdown_and_discard_input(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
     if let Err(error) = result {
         tracing::debug!(error = %error, whose = ?peer_address, "a connection ended with an error");
     }
@@ -79,15 +79,15 @@ pub(super) async fn serve_connection(
 
 /// Polls a connection until hyper is done with it, its client abandons it, or it is idle for too
 /// long.
-async fn drive_connection<S: HttpStream>(
+async fn poll_connection_until_done<S: HttpStream>(
     connection: &mut Connection<TokioIo<TimeoutStream<S>>, ApiService>,
     phase: &RequestPhase,
 ) -> hyper::Result<()> {
     let mut idle_timer = IdleTimer::default();
     poll_fn(|context| match Pin::new(&mut *connection).poll(context) {
         Poll::Ready(result) => Poll::Ready(result),
-        Poll::Pending if phase.is_responding() => Poll::Pending,
-        Poll::Pending if phase.is_abandoned() => Poll::Ready(Ok(())),
+        Poll::Pending if phase.has_unwritten_response() => Poll::Pending,
+        Poll::Pending if phase.is_abandoned_by_client() => Poll::Ready(Ok(())),
         Poll::Pending if phase.is_idle() => idle_timer.poll_expired(phase, context).map(Ok),
         Poll::Pending => Poll::Pending,
     })
@@ -126,9 +126,9 @@ impl Service<Request<Incoming>> for ApiService {
         let is_blocking = may_block(&request);
         self.phase.start_request(is_blocking);
         if let Some(rejection) = reject_invalid_host_header(&request) {
-            return Either::Left(future::ready(Ok(track_response(rejection, &self.phase))));
+            return Either::Left(future::ready(Ok(record_response_started(rejection, &self.phase))));
         }
-        self.phase.set_must_complete(true);
+        self.phase.set_complete_despite_disconnect(true);
         let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
         let caller = HttpCaller { client: self.client, agent: None };
         Either::Right(PendingResponse {
@@ -156,7 +156,7 @@ impl Future for PendingResponse {
         if self.stop.as_ref().is_some_and(CancellationToken::is_cancelled) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        Poll::Ready(Ok(track_response(response, &self.phase)))
+        Poll::Ready(Ok(record_response_started(response, &self.phase)))
     }
 }
 
@@ -193,7 +193,7 @@ impl HttpBody for IncomingBody {
 }
 
 /// Records that a response has started, so that any further bytes count as the next request.
-fn track_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
+fn record_response_started(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
     phase.finish_request();
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -202,9 +202,9 @@ fn track_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Respon
         if phase.is_eof() {
             return response.map(|_| Body::empty());
         }
-        phase.set_must_complete(false);
+        phase.set_complete_despite_disconnect(false);
     }
-    response.map(|body| attach_guard(body, StreamingGuard::new(phase)))
+    response.map(|body| hold_guard_until_sent(body, StreamingGuard::new(phase)))
 }
 
 /// Rejects a request with several `Host` headers, or an HTTP/1.1 request without one (RFC 9112 §3.2).

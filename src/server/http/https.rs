@@ -44,7 +44,7 @@ struct HttpsService {
 impl HttpService for HttpsService {
     fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture {
         if DnsStreamService::is_doh_request(&request) && self.tls.https_has_dns() {
-            let is_blocked = self.api.is_blocked(request.uri().path());
+            let is_blocked = self.api.is_endpoint_blocked(request.uri().path());
             return Box::pin(Arc::clone(&self.dns).answer_http1(
                 request,
                 caller.client,
@@ -61,7 +61,7 @@ impl Accept for HttpsListener {
     type Stream = (TcpStream, Arc<HttpsService>);
     type Peer = SocketAddr;
 
-    async fn run_accept_loop(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+    async fn accept_connection(&self) -> io::Result<(Self::Stream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
         Ok(((stream, Arc::clone(&self.1)), peer))
     }
@@ -83,7 +83,7 @@ impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
         }
         Box::pin(
             service.dns.serve_http2(stream, client, || {
-                service.api.is_blocked(DnsStreamService::HTTPS_PATH)
+                service.api.is_endpoint_blocked(DnsStreamService::HTTPS_PATH)
             }),
         )
         .await;

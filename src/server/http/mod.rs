@@ -25,7 +25,7 @@ use std::time::Duration;
 use lictor_api::router::HttpService;
 use lictor_base::accept::{
     Accept, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
-    drain_connections, lingering_close,
+    wait_for_connections_to_close, shutdown_and_discard_input,
 };
 use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -180,8 +180,8 @@ where
         |connections, stream, peer| {
             let peer_address = peer.peer_address();
             let Some(permit) = server.limiter.try_acquire(peer_address) else {
-                if let Some(reject_permit) = server.limiter.try_acquire_refusal() {
-                    connections.spawn(reject_connection(
+                if let Some(reject_permit) = server.limiter.try_acquire_error_response_permit() {
+                    connections.spawn(reject_connection_with_429(
                         stream,
                         reject_permit,
                         server.stop.clone(),
@@ -194,13 +194,13 @@ where
     )
     .await;
     drop(listener);
-    if !drain_connections(&mut connections).await {
+    if !wait_for_connections_to_close(&mut connections).await {
         tracing::info!("open HTTP requests were cut off");
     }
 }
 
 /// Responds with 429 to a client that has too many connections, then closes the connection.
-async fn reject_connection(
+async fn reject_connection_with_429(
     incoming: impl IncomingConnection,
     _permit: OwnedSemaphorePermit,
     stop: CancellationToken,
@@ -213,7 +213,7 @@ async fn reject_connection(
     };
     let written = stop.run_until_cancelled(timeout(REJECT_TIMEOUT, write)).await;
     if let Some(Ok(Ok(stream))) = written {
-        lingering_close(stream, REJECT_LINGER_TIMEOUT, &stop).await;
+        shutdown_and_discard_input(stream, REJECT_LINGER_TIMEOUT, &stop).await;
     }
 }
 

@@ -31,12 +31,12 @@ impl RequestLineEncoder {
         let end = arrived.iter().position(|byte| *byte == b'\n');
         self.is_in_first_line = end.is_none();
         let (line, rest) = arrived.split_at(end.unwrap_or(arrived.len()));
-        if !line.iter().any(|byte| needs_encoding(*byte)) {
+        if !line.iter().any(|byte| needs_percent_encoding(*byte)) {
             return Vec::new();
         }
         let mut encoded = Vec::with_capacity(arrived.len() * 2);
         for &byte in line {
-            if needs_encoding(byte) {
+            if needs_percent_encoding(byte) {
                 encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
             } else {
                 encoded.push(byte);
@@ -51,7 +51,7 @@ impl RequestLineEncoder {
 }
 
 /// Returns whether hyper would reject a URL containing this byte, or truncate the URL at it.
-fn needs_encoding(byte: u8) -> bool {
+fn needs_percent_encoding(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
 }
 

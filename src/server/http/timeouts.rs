@@ -88,7 +88,7 @@ impl RequestPhase {
     ///
     /// Scripts disconnect as soon as they have sent a write, which must still be applied. Other
     /// clients half-close after sending a request.
-    pub(super) fn set_must_complete(&self, must_complete: bool) {
+    pub(super) fn set_complete_despite_disconnect(&self, must_complete: bool) {
         self.must_complete.store(must_complete, Ordering::Relaxed);
     }
 
@@ -99,7 +99,7 @@ impl RequestPhase {
 
     /// Returns whether the client has closed its side and no request other than a blocking query is
     /// in progress.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn is_abandoned_by_client(&self) -> bool {
         self.is_eof() && (self.is_idle() || self.may_block.load(Ordering::Relaxed))
     }
 
@@ -107,16 +107,16 @@ impl RequestPhase {
     /// the request in progress.
     ///
     /// The EOF is hidden only while a request that must complete is in progress.
-    fn try_defer_eof(&self) -> bool {
+    fn try_hide_eof_from_hyper(&self) -> bool {
         let is_serving = self.step.load(Ordering::Relaxed) % PHASE_COUNT == SERVING;
         let is_deferred =
-            (is_serving || self.is_responding()) && self.must_complete.load(Ordering::Relaxed);
+            (is_serving || self.has_unwritten_response()) && self.must_complete.load(Ordering::Relaxed);
         self.is_eof.fetch_or(is_deferred, Ordering::Relaxed);
         is_deferred
     }
 
     /// Returns whether part of a response has not been written yet.
-    pub(super) fn is_responding(&self) -> bool {
+    pub(super) fn has_unwritten_response(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed) || self.is_streaming.load(Ordering::Relaxed)
     }
 
@@ -127,7 +127,7 @@ impl RequestPhase {
     }
 
     /// Returns the number of the request whose head is partially received, if any.
-    fn request_awaiting_head(&self) -> Option<u64> {
+    fn request_number_with_partial_head(&self) -> Option<u64> {
         let state = self.step.load(Ordering::Relaxed);
         (state % PHASE_COUNT == READING_HEAD).then_some(state / PHASE_COUNT)
     }
@@ -190,7 +190,7 @@ impl<S> TimeoutStream<S> {
 
     /// Polls the timeout for the rest of a request head, starting it if necessary.
     fn poll_head_timeout(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(request) = self.phase.request_awaiting_head() else {
+        let Some(request) = self.phase.request_number_with_partial_head() else {
             self.head_timer = None;
             return Poll::Pending;
         };
@@ -240,7 +240,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                     self.phase.on_bytes_received();
                     let overflow = self.line_encoder.encode(buffer, before);
                     self.prepend_unread_bytes(overflow);
-                } else if self.phase.try_defer_eof() {
+                } else if self.phase.try_hide_eof_from_hyper() {
                     // No waker is needed: the response in progress wakes the task, and
                     // `drive_connection` then checks whether the connection is finished.
                     return Poll::Pending;

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use hyper::client::conn::{TrySendError, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use lictor_api::response::guarded_body::attach_guard;
+use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_base::model::limits::{
     RELAY_CONNECTIONS_MAX, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
@@ -145,7 +145,7 @@ impl RequestPermit {
         request: Request,
     ) -> Result<Response, Box<TrySendError<Request>>> {
         let response = self.connection.sender.clone().try_send_request(request).await?;
-        Ok(response.map(|body| attach_guard(Body::new(body), self)))
+        Ok(response.map(|body| hold_guard_until_sent(Body::new(body), self)))
     }
 }
 

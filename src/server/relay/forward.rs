@@ -75,7 +75,7 @@ impl<D: Dialer> ServerRelayInner<D> {
         let mut deadline =
             Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);
         loop {
-            let permit = self.acquire_permit(deadline).await?;
+            let permit = self.acquire_permit_with_failover(deadline).await?;
             let server = permit.server();
             let sent = tokio::select! {
                 biased;
@@ -93,7 +93,7 @@ impl<D: Dialer> ServerRelayInner<D> {
             };
             tracing::debug!(%server, error = %error.error(), "lost the connection to a server while forwarding a request");
             self.route.fail_over(server);
-            let is_lost = error.message().is_none() && !is_refused_by_server(error.error());
+            let is_lost = error.message().is_none() && !is_refused_before_processing(error.error());
             if is_lost {
                 if !is_read || retries == READ_RETRIES_MAX {
                     return Err(RelayError::ConnectionLost);
@@ -113,7 +113,7 @@ impl<D: Dialer> ServerRelayInner<D> {
 
     /// Acquires a request slot on the current server, failing over until a server is reachable or
     /// `deadline` passes.
-    async fn acquire_permit(&self, deadline: Instant) -> Result<RequestPermit, RelayError> {
+    async fn acquire_permit_with_failover(&self, deadline: Instant) -> Result<RequestPermit, RelayError> {
         let acquire = async {
             loop {
                 let server = self.route.wait_for_server().await;
@@ -134,7 +134,7 @@ impl<D: Dialer> ServerRelayInner<D> {
 
 /// Returns whether the server rejected the request unprocessed because it is shutting down (RFC
 /// 9113 §6.8, §8.7).
-fn is_refused_by_server(error: &hyper::Error) -> bool {
+fn is_refused_before_processing(error: &hyper::Error) -> bool {
     let error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
     error.is_some_and(|error| {
         let reason = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };

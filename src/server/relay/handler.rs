@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_api::HttpCaller;
 use lictor_api::relay::RelayingAgent;
 use lictor_api::router::{HttpService, ResponseFuture};
-use lictor_base::accept::{ByteStream, lingering_close};
+use lictor_base::accept::{ByteStream, shutdown_and_discard_input};
 use lictor_base::model::limits::{
     RELAY_CONNECTION_WINDOW_BYTES, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
@@ -58,15 +58,15 @@ impl RelayHandler {
 
     /// Sets the signal that, while true, makes this handler refuse new connections and close open
     /// ones.
-    pub(in crate::server) fn set_refusal_signal(&self, shedding: watch::Receiver<bool>) {
+    pub(in crate::server) fn set_disk_unavailable_signal(&self, shedding: watch::Receiver<bool>) {
         self.shedding.get_or_init(|| shedding);
     }
 
-    fn is_refusing_requests(&self) -> bool {
+    fn is_disk_unavailable(&self) -> bool {
         self.shedding.get().is_some_and(|shedding| *shedding.borrow())
     }
 
-    async fn wait_until_refusing_requests(&self) {
+    async fn wait_until_disk_unavailable(&self) {
         if let Some(mut shedding) = self.shedding.get().cloned()
             && shedding.wait_for(|is_shedding| *is_shedding).await.is_ok()
         {
@@ -77,11 +77,11 @@ impl RelayHandler {
 
     /// Waits until this server starts refusing forwarded requests and still refuses them
     /// `SHED_GRACE` later.
-    async fn wait_for_prolonged_refusal(&self) {
+    async fn wait_for_prolonged_disk_outage(&self) {
         loop {
-            self.wait_until_refusing_requests().await;
+            self.wait_until_disk_unavailable().await;
             sleep(SHED_GRACE).await;
-            if self.is_refusing_requests() {
+            if self.is_disk_unavailable() {
                 return;
             }
         }
@@ -91,7 +91,7 @@ impl RelayHandler {
 impl HttpConnectionHandler for RelayHandler {
     fn is_accepting(&self) -> bool {
         self.open.get().is_some_and(|open| !open.stop.is_cancelled())
-            && !self.is_refusing_requests()
+            && !self.is_disk_unavailable()
     }
 
     fn serve<'a>(
@@ -104,11 +104,11 @@ impl HttpConnectionHandler for RelayHandler {
             if let Some(open) = self.open.get() {
                 tokio::select! {
                     biased;
-                    () = serve(open, stream, peer, stop, self.wait_until_refusing_requests()) => {}
+                    () = serve(open, stream, peer, stop, self.wait_until_disk_unavailable()) => {}
                     // This server's disk is still stalled or failed. Drop the connection, because
                     // its blocking queries would miss changes. The agent retries them on another
                     // server.
-                    () = self.wait_for_prolonged_refusal() => {}
+                    () = self.wait_for_prolonged_disk_outage() => {}
                 }
             }
         })
@@ -165,7 +165,7 @@ async fn serve(
         }
     };
     match result {
-        Ok(()) => lingering_close(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
+        Ok(()) => shutdown_and_discard_input(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
         Err(error) => {
             tracing::debug!(%peer, error = %error, "a connection for forwarded HTTP requests failed");
         }

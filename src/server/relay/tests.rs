@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
-use lictor_api::fixture::{TestApi, relaying_test_api, render_response, test_api_in_cluster};
+use lictor_api::fixture::{TestApi, client_agent_test_api, render_response, test_api_with_cluster_status};
 use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_api::{HttpCaller, HttpRules};
 use lictor_base::accept::ConnectionLimiter;
@@ -46,7 +46,7 @@ impl RelayHarness {
         for (number, api) in (1..).zip(apis) {
             let requests = RelayHandler::default();
             if number == 1 {
-                requests.set_refusal_signal(shedding.subscribe());
+                requests.set_disk_unavailable_signal(shedding.subscribe());
             }
             requests.open(api, HTTP_HEAD_BYTES_MAX, CancellationToken::new());
             rpc.push(network.start_server_with_http(number, Some(Arc::new(requests))));
@@ -56,7 +56,7 @@ impl RelayHarness {
         let stop = CancellationToken::new();
         let relay =
             ServerRelay::new(network.dialer.clone(), route.clone(), HOLD_TIMEOUT, stop.clone());
-        let mut agent = relaying_test_api(Arc::new(relay), |options| {
+        let mut agent = client_agent_test_api(Arc::new(relay), |options| {
             options.node = NodeName::new("a1").unwrap();
         });
         agent.stop = stop;
@@ -77,7 +77,7 @@ impl RelayHarness {
 /// Creates the API of a server that is the leader.
 fn leader_server() -> TestApi {
     let cluster = ClusterStatus { leader: Some(1), is_leader: true, ..ClusterStatus::default() };
-    test_api_in_cluster(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
+    test_api_with_cluster_status(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
         options.kv_value_bytes_max = 2 * 1024 * 1024;
     })
 }
@@ -99,7 +99,7 @@ async fn put_key(harness: &RelayHarness, key: u32) -> String {
 
 /// Waits until exactly `count` queries are blocked on the server.
 async fn wait_for_blocking_queries(server: &TestApi, count: usize) {
-    while server.reader.waiter_count() != count {
+    while server.reader.blocking_query_count() != count {
         sleep(Duration::from_millis(1)).await;
     }
 }
@@ -207,13 +207,13 @@ async fn read_is_retried_after_disconnect_but_write_is_not() {
         let (harness, hanging) = (&harness, &hanging);
         async move {
             hanging.0.notified().await;
-            harness.network.cut(number);
+            harness.network.cut_link(number);
         }
     };
     let (read, ()) = tokio::join!(harness.request("GET /v1/kv/none"), breaks(1));
     assert!(read.starts_with("404"), "{read}");
     assert_eq!(harness.route.current(), Some(server_address(2)));
-    harness.network.heal(1);
+    harness.network.restore_link(1);
     harness.route.fail_over(server_address(2));
     let (write, ()) = tokio::join!(harness.request("PUT /v1/kv/a one"), breaks(1));
     let lost = "the connection to the server was lost before it responded: a write may or may not have been applied, read before you retry";
@@ -246,7 +246,7 @@ async fn frozen_server_causes_failover() {
     server.request("PUT /v1/kv/first one").await;
     let freezes = async {
         wait_for_blocking_queries(&frozen, 1).await;
-        harness.network.freeze(1);
+        harness.network.freeze_link(1);
         let started = Instant::now();
         wait_for_blocking_queries(&server, 1).await;
         assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());

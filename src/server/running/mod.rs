@@ -189,7 +189,7 @@ impl RunningAgent {
             _ = signals.terminate.recv() => {
                 MainLoopEvent::Stop { is_leave: self.config.leave_on_terminate, left: None }
             }
-            reason = self.backend.wait_for_failure() => MainLoopEvent::RaftFailed(reason),
+            reason = self.backend.wait_for_fatal_raft_error() => MainLoopEvent::RaftFailed(reason),
             _ = signals.hangup.recv() => {
                 tracing::info!(signal = "hangup", "Caught");
                 MainLoopEvent::Reload(None)
@@ -229,7 +229,7 @@ impl RunningAgent {
         self.cluster.stop_rpc().await;
         self.backend.shutdown().await;
         // Stop gossip last, because other members consider a silent agent failed.
-        self.cluster.stop_pools().await;
+        self.cluster.stop_gossip_pools().await;
         tracing::info!("stopped");
     }
 }

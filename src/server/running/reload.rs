@@ -26,32 +26,32 @@ impl RunningAgent {
 
     /// Reloads the configuration, applying either all changes or none.
     async fn reload(&mut self) -> Result<(), String> {
-        let (loaded, tls) = load_config(&self.sources)?;
+        let (loaded, tls) = load_config_and_certificates(&self.sources)?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let files = settings::file_definitions(&loaded.config);
+        let files = settings::configured_services_and_checks(&loaded.config);
         self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.reload_from(&tls);
-        self.watches.configure(&loaded.config.watches);
-        certificates::warn_if_expiring(&self.tls);
+        self.watches.apply_watch_definitions(&loaded.config.watches);
+        certificates::warn_about_expiring_certificates(&self.tls);
         self.log_level.set_level(loaded.config.log.level);
-        self.rules.store(Arc::new(settings::api_rules(&loaded.config)));
+        self.rules.store(Arc::new(settings::build_http_rules(&loaded.config)));
         self.http_limiter.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
-        let needs_restart = keys_needing_restart(&self.config, &loaded.config);
-        let mut settings = changed_keys(&self.config, &loaded.config);
+        let needs_restart = changed_settings_needing_restart(&self.config, &loaded.config);
+        let mut settings = changed_setting_names(&self.config, &loaded.config);
         settings.retain(|key| !needs_restart.contains(key));
         for key in &needs_restart {
             tracing::warn!("`{key}` changed, which takes effect at the next start");
         }
         self.debug_config.store(Arc::new(debug_config::to_json(&loaded.config, &self.identity)));
         self.config = loaded.config;
-        self.outline.apply_reload(loaded.outline);
+        self.outline.update_after_reload(loaded.outline);
         log_reload(&before, &self.agent.local(), &settings);
-        if self.config.tls.files().any(|files| files.cert_file.is_some()) {
+        if self.config.tls.settings_per_protocol().any(|files| files.cert_file.is_some()) {
             tracing::info!("certificates reloaded: new connections will use them");
         }
         Ok(())
@@ -74,7 +74,7 @@ impl RunningAgent {
 }
 
 /// Loads the configuration files and the certificates that they reference.
-fn load_config(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
+fn load_config_and_certificates(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let loaded = loaded.map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
@@ -82,7 +82,7 @@ fn load_config(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), Stri
 }
 
 fn summarize_config_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
-    let (LoadedConfig { config, mut outline, .. }, _) = load_config(sources)?;
+    let (LoadedConfig { config, mut outline, .. }, _) = load_config_and_certificates(sources)?;
     let loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
     if !loaded.rejected.is_empty() {
@@ -113,7 +113,7 @@ fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
 }
 
 /// Returns the changed settings that a reload cannot apply, by their names in `/v1/agent/self`.
-pub(super) fn keys_needing_restart(before: &Config, after: &Config) -> Vec<String> {
+pub(super) fn changed_settings_needing_restart(before: &Config, after: &Config) -> Vec<String> {
     let mut fixed = after.clone();
     // Reset all reloadable settings to their old values. Any remaining difference needs a restart.
     fixed.services.clone_from(&before.services);
@@ -131,11 +131,11 @@ pub(super) fn keys_needing_restart(before: &Config, after: &Config) -> Vec<Strin
     fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
     fixed.leave_on_terminate = before.leave_on_terminate;
     fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;
-    changed_keys(before, &fixed)
+    changed_setting_names(before, &fixed)
 }
 
 /// Returns the changed settings, by their names in `/v1/agent/self`.
-fn changed_keys(before: &Config, after: &Config) -> Vec<String> {
+fn changed_setting_names(before: &Config, after: &Config) -> Vec<String> {
     // The JSON hides the encryption key, so compare it separately.
     let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
     let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())

@@ -2,7 +2,7 @@ use std::process::Command;
 
 use lictor_config::{FlagSetting, LogLevel};
 
-use super::reload::keys_needing_restart;
+use super::reload::changed_settings_needing_restart;
 use super::*;
 use crate::server::sockets::InheritedSockets;
 use crate::server::{install_panic_hook, start};
@@ -70,7 +70,7 @@ fn check(change: impl FnOnce(&mut Config), expected: &[&str]) {
     let before = Config::new(true);
     let mut after = before.clone();
     change(&mut after);
-    assert_eq!(keys_needing_restart(&before, &after), expected);
+    assert_eq!(changed_settings_needing_restart(&before, &after), expected);
 }
 
 #[test]

@@ -105,7 +105,7 @@ mod tests {
     use lictor_config::Config;
 
     use super::*;
-    use crate::server::sockets::{DualStackBinder, bind_plain_dns};
+    use crate::server::sockets::{DualStackBinder, bind_unencrypted_dns};
 
     /// Binds DNS on `0.0.0.0`, and returns the sockets as the next process inherits them.
     fn restart(port: u16, is_dual_stack: bool, inherited: InheritedSockets) -> InheritedSockets {
@@ -113,7 +113,7 @@ mod tests {
         (config.client_addrs, config.ports.dns) = (vec![Ipv4Addr::UNSPECIFIED.into()], Some(port));
         let mut binder = DualStackBinder::new(is_dual_stack);
         let mut next = InheritedSockets::default();
-        for (udp, tcp) in bind_plain_dns(&config, &mut binder, inherited).unwrap() {
+        for (udp, tcp) in bind_unencrypted_dns(&config, &mut binder, inherited).unwrap() {
             next.udp.extend(udp.sockets.into_iter().map(UdpSocket::from));
             next.tcp.push(tcp.into_std().unwrap());
         }

@@ -52,7 +52,7 @@ impl ServerSockets {
         inherited: InheritedSockets,
     ) -> Result<Self, ServerError> {
         let mut binder = DualStackBinder::new(config.settings.dual_stack);
-        let (udp, tcp) = bind_plain_dns(config, &mut binder, inherited)?.into_iter().unzip();
+        let (udp, tcp) = bind_unencrypted_dns(config, &mut binder, inherited)?.into_iter().unzip();
         let http = bind_http(config, tls, &mut binder)?;
         let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted_dns(config, tls, &mut binder)? };
         let (cluster, cluster_bind_error) = match ClusterSockets::bind(config, &mut binder) {
@@ -95,7 +95,7 @@ fn bind_http(
         match (address, config.ports.http) {
             (HttpAddress::Ip(ip), Some(port)) => {
                 let bound = binder.bind((ip, port).into(), &ips, |bind_address| {
-                    bind_tcp_with_port(bind_address, "HTTP")
+                    bind_tcp_and_return_port(bind_address, "HTTP")
                 })?;
                 http.extend(bound.into_iter().map(HttpListener::Tcp));
             }
@@ -109,14 +109,14 @@ fn bind_http(
         }
     }
     let https = binder.bind_all(config.https_addrs(), config.ports.https, |bind_address| {
-        bind_tcp_with_port(bind_address, "HTTPS")
+        bind_tcp_and_return_port(bind_address, "HTTPS")
     })?;
     http.extend(https.into_iter().map(|listener| HttpListener::Https(listener, tls.clone())));
     Ok(http)
 }
 
 /// Binds DNS over UDP and TCP, reusing inherited sockets that are bound to a configured address.
-fn bind_plain_dns(
+fn bind_unencrypted_dns(
     config: &Config,
     binder: &mut DualStackBinder,
     mut inherited: InheritedSockets,
@@ -129,7 +129,7 @@ fn bind_plain_dns(
     inherited.close_unused();
     binder.bind_all(ips, port, |address| {
         let reused = reusable.extract_if(.., |(udp, _)| udp.address == address).next();
-        let (udp, tcp) = reused.map_or_else(|| bind_dns(address), Ok)?;
+        let (udp, tcp) = reused.map_or_else(|| bind_dns_udp_and_tcp(address), Ok)?;
         let port = udp.address.port();
         Ok(((udp, tcp), port))
     })
@@ -137,11 +137,11 @@ fn bind_plain_dns(
 
 /// Binds UDP and TCP to the same port. With port 0, retries if the port chosen for UDP is already
 /// in use for TCP.
-fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerError> {
+fn bind_dns_udp_and_tcp(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerError> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut tries = 0;
     loop {
-        let udp = bind_udp_group(address, threads).map_err(|source| ServerError::Bind {
+        let udp = bind_reuseport_udp_sockets(address, threads).map_err(|source| ServerError::Bind {
             purpose: "DNS over UDP",
             address,
             source,
@@ -165,7 +165,7 @@ fn bind_encrypted_dns(
 ) -> Result<Vec<EncryptedListener>, ServerError> {
     let (ips, ports) = (config.dns_addrs(), &config.ports);
     let over_tls = binder.bind_all(ips, ports.dns_tls, |bind_address| {
-        bind_tcp_with_port(bind_address, "DNS over TLS")
+        bind_tcp_and_return_port(bind_address, "DNS over TLS")
     })?;
     let over_quic = binder.bind_all(ips, ports.dns_quic, |address| {
         let error = |source| ServerError::Bind { purpose: "DNS over QUIC", address, source };
@@ -178,7 +178,7 @@ fn bind_encrypted_dns(
 }
 
 /// Binds a TCP listener for a [`DualStackBinder`]. `purpose` names the listener in errors.
-pub(in crate::server) fn bind_tcp_with_port(
+pub(in crate::server) fn bind_tcp_and_return_port(
     address: SocketAddr,
     purpose: &'static str,
 ) -> BindResult<TcpListener> {
@@ -215,7 +215,7 @@ pub(in crate::server) fn bind_exclusive_udp(address: SocketAddr) -> io::Result<S
 
 /// Binds `count` UDP sockets to one address. With port 0, all of them share the port chosen for the
 /// first.
-fn bind_udp_group(address: SocketAddr, count: usize) -> io::Result<UdpSockets> {
+fn bind_reuseport_udp_sockets(address: SocketAddr, count: usize) -> io::Result<UdpSockets> {
     let first = bind_reuseport_udp(address)?;
     let address = first.local_addr()?.as_socket().unwrap_or(address);
     let mut sockets = vec![first];

@@ -40,7 +40,7 @@ impl StatsCollector<'_> {
             ("build", build_info_section()),
             ("catalog", self.catalog_section()),
             ("consul", self.consul_section()),
-            ("notices", self.notices_section()),
+            ("notices", self.operator_warnings_section()),
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
             ("serf_lan", self.gossip_section(&members, self.handle.agent.event_lamport_time())),
@@ -56,8 +56,8 @@ impl StatsCollector<'_> {
 
     /// Returns the current conditions that need an operator's attention. `lictor status` prints
     /// each message.
-    fn notices_section(&self) -> StatsSection {
-        let blocked_udp = |pool: &PoolHandle| pool.blocked_udp().map(|blocked| blocked.to_string());
+    fn operator_warnings_section(&self) -> StatsSection {
+        let blocked_udp = |pool: &PoolHandle| pool.members_unreachable_over_udp().map(|blocked| blocked.to_string());
         let prefetch =
             self.handle.responder.prefetch_state().and_then(PrefetchState::warning_message);
         let notices = [
@@ -103,7 +103,7 @@ impl StatsCollector<'_> {
 
     fn catalog_section(&self) -> StatsSection {
         let mut section = vec![
-            ("blocking_queries", self.handle.reader.waiter_count().to_string()),
+            ("blocking_queries", self.handle.reader.blocking_query_count().to_string()),
             ("index", self.view.revision().to_string()),
             ("nodes", self.view.node_count().to_string()),
             ("services", self.view.services().count().to_string()),
@@ -140,12 +140,12 @@ impl StatsCollector<'_> {
             ("applied_index", cluster.applied_index.to_string()),
             ("commit_index", cluster.commit_index.to_string()),
             ("fsm_pending", pending.to_string()),
-            ("last_contact", self.last_contact()),
+            ("last_contact", self.format_last_leader_contact()),
             ("last_log_index", cluster.last_log.to_string()),
             ("last_log_term", cluster.last_log_term.to_string()),
             ("last_snapshot_index", cluster.snapshot_index.to_string()),
             ("last_snapshot_term", cluster.snapshot_term.to_string()),
-            ("latest_configuration", self.raft_configuration()),
+            ("latest_configuration", self.format_raft_peers()),
             ("latest_configuration_index", cluster.membership_index.to_string()),
             ("num_peers", others.to_string()),
             ("protocol_version", RAFT_PROTOCOL.to_owned()),
@@ -158,7 +158,7 @@ impl StatsCollector<'_> {
         ]
     }
 
-    fn last_contact(&self) -> String {
+    fn format_last_leader_contact(&self) -> String {
         if self.cluster.is_leader {
             return "0".to_owned();
         }
@@ -176,11 +176,11 @@ impl StatsCollector<'_> {
 
     /// Formats the Raft peers as Go prints a slice of structs, because Consul users search for that
     /// format.
-    fn raft_configuration(&self) -> String {
+    fn format_raft_peers(&self) -> String {
         let local = (&self.handle.identity.node, self.handle.identity.id.as_str());
         let servers = self.cluster.peers.iter().map(|peer| {
             let suffrage = if peer.is_voter { "Voter" } else { "Nonvoter" };
-            let (id, address) = (peer.public_id(self.view, local), peer.address);
+            let (id, address) = (peer.server_id_for_api(self.view, local), peer.address);
             format!("{{Suffrage:{suffrage} ID:{id} Address:{address}}}")
         });
         format!("[{}]", servers.collect::<Vec<_>>().join(" "))

@@ -18,7 +18,7 @@ use crate::server::api_backend::RunningAgentHandle;
 use crate::server::start::spawn_with_restart_on_panic;
 
 /// Spawns a task for each configured statsd or DogStatsD server.
-pub(in crate::server) fn spawn_sinks(
+pub(in crate::server) fn spawn_statsd_senders(
     settings: &StatsdSettings,
     handle: &Arc<RunningAgentHandle>,
     stop: &CancellationToken,
@@ -52,7 +52,7 @@ impl StatsdSink {
             (handle.metrics.interval_ended.subscribe(), false);
         while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
             let datagrams =
-                pack_datagrams(&self.format_lines(&handle.metrics(MetricsWindow::Interval)));
+                pack_lines_into_datagrams(&self.format_lines(&handle.metrics(MetricsWindow::Interval)));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
             let (sent, address) =
                 (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
@@ -143,7 +143,7 @@ fn synthesize_timer_values(
     values
 }
 
-fn pack_datagrams(lines: &[String]) -> Vec<String> {
+fn pack_lines_into_datagrams(lines: &[String]) -> Vec<String> {
     let mut datagrams: Vec<String> = Vec::new();
     for line in lines {
         match datagrams.last_mut().filter(|last| last.len() + line.len() < DATAGRAM_BYTES_MAX) {

@@ -105,7 +105,7 @@ impl CatalogTokenResolver {
         let view = self.reader.load();
         // Check `covers_token` too, because every catalog contains the anonymous token, even a
         // cache that never fetched it.
-        view.covers_token(secret) && view.grants_for_secret(secret).is_some()
+        view.can_resolve_token_locally(secret) && view.grants_for_secret(secret).is_some()
     }
 
     fn is_recovery_token(&self, secret: &TokenSecret) -> bool {
@@ -126,10 +126,10 @@ impl CatalogTokenResolver {
         secret: SecretHash,
     ) -> Option<Result<Authorizer, TokenError>> {
         let cache = self.catalog_cache.as_ref()?;
-        let is_known = view.covers_token(secret);
+        let is_known = view.can_resolve_token_locally(secret);
         match self.config.down_policy {
             DownPolicy::Allow if !is_known => Some(Ok(Authorizer::allow_all())),
-            DownPolicy::Deny if self.config.token_ttl < cache.age() => {
+            DownPolicy::Deny if self.config.token_ttl < cache.time_since_last_confirmation() => {
                 Some(Err(TokenError::Denied))
             }
             _ => (!is_known).then_some(Err(TokenError::Denied)),
@@ -147,7 +147,7 @@ impl CatalogTokenResolver {
         {
             return result;
         }
-        let (now, revision) = (clock::now(), view.tables().acl);
+        let (now, revision) = (clock::now(), view.table_revisions().acl);
         let before = lock(&self.authorizers).get(secret.as_str()).cloned();
         if let Some(cached) = &before
             && cached.revision == revision
@@ -158,11 +158,11 @@ impl CatalogTokenResolver {
         let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
-        let authorizer = grants.map(|grants| grants.authorizer(&self.rules));
+        let authorizer = grants.map(|grants| grants.build_authorizer(&self.rules));
         // Reuse the previous authorizer if the permissions are unchanged, so that answers cached
         // under it stay valid.
         let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
-            (Some(authorizer), Some(before)) => Some(authorizer.reuse_if_equal(&before)),
+            (Some(authorizer), Some(before)) => Some(authorizer.reuse_previous_if_equal(&before)),
             (authorizer, _) => authorizer,
         };
         let mut cached = lock(&self.authorizers);
@@ -177,7 +177,7 @@ impl CatalogTokenResolver {
 
 impl TokenResolver for CatalogTokenResolver {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
-        match self.secret_for(principal) {
+        match self.token_secret_for_principal(principal) {
             Some(secret) => self.resolve_secret(&secret),
             None if *principal == Principal::Dns => Ok(READS_ALL.clone()),
             None => Ok(Authorizer::allow_all()),
@@ -190,7 +190,7 @@ impl TokenResolver for CatalogTokenResolver {
 
     fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
         let cache = self.catalog_cache.as_ref()?;
-        let secret = self.secret_for(principal)?;
+        let secret = self.token_secret_for_principal(principal)?;
         let key = ExcerptKey::Token(SecretHash::from_secret(secret.as_str()));
         if cache.is_cached(&key) || self.is_recovery_token(&secret) {
             return None;
@@ -209,7 +209,7 @@ impl TokenResolver for CatalogTokenResolver {
         }))
     }
 
-    fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
+    fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
         let agent_tokens = self.agent_tokens.load();
         let secret = match principal {
             Principal::Agent | Principal::Services => return None,

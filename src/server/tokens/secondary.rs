@@ -29,8 +29,8 @@ impl SecondaryTokenResolver {
 
     /// Returns the resolver that currently knows the principal's token, defaulting to the local
     /// one.
-    fn resolver_for(&self, principal: &Principal) -> &CatalogTokenResolver {
-        let Some(secret) = self.local.secret_for(principal) else { return &self.local };
+    fn select_local_or_primary_resolver(&self, principal: &Principal) -> &CatalogTokenResolver {
+        let Some(secret) = self.local.token_secret_for_principal(principal) else { return &self.local };
         let hash = SecretHash::from_secret(secret.as_str());
         let is_local = self.local.is_recovery_token(&secret) || self.local.has_token(hash);
         if !is_local && self.primary.has_token(hash) { &self.primary } else { &self.local }
@@ -39,13 +39,13 @@ impl SecondaryTokenResolver {
 
 impl TokenResolver for SecondaryTokenResolver {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
-        let result = self.resolver_for(principal).authorizer(principal);
+        let result = self.select_local_or_primary_resolver(principal).authorizer(principal);
         let is_unresolved = || {
             let hash = self
                 .local
-                .secret_for(principal)
+                .token_secret_for_principal(principal)
                 .map(|secret| SecretHash::from_secret(secret.as_str()));
-            hash.is_some_and(|hash| !self.primary.reader.load().covers_token(hash))
+            hash.is_some_and(|hash| !self.primary.reader.load().can_resolve_token_locally(hash))
         };
         match result {
             // Report a denial, not an unknown token: the token may still exist in the primary
@@ -60,7 +60,7 @@ impl TokenResolver for SecondaryTokenResolver {
     }
 
     fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
-        let secret = self.local.secret_for(principal)?;
+        let secret = self.local.token_secret_for_principal(principal)?;
         let hash = SecretHash::from_secret(secret.as_str());
         if self.local.is_recovery_token(&secret)
             || self.local.has_token(hash)
@@ -98,8 +98,8 @@ impl TokenResolver for SecondaryTokenResolver {
         Some(Box::pin(async move { waiter.changed().await }))
     }
 
-    fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
-        self.local.secret_for(principal)
+    fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
+        self.local.token_secret_for_principal(principal)
     }
 
     fn set_agent_token(

@@ -113,7 +113,7 @@ impl SimNetwork {
     }
 
     /// Attaches a new process to the host at `ip` and returns its handle to the network.
-    pub(crate) fn attach_host(&self, ip: IpAddr) -> SimHost {
+    pub(crate) fn attach_process(&self, ip: IpAddr) -> SimHost {
         let mut state = self.shared.lock();
         let process = state.next_id();
         state.hosts.insert(ip, Some(process));
@@ -174,7 +174,7 @@ pub(crate) struct SimHost {
 impl SimHost {
     /// Closes all of the process's connections and sockets, as the OS does when a process is
     /// killed.
-    pub(crate) fn close(&self) {
+    pub(crate) fn close_all_sockets(&self) {
         let mut state = self.shared.lock();
         if state.hosts.get(&self.ip) == Some(&Some(self.process)) {
             state.hosts.insert(self.ip, None);
@@ -186,7 +186,7 @@ impl SimHost {
             for end in 0..2 {
                 let is_own = |connection: &SimConnection| connection.is_owned_by(end, self.process);
                 if state.connections.get(&number).is_some_and(is_own) {
-                    state.close_end(&self.shared, number, end);
+                    state.close_connection_side(&self.shared, number, end);
                 }
             }
         }
@@ -229,7 +229,7 @@ impl NetworkState {
     }
 
     /// Schedules `packet` to arrive at time `at`.
-    fn schedule(&mut self, shared: &SharedNetwork, at: Instant, packet: Packet) {
+    fn schedule_packet_arrival(&mut self, shared: &SharedNetwork, at: Instant, packet: Packet) {
         let is_first = self.in_flight.first_key_value().is_none_or(|((first, _), _)| at < *first);
         let number = self.next_id();
         self.in_flight.insert((at, number), packet);

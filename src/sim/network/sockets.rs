@@ -68,7 +68,7 @@ impl Accept for SimListener {
     type Stream = SimStream;
     type Peer = SocketAddr;
 
-    async fn run_accept_loop(&self) -> io::Result<(SimStream, SocketAddr)> {
+    async fn accept_connection(&self) -> io::Result<(SimStream, SocketAddr)> {
         match self.0.lock().await.recv().await {
             Some(accepted) => Ok(accepted),
             // The listener was removed, so the process is about to exit.
@@ -80,7 +80,7 @@ impl Accept for SimListener {
 impl StreamListener for SimListener {
     fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
-            let (stream, from) = Accept::run_accept_loop(self).await?;
+            let (stream, from) = Accept::accept_connection(self).await?;
             Ok((Box::new(stream) as GossipStream, from))
         })
     }
@@ -170,7 +170,7 @@ impl DatagramSocket for SimSocket {
         let mut state = shared.lock();
         let at = Instant::now() + state.random_latency();
         let (from, bytes) = (self.address, datagram.to_vec());
-        state.schedule(shared, at, super::Packet::Datagram { from, to, bytes });
+        state.schedule_packet_arrival(shared, at, super::Packet::Datagram { from, to, bytes });
     }
 }
 

@@ -101,7 +101,7 @@ impl NetworkState {
         let local = &mut ends[end];
         let at = local.in_flight.back().map_or(at, |(last, _)| at.max(*last));
         local.in_flight.push_back((at, segment));
-        self.schedule(shared, at, Packet::Bytes { connection, end });
+        self.schedule_packet_arrival(shared, at, Packet::Bytes { connection, end });
     }
 
     /// Delivers the due segments from side `end` to its peer, or schedules a retransmission if the
@@ -132,11 +132,11 @@ impl NetworkState {
             for (at, _) in &mut ends[end].in_flight {
                 *at = (*at).max(now + timeout);
             }
-            return self.schedule(shared, now + timeout, Packet::Bytes { connection, end });
+            return self.schedule_packet_arrival(shared, now + timeout, Packet::Bytes { connection, end });
         }
         if !is_peer_open {
             let at = now + self.random_latency();
-            return self.schedule(shared, at, Packet::Reset { connection, end });
+            return self.schedule_packet_arrival(shared, at, Packet::Reset { connection, end });
         }
         ends[end].retransmit_timeout = None;
         while ends[end].in_flight.front().is_some_and(|(at, _)| *at <= now) {
@@ -163,7 +163,7 @@ impl NetworkState {
         self.remove_if_closed(connection);
     }
 
-    pub(super) fn close_end(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
+    pub(super) fn close_connection_side(&mut self, shared: &SharedNetwork, connection: u64, end: usize) {
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         if std::mem::replace(&mut ends[end].is_closed, true) {
             return;
@@ -297,7 +297,7 @@ impl AsyncWrite for SimStream {
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        self.shared.lock().close_end(&self.shared, self.connection, self.end);
+        self.shared.lock().close_connection_side(&self.shared, self.connection, self.end);
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use crate::sim::SimServers;
 
 async fn change_peers(servers: &SimServers, via: u8, change: PeerChange) {
-    servers.node(via).change_peers(&Principal::Agent, change).await.unwrap();
+    servers.raft_node(via).change_raft_peers(&Principal::Agent, change).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -21,11 +21,11 @@ async fn servers_agree_and_read_their_own_writes() {
     for number in 1..=3 {
         let key = format!("k{number}");
         assert!(matches!(servers.set_key(number, &key).await, Ok(Reply::Done(_))));
-        assert!(servers.keys(number).contains(&key), "{number} does not see its own write");
+        assert!(servers.kv_keys(number).contains(&key), "{number} does not see its own write");
     }
     for number in 1..=3 {
-        servers.node(number).read_barrier(ReadConsistency::Linearizable).await.unwrap();
-        assert_eq!(servers.keys(number), ["k1", "k2", "k3"]);
+        servers.raft_node(number).read_barrier(ReadConsistency::Linearizable).await.unwrap();
+        assert_eq!(servers.kv_keys(number), ["k1", "k2", "k3"]);
     }
     servers.stop().await;
 }
@@ -38,8 +38,8 @@ async fn follower_read_sees_the_last_write() {
     for number in 0..20 {
         let key = format!("k{number}");
         servers.set_key(leader, &key).await.unwrap();
-        servers.node(follower).read_barrier(ReadConsistency::Lease).await.unwrap();
-        assert!(servers.keys(follower).contains(&key));
+        servers.raft_node(follower).read_barrier(ReadConsistency::Lease).await.unwrap();
+        assert!(servers.kv_keys(follower).contains(&key));
     }
     servers.stop().await;
 }
@@ -54,17 +54,17 @@ async fn isolated_leader_is_replaced_and_reports_no_leader() {
     // The isolated leader accepts the first write while its lease lasts, but cannot commit it.
     assert_eq!(servers.set_key(old, "lost").await, Err(ProposeError::Unknown));
     assert_eq!(servers.set_key(old, "refused").await, Err(ProposeError::NoLeader));
-    let contact = servers.node(old).leader_contact();
+    let contact = servers.raft_node(old).leader_contact();
     assert!(!contact.has_leader && Duration::from_secs(10) < contact.last_contact, "{contact:?}");
-    assert_eq!(servers.node(old).cluster_status().leader, None);
+    assert_eq!(servers.raft_node(old).cluster_status().leader, None);
     assert!(matches!(
-        servers.node(old).read_barrier(ReadConsistency::Lease).await,
+        servers.raft_node(old).read_barrier(ReadConsistency::Lease).await,
         Err(ProposeError::NoLeader)
     ));
     servers.set_key(other, "after").await.unwrap();
     servers.net.heal();
     servers.wait_for_key(old, "after").await;
-    assert_eq!(servers.keys(old), ["after", "before"]);
+    assert_eq!(servers.kv_keys(old), ["after", "before"]);
     servers.stop().await;
 }
 
@@ -82,7 +82,7 @@ async fn truncated_write_is_not_retried() {
     };
     let (dropped, ()) = tokio::join!(servers.set_key(old, "dropped"), replaced);
     assert_eq!(dropped, Err(ProposeError::Unknown));
-    assert_eq!(servers.keys(other), ["after"]);
+    assert_eq!(servers.kv_keys(other), ["after"]);
     servers.stop().await;
 }
 
@@ -98,7 +98,7 @@ async fn killed_leader_is_replaced_after_its_lease() {
         servers.kill(leader);
         servers.set_key(other, "after").await.unwrap();
         worst = worst.max(killed.elapsed());
-        assert_eq!(servers.keys(other), ["after", "before"]);
+        assert_eq!(servers.kv_keys(other), ["after", "before"]);
         servers.stop().await;
     }
     assert!(worst < Duration::from_millis(700), "{worst:?}");
@@ -111,9 +111,9 @@ async fn leader_with_a_failed_state_write_is_replaced() {
     let other = leader % 3 + 1;
     servers.set_key(leader, "before").await.unwrap();
     // Only the state store fails. The Raft log is intact, and no write to it is pending.
-    servers.node(leader).test_hooks().fail_disk("a write to the state failed");
+    servers.raft_node(leader).test_hooks().fail_disk("a write to the state failed");
     servers.set_key(other, "after").await.unwrap();
-    assert_eq!(servers.keys(other), ["after", "before"]);
+    assert_eq!(servers.kv_keys(other), ["after", "before"]);
     servers.stop().await;
 }
 
@@ -126,7 +126,7 @@ async fn write_during_leader_crash_is_applied_or_unknown() {
     for number in 0..40 {
         let key = format!("k{number:02}");
         if number == 20 {
-            let node = servers.node(other);
+            let node = servers.raft_node(other);
             // Kill the leader while this write is in flight.
             let write = node.propose(&Principal::Agent, kv_set(&key, "x", None));
             let killed = async { servers.kill(leader) };
@@ -140,7 +140,7 @@ async fn write_during_leader_crash_is_applied_or_unknown() {
         servers.set_key(other, &key).await.unwrap();
         acknowledged.push(key);
     }
-    let keys = servers.keys(other);
+    let keys = servers.kv_keys(other);
     assert!(acknowledged.iter().all(|key| keys.contains(key)), "{keys:?}");
     servers.stop().await;
 }
@@ -151,7 +151,7 @@ async fn killing_all_servers_loses_nothing() {
     for number in 0..30 {
         servers.set_key(number % 3 + 1, &format!("k{number:02}")).await.unwrap();
     }
-    let before = servers.keys(1);
+    let before = servers.kv_keys(1);
     for number in 1..=3 {
         servers.kill(number);
     }
@@ -160,7 +160,7 @@ async fn killing_all_servers_loses_nothing() {
     }
     for number in 1..=3 {
         servers.wait_for_key(number, "k29").await;
-        assert_eq!(servers.keys(number), before);
+        assert_eq!(servers.kv_keys(number), before);
     }
     servers.set_key(2, "after").await.unwrap();
     servers.stop().await;
@@ -181,12 +181,12 @@ async fn cluster_recovers_after_all_addresses_change() {
     }
     // Let the servers retry the old addresses for a while.
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let peers: Vec<_> = (1..=3).map(|number| servers.peer(number).unwrap()).collect();
+    let peers: Vec<_> = (1..=3).map(|number| servers.raft_peer(number).unwrap()).collect();
     let located = Instant::now();
-    (1..=3).for_each(|number| servers.node(number).update_peer_addresses(&peers));
+    (1..=3).for_each(|number| servers.raft_node(number).update_peer_addresses(&peers));
     servers.set_key(2, "after").await.unwrap();
     assert!(located.elapsed() < Duration::from_secs(2), "{:?}", located.elapsed());
-    assert_eq!(servers.keys(2), ["after", "before"]);
+    assert_eq!(servers.kv_keys(2), ["after", "before"]);
     servers.stop().await;
 }
 
@@ -203,7 +203,7 @@ async fn new_leader_is_up_to_date_once_it_has_a_lease() {
             servers.start(number).await;
         }
         let leader = servers.wait_for_leader().await;
-        assert_eq!(servers.keys(leader), ["before"]);
+        assert_eq!(servers.kv_keys(leader), ["before"]);
     }
     servers.stop().await;
 }
@@ -214,7 +214,7 @@ async fn wiped_server_has_a_new_identity() {
     let leader = servers.wait_for_leader().await;
     let wiped = leader % 3 + 1;
     servers.set_key(leader, "before").await.unwrap();
-    let old = servers.node(wiped).id();
+    let old = servers.raft_node(wiped).id();
     servers.kill(wiped);
     servers.wipe_disk(wiped);
     servers.start(wiped).await;
@@ -222,10 +222,10 @@ async fn wiped_server_has_a_new_identity() {
     servers.set_key(leader, "meanwhile").await.unwrap();
     assert!(!servers.reader(wiped).load().is_ready());
     change_peers(&servers, leader, PeerChange::Remove(old)).await;
-    change_peers(&servers, leader, PeerChange::Add(servers.peer(wiped).unwrap())).await;
+    change_peers(&servers, leader, PeerChange::Add(servers.raft_peer(wiped).unwrap())).await;
     servers.wait_for_key(wiped, "meanwhile").await;
-    change_peers(&servers, wiped, PeerChange::Promote(servers.node(wiped).id())).await;
-    let cluster = servers.node(wiped).cluster_status();
+    change_peers(&servers, wiped, PeerChange::Promote(servers.raft_node(wiped).id())).await;
+    let cluster = servers.raft_node(wiped).cluster_status();
     assert!(cluster.peers.iter().all(|peer| peer.is_voter && peer.id != old), "{cluster:?}");
     assert_eq!(cluster.peers.len(), 3);
     servers.stop().await;
@@ -240,13 +240,13 @@ async fn new_server_gets_a_snapshot_after_a_log_purge() {
     for number in 0..200 {
         servers.set_key(1, &format!("k{}", number % 100)).await.unwrap();
     }
-    let cluster = servers.node(1).cluster_status();
+    let cluster = servers.raft_node(1).cluster_status();
     assert!(0 < cluster.snapshot_index, "the log was never purged: {cluster:?}");
     servers.start(2).await;
-    change_peers(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
+    change_peers(&servers, 1, PeerChange::Add(servers.raft_peer(2).unwrap())).await;
     servers.wait_for_key(2, "k99").await;
     servers.set_key(2, "new").await.unwrap();
-    assert_eq!(servers.keys(2), servers.keys(1));
+    assert_eq!(servers.kv_keys(2), servers.kv_keys(1));
     servers.stop().await;
 }
 
@@ -260,11 +260,11 @@ async fn briefly_absent_server_catches_up_from_the_log() {
     for number in 0..200 {
         servers.set_key(leader, &format!("k{}", number % 100)).await.unwrap();
     }
-    assert!(0 < servers.node(leader).cluster_status().snapshot_index);
+    assert!(0 < servers.raft_node(leader).cluster_status().snapshot_index);
     servers.start(away).await;
     servers.set_key(leader, "last").await.unwrap();
     servers.wait_for_key(away, "last").await;
-    assert!(!servers.node(leader).test_hooks().is_sending_snapshot());
+    assert!(!servers.raft_node(leader).test_hooks().is_sending_snapshot());
     servers.stop().await;
 }
 
@@ -274,19 +274,19 @@ async fn new_server_catches_up_under_steady_writes() {
     let value = "x".repeat(100_000);
     let write = async |servers: &SimServers, number: u32| {
         let set = kv_set(format!("k{}", number % 200), &value, None);
-        servers.node(1).propose(&Principal::Agent, set).await.unwrap();
+        servers.raft_node(1).propose(&Principal::Agent, set).await.unwrap();
     };
     for number in 0..400 {
         write(&servers, number).await;
     }
     servers.start(2).await;
-    change_peers(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
+    change_peers(&servers, 1, PeerChange::Add(servers.raft_peer(2).unwrap())).await;
     for number in 0.. {
         write(&servers, number).await;
         if servers.reader(2).load().is_ready() {
             break;
         }
-        assert!(number < 5_000, "{:?}", servers.node(1).cluster_status());
+        assert!(number < 5_000, "{:?}", servers.raft_node(1).cluster_status());
     }
     servers.set_key(1, "last").await.unwrap();
     servers.wait_for_key(2, "last").await;
@@ -298,15 +298,15 @@ async fn removed_server_does_not_disrupt_the_cluster() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
     let removed = leader % 3 + 1;
-    let term = servers.node(leader).cluster_status().term;
+    let term = servers.raft_node(leader).cluster_status().term;
     // Isolate the server so that it does not learn of its removal.
     servers.isolate(removed);
-    change_peers(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
+    change_peers(&servers, leader, PeerChange::Remove(servers.raft_node(removed).id())).await;
     servers.net.heal();
-    timeout(Duration::from_secs(10), servers.node(removed).test_hooks().wait_until_removed())
+    timeout(Duration::from_secs(10), servers.raft_node(removed).test_hooks().wait_until_removed())
         .await
         .unwrap();
-    assert_eq!(servers.node(leader).cluster_status().term, term);
+    assert_eq!(servers.raft_node(leader).cluster_status().term, term);
     servers.stop().await;
 }
 
@@ -315,7 +315,7 @@ async fn leadership_transfer_ends_the_lease() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
     servers.set_key(leader, "before").await.unwrap();
-    let leader = servers.node(leader);
+    let leader = servers.raft_node(leader);
     assert!(leader.test_hooks().holds_lease());
     leader.test_hooks().begin_leadership_transfer();
     assert!(!leader.test_hooks().holds_lease(), "its successor may lead before the lease is over");
@@ -338,8 +338,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
     for number in 1..=5 {
         servers.start(number).await;
     }
-    let set = |numbers: [u8; 3]| numbers.map(|number| servers.peer(number).unwrap()).to_vec();
-    let (one, two) = (servers.node(1), servers.node(2));
+    let set = |numbers: [u8; 3]| numbers.map(|number| servers.raft_peer(number).unwrap()).to_vec();
+    let (one, two) = (servers.raft_node(1), servers.raft_node(2));
     let (first, second) =
         tokio::join!(one.bootstrap_cluster(set([1, 3, 5])), two.bootstrap_cluster(set([2, 3, 4])));
     assert!(first.is_ok(), "{first:?}");
@@ -347,10 +347,10 @@ async fn overlapping_bootstraps_form_one_cluster() {
     assert!(error.starts_with("cannot bootstrap a cluster: "), "{error}");
     servers.wait_for_leader().await;
     // Server 2 cannot bootstrap a second cluster, because server 3 now belongs to the first.
-    let error = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
+    let error = servers.raft_node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
     assert_eq!(error, "cannot bootstrap a cluster: n3 already belongs to a cluster");
     for number in [2, 4] {
-        change_peers(&servers, 1, PeerChange::Add(servers.peer(number).unwrap())).await;
+        change_peers(&servers, 1, PeerChange::Add(servers.raft_peer(number).unwrap())).await;
     }
     servers.set_key(4, "one").await.unwrap();
     servers.stop().await;
@@ -369,7 +369,7 @@ async fn leader_that_reaches_only_one_server_is_replaced() {
     // Retry, because writes forwarded to the old leader are lost.
     let written = async { while servers.set_key(other, "after").await.is_err() {} };
     timeout(Duration::from_secs(10), written).await.unwrap();
-    assert_ne!(servers.node(other).cluster_status().leader, Some(servers.node(leader).id()));
+    assert_ne!(servers.raft_node(other).cluster_status().leader, Some(servers.raft_node(leader).id()));
     servers.stop().await;
 }
 
@@ -378,9 +378,9 @@ async fn removing_the_leader_elects_a_new_one() {
     let servers = SimServers::start_cluster(3).await;
     let leader = servers.wait_for_leader().await;
     let other = leader % 3 + 1;
-    change_peers(&servers, other, PeerChange::Remove(servers.node(leader).id())).await;
+    change_peers(&servers, other, PeerChange::Remove(servers.raft_node(leader).id())).await;
     servers.set_key(other, "after").await.unwrap();
-    let cluster = servers.node(other).cluster_status();
+    let cluster = servers.raft_node(other).cluster_status();
     assert_eq!(cluster.peers.len(), 2);
     servers.stop().await;
 }
@@ -391,10 +391,10 @@ async fn membership_change_completes_after_leader_crash() {
         let servers = SimServers::start_cluster(3).await;
         let leader = servers.wait_for_leader().await;
         servers.start(4).await;
-        change_peers(&servers, leader, PeerChange::Add(servers.peer(4).unwrap())).await;
-        let node = servers.node(leader);
-        let promoted = PeerChange::Promote(servers.node(4).id());
-        let changed = node.change_peers(&Principal::Agent, promoted);
+        change_peers(&servers, leader, PeerChange::Add(servers.raft_peer(4).unwrap())).await;
+        let node = servers.raft_node(leader);
+        let promoted = PeerChange::Promote(servers.raft_node(4).id());
+        let changed = node.change_raft_peers(&Principal::Agent, promoted);
         let killed = async {
             tokio::time::sleep(Duration::from_micros(delay_us)).await;
             servers.kill(leader);
@@ -403,7 +403,7 @@ async fn membership_change_completes_after_leader_crash() {
         let next = servers.wait_for_leader().await;
         servers.set_key(next, "after").await.unwrap();
         let finished = async {
-            while servers.node(next).test_hooks().is_joint_consensus() {
+            while servers.raft_node(next).test_hooks().is_joint_consensus() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };

@@ -38,7 +38,7 @@ fn route_to(agent: &SimAgent, server: SocketAddr) {
 
 async fn assert_fast_write(agent: &SimAgent) {
     let set = KvSet { key: KvKey::new("k").unwrap(), value: "v".into(), flags: 0, cas: None };
-    let write = agent.call(agent.proposer.propose(&Principal::Agent, Command::KvSet(set)));
+    let write = agent.run_in_process(agent.proposer.propose(&Principal::Agent, Command::KvSet(set)));
     timeout(Duration::from_millis(500), write).await.unwrap().unwrap().unwrap();
 }
 
@@ -53,7 +53,7 @@ async fn agents_and_leadership_avoid_a_hung_disk() {
         servers.set_key(leader, "first").await.unwrap();
         sleep(Duration::from_secs(9)).await;
         assert_ne!(servers.wait_for_leader().await, hung);
-        assert!(Duration::from_secs(5) <= servers.node(hung).leader_contact().last_contact);
+        assert!(Duration::from_secs(5) <= servers.raft_node(hung).leader_contact().last_contact);
         for _ in 0..2 {
             route_to(&agent, address);
             assert_fast_write(&agent).await;
@@ -64,19 +64,19 @@ async fn agents_and_leadership_avoid_a_hung_disk() {
         route_to(&agent, address);
         assert_fast_write(&agent).await;
         assert_eq!(agent.route.current(), Some(address), "the server has recovered");
-        assert_eq!(servers.keys(hung), ["first", "k"]);
+        assert_eq!(servers.kv_keys(hung), ["first", "k"]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn leader_and_agents_stay_when_all_disks_hang() {
     let (servers, leader, _agents) = start_cluster().await;
-    let term = servers.node(leader).cluster_status().term;
+    let term = servers.raft_node(leader).cluster_status().term;
     (1..=3).for_each(|number| servers.disk(number).unwrap().hang_for(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
-        assert!((1..=3).all(|number| !*servers.node(number).subscribe_client_redirect().borrow()));
+        assert!((1..=3).all(|number| !*servers.raft_node(number).subscribe_should_redirect_clients().borrow()));
     };
     tokio::join!(servers.set_key(leader, "slow"), check).0.unwrap();
-    assert_eq!(servers.node(leader).cluster_status().term, term);
+    assert_eq!(servers.raft_node(leader).cluster_status().term, term);
 }

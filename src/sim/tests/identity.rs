@@ -44,14 +44,14 @@ async fn register_web(servers: &SimServers) {
     let command = json!({"op": "register", "node": "m0", "machine": machine, "service": service});
     let leader = servers.server(servers.wait_for_leader().await).unwrap();
     let command = serde_json::from_value(command).unwrap();
-    leader.call(leader.node.propose(&Principal::Agent, command)).await.unwrap().unwrap();
+    leader.run_in_process(leader.node.propose(&Principal::Agent, command)).await.unwrap().unwrap();
 }
 
 /// Kills the original servers and starts three new ones with different names, which join the client
 /// agent.
 async fn start_replacement_servers(servers: &SimServers, agents: &SimAgents) {
     (1..=3).for_each(|number| servers.kill(number));
-    servers.configure_replacements(4..=6, agents.ip(1));
+    servers.configure_replacement_servers(4..=6, agents.ip(1));
     start_servers(servers, &[4, 5, 6]).await;
 }
 
@@ -67,17 +67,17 @@ async fn assert_web_resolves_for(agents: &SimAgents, time: Duration) {
 async fn can_resolve_web(agents: &SimAgents) -> bool {
     let agent = agents.agent(1).unwrap();
     let reply =
-        agent.call(agent.running.query_dns("web.service.consul", "A")).await.flatten().unwrap();
+        agent.run_in_process(agent.running.query_dns("web.service.consul", "A")).await.flatten().unwrap();
     !hickory_proto::op::Message::from_vec(&reply).unwrap().answers.is_empty()
 }
 
 fn has_cluster(servers: &SimServers) -> bool {
-    servers.running_numbers().into_iter().any(|number| servers.node(number).cluster_id().is_some())
+    servers.running_numbers().into_iter().any(|number| servers.raft_node(number).cluster_id().is_some())
 }
 
 /// Waits until the client agent has recorded the cluster ID of the running servers as its own.
 async fn await_binding(servers: &SimServers, agents: &SimAgents) {
-    let id = servers.node(servers.wait_for_leader().await).cluster_id();
+    let id = servers.raft_node(servers.wait_for_leader().await).cluster_id();
     let is_bound = || agents.agent(1)?.cache.cluster().filter(|it| Some(it.id) == id);
     servers.wait_for("the client agent's binding", is_bound).await;
 }
@@ -117,7 +117,7 @@ async fn restarted_agent_blocks_bootstrap_until_start_over() {
     assert!(
         server.agent.role().operator_warning().unwrap().contains("a client agent belongs to it")
     );
-    assert_eq!(server.call(server.agent.role().abandon_earlier_cluster()).await, Some(Ok(())));
+    assert_eq!(server.run_in_process(server.agent.role().abandon_earlier_cluster()).await, Some(Ok(())));
     await_binding(&servers, &agents).await;
 }
 
@@ -146,15 +146,15 @@ async fn wiped_servers_bootstrap_again_without_a_dns_gap() {
     let elected = Instant::now();
     await_binding(&servers, &agents).await;
     assert!(elected.elapsed() < Duration::from_secs(3), "{:?}", elected.elapsed());
-    assert!(agents.agent(1).unwrap().proposer.is_view_obsolete());
+    assert!(agents.agent(1).unwrap().proposer.is_view_from_previous_cluster());
     assert_web_resolves_for(&agents, Duration::from_secs(4)).await;
     register_web(&servers).await;
     assert_web_resolves_for(&agents, Duration::from_secs(10)).await;
-    assert_eq!(agents.agent(1).unwrap().cache.age(), Duration::ZERO);
+    assert_eq!(agents.agent(1).unwrap().cache.time_since_last_confirmation(), Duration::ZERO);
     let command =
         serde_json::from_value(json!({"op": "deregister", "node": "m0", "target": "node"}))
             .unwrap();
-    servers.node(leader).propose(&Principal::Agent, command).await.unwrap();
+    servers.raft_node(leader).propose(&Principal::Agent, command).await.unwrap();
     sleep(Duration::from_secs(1)).await;
     assert!(!can_resolve_web(&agents).await, "the client agent follows the new cluster");
 }

@@ -36,7 +36,7 @@ use crate::sim::generate::generate_script;
 use crate::sim::history::{ClientOperation, HistoryTimestamp, OperationResult};
 use crate::sim::oracle::find_violations;
 use crate::sim::script::SimScript;
-use crate::sim::shrink::shrink;
+use crate::sim::shrink::minimize_failing_script;
 
 /// The entry point of `cargo sim`, which runs only this test and passes its arguments after a
 /// second `--`.
@@ -104,7 +104,7 @@ fn same_script_produces_the_same_history() {
 fn failing_script_is_shrunk() {
     let script: SimScript = "1s heal\n2s kill n1\n3s heal\n4s kill n2\n5s heal\n".parse().unwrap();
     let kills = |script: &SimScript| script.to_string().matches("kill").count();
-    let shortest = shrink(&script, |script| kills(script) == 2);
+    let shortest = minimize_failing_script(&script, |script| kills(script) == 2);
     assert_eq!(shortest.steps.len(), 2);
 }
 
@@ -215,7 +215,7 @@ fn oracle_detects_lost_and_invisible_writes() {
         via: "a1".to_owned(),
         started: timestamp(number),
         ended: timestamp(number + 1),
-        state: state.with_number(number),
+        state: state.with_write_number(number),
         result,
         is_visible: true,
     };

@@ -24,7 +24,7 @@ async fn purged_entries_are_not_reported_as_lost() {
         }
         servers.set_key(ahead, &format!("k{number}")).await.unwrap();
     }
-    while servers.node(ahead).test_hooks().purged_index().is_none() {
+    while servers.raft_node(ahead).test_hooks().purged_index().is_none() {
         sleep(Duration::from_millis(100)).await;
     }
     servers.kill(ahead);
@@ -45,7 +45,7 @@ async fn fully_purged_log_ends_after_the_purged_index() {
     servers.start(1).await;
     servers.bootstrap(&[1]).await;
     servers.wait_for_leader().await;
-    let node = servers.node(1);
+    let node = servers.raft_node(1);
     while node.test_hooks().purged_index() != node.test_hooks().last_index() {
         servers.set_key(1, "k").await.unwrap();
         sleep(Duration::from_millis(300)).await;

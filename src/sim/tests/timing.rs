@@ -13,13 +13,13 @@ use crate::sim::SimServers;
 /// Writes through all servers for a while, asserting that no write fails and the term does not
 /// change.
 async fn assert_steady_writes(servers: &SimServers) {
-    let term = servers.node(1).cluster_status().term;
+    let term = servers.raft_node(1).cluster_status().term;
     let end = Instant::now() + Duration::from_secs(scaled(20, 60));
     let mut numbers = (1..=3).cycle();
     while let Some(number) = numbers.next().filter(|_| Instant::now() < end) {
         servers.set_key(number, &format!("k{number}")).await.unwrap();
     }
-    assert_eq!(servers.node(1).cluster_status().term, term);
+    assert_eq!(servers.raft_node(1).cluster_status().term, term);
 }
 
 /// Waits for the servers to adapt their timeouts to the network's random latency.
@@ -85,7 +85,7 @@ async fn slow_disks_cause_no_election() {
 #[tokio::test(start_paused = true)]
 async fn server_with_the_highest_id_campaigns_first() {
     let servers = SimServers::start_cluster(3).await;
-    let mut nodes = [1, 2, 3].map(|number| servers.node(number));
+    let mut nodes = [1, 2, 3].map(|number| servers.raft_node(number));
     nodes.sort_by_key(RaftNode::id);
     let turns = nodes.map(|node| node.test_hooks().election_delay());
     assert!(turns.is_sorted_by(|lower, higher| higher < lower), "{turns:?}");

@@ -73,7 +73,7 @@ pub enum BindingKind {
 impl AuthMethod {
     /// Returns the lowercase name used for lookups.
     #[must_use]
-    pub fn folded_name(&self) -> String {
+    pub fn lowercase_name(&self) -> String {
         self.name.to_lowercase()
     }
 }

@@ -38,9 +38,9 @@ impl DnsPermissions {
     /// Returns the current permissions of this agent's DNS token. An unknown token grants nothing.
     #[must_use]
     pub fn from_token_resolver(tokens: &dyn TokenResolver) -> Self {
-        let secret = tokens.secret_for(&Principal::Dns);
+        let secret = tokens.token_secret_for_principal(&Principal::Dns);
         Self {
-            rules: dns_authorizer(tokens).catalog_rules(),
+            rules: dns_token_authorizer(tokens).node_and_service_rules(),
             secret: secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET),
         }
     }
@@ -51,7 +51,7 @@ impl DnsPermissions {
     /// If the agent's DNS token is valid in this datacenter, that token's permissions apply.
     /// Otherwise a name is readable only if both the rules sent by the agent and this server's DNS
     /// token allow it.
-    pub async fn cross_dc_authorizer(&self, tokens: &dyn TokenResolver) -> Authorizer {
+    pub async fn authorizer_for_cross_dc_query(&self, tokens: &dyn TokenResolver) -> Authorizer {
         if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
             let principal = Principal::Token(secret.clone());
             if let Some(lookup) = tokens.fetch_token(&principal) {
@@ -62,11 +62,11 @@ impl DnsPermissions {
                 return acl;
             }
         }
-        self.rules.intersect(&dns_authorizer(tokens).catalog_rules()).authorizer()
+        self.rules.intersect(&dns_token_authorizer(tokens).node_and_service_rules()).to_authorizer()
     }
 }
 
-fn dns_authorizer(tokens: &dyn TokenResolver) -> Authorizer {
+fn dns_token_authorizer(tokens: &dyn TokenResolver) -> Authorizer {
     tokens.authorizer(&Principal::Dns).unwrap_or_else(|_unknown| Authorizer::deny_all())
 }
 
@@ -75,18 +75,18 @@ impl Authorizer {
     #[must_use]
     pub fn has_any_service_write(&self) -> bool {
         let AuthorizerKind::Rules(set) = &self.0 else { return true };
-        let mut rules = set.rules(NamedResource::Service).to_acl_rules(NamedResource::Service);
+        let mut rules = set.rules_for_resource(NamedResource::Service).to_acl_rules(NamedResource::Service);
         set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == AccessLevel::Write)
     }
 
     /// Extracts the rules for nodes and services.
     #[must_use]
-    pub fn catalog_rules(&self) -> CatalogRules {
+    pub fn node_and_service_rules(&self) -> CatalogRules {
         let AuthorizerKind::Rules(set) = &self.0 else {
             return CatalogRules { default: DefaultPolicy::Allow, rules: Vec::new() };
         };
         let kinds = [NamedResource::Node, NamedResource::Service].into_iter();
-        let rules = kinds.flat_map(|kind| set.rules(kind).to_acl_rules(kind)).collect();
+        let rules = kinds.flat_map(|kind| set.rules_for_resource(kind).to_acl_rules(kind)).collect();
         CatalogRules { default: set.default, rules }
     }
 }
@@ -94,17 +94,17 @@ impl Authorizer {
 impl CatalogRules {
     /// Returns an authorizer that is valid only for node and service read checks.
     #[must_use]
-    pub fn authorizer(&self) -> Authorizer {
-        Authorizer::from_rules(self.rule_set())
+    pub fn to_authorizer(&self) -> Authorizer {
+        Authorizer::from_rules(self.to_rule_set())
     }
 
     /// Returns rules that allow reading a name only if both `self` and `other` do.
     fn intersect(&self, other: &Self) -> Self {
-        let sets = [self.rule_set(), other.rule_set()];
+        let sets = [self.to_rule_set(), other.to_rule_set()];
         // Emit one rule for each name and prefix in either set, so that the result distinguishes
         // all the names that either set does.
         let rules = self.rules.iter().chain(&other.rules).map(|rule| {
-            let is_allowed = sets.iter().all(|set| is_readable(set, &rule.subject));
+            let is_allowed = sets.iter().all(|set| allows_reading_subject(set, &rule.subject));
             let access = if is_allowed { AccessLevel::Read } else { AccessLevel::Deny };
             AclRule { subject: rule.subject.clone(), access }
         });
@@ -113,18 +113,18 @@ impl CatalogRules {
         Self { default, rules: rules.collect() }
     }
 
-    fn rule_set(&self) -> RuleSet {
+    fn to_rule_set(&self) -> RuleSet {
         self.rules.iter().fold(RuleSet::new(self.default), RuleSet::with_rule)
     }
 }
 
 /// Returns whether `subject` is readable. For a prefix, this applies to the names under it that
 /// have no more specific rule.
-fn is_readable(set: &RuleSet, subject: &RuleSubject) -> bool {
+fn allows_reading_subject(set: &RuleSet, subject: &RuleSubject) -> bool {
     let rule = match subject {
-        RuleSubject::Exact(kind, name) => set.rules(*kind).access_for(&normalize_name(*kind, name)),
+        RuleSubject::Exact(kind, name) => set.rules_for_resource(*kind).access_level_for_name(&normalize_name(*kind, name)),
         RuleSubject::Prefix(kind, name) => {
-            set.rules(*kind).longest_prefix_access(&normalize_name(*kind, name))
+            set.rules_for_resource(*kind).longest_prefix_access(&normalize_name(*kind, name))
         }
         RuleSubject::ClusterWide(_) => return false,
     };
@@ -161,11 +161,11 @@ mod tests {
         let mut rng = Rng::with_seed(1);
         for _ in 0..500 {
             let (one, other) = (random_authorizer(&mut rng), random_authorizer(&mut rng));
-            let copy = one.catalog_rules().authorizer();
-            let both = one.catalog_rules().intersect(&other.catalog_rules()).authorizer();
+            let copy = one.node_and_service_rules().to_authorizer();
+            let both = one.node_and_service_rules().intersect(&other.node_and_service_rules()).to_authorizer();
             for kind in [NamedResource::Node, NamedResource::Service].repeat(10) {
                 let name = random_name(&mut rng);
-                let reads = |acl: &Authorizer| acl.allows(kind, &name, AccessLevel::Read);
+                let reads = |acl: &Authorizer| acl.allows_named_resource(kind, &name, AccessLevel::Read);
                 assert_eq!(reads(&copy), reads(&one), "{name} in {one:?}");
                 assert_eq!(
                     reads(&both),

@@ -60,7 +60,7 @@ impl TokenGrants {
 
     /// Builds the authorizer for these grants.
     #[must_use]
-    pub fn authorizer(&self, settings: &RuleSettings) -> Authorizer {
+    pub fn build_authorizer(&self, settings: &RuleSettings) -> Authorizer {
         // Skip rule evaluation only if management access is the token's sole grant, since any
         // additional policy may contain a deny rule.
         let is_unrestricted = match self.policies.as_slice() {
@@ -71,19 +71,19 @@ impl TokenGrants {
         if is_unrestricted {
             Authorizer::allow_all()
         } else {
-            Authorizer::from_rules(self.rule_set(settings))
+            Authorizer::from_rules(self.build_rule_set(settings))
         }
     }
 
     /// Returns the rule that decides access to `subject`, and the policy that it comes from.
     /// Returns `None` if the default policy decides.
     #[must_use]
-    pub fn deciding_rule(
+    pub fn find_deciding_rule(
         &self,
         datacenter: &Datacenter,
         subject: &RuleSubject,
     ) -> Option<(&AclRule, Option<&AclPolicy>)> {
-        let applicable = self.policies.iter().filter(|policy| policy.applies_in(datacenter));
+        let applicable = self.policies.iter().filter(|policy| policy.applies_in_datacenter(datacenter));
         let shared =
             applicable.flat_map(|policy| policy.rules.iter().map(|rule| (rule, Some(&**policy))));
         let rules = shared.chain(self.rules.iter().map(|rule| (rule, None)));
@@ -95,9 +95,9 @@ impl TokenGrants {
         matching.max_by_key(|(rank, _)| *rank).map(|(_, deciding)| deciding)
     }
 
-    fn rule_set(&self, settings: &RuleSettings) -> RuleSet {
+    fn build_rule_set(&self, settings: &RuleSettings) -> RuleSet {
         let applicable =
-            self.policies.iter().filter(|policy| policy.applies_in(&settings.datacenter));
+            self.policies.iter().filter(|policy| policy.applies_in_datacenter(&settings.datacenter));
         let rules = applicable.flat_map(|policy| &policy.rules).chain(&self.rules);
         let rules = rules.fold(settings.empty_rule_set(), RuleSet::with_rule);
         match &settings.missing_rules {

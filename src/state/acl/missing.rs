@@ -33,7 +33,7 @@ pub struct MissingRule {
 impl MissingRules {
     /// Records a missing rule. If the token already has an entry for the same resource, keeps the
     /// higher access level and adds the counts.
-    pub fn add(&self, MissingRule { accessor, rule, count }: MissingRule) {
+    pub fn record_missing_rule(&self, MissingRule { accessor, rule, count }: MissingRule) {
         let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
         let token_rules = by_token.get(&accessor);
         let is_recorded =
@@ -117,7 +117,7 @@ mod tests {
                     && acl.can_write_key_prefix("b/")
                     && acl.can_read_operator()
             );
-            assert!(acl.allows(NamedResource::Key, "only asked about", AccessLevel::Write));
+            assert!(acl.allows_named_resource(NamedResource::Key, "only asked about", AccessLevel::Write));
         });
         assert_eq!(
             found,

@@ -90,7 +90,7 @@ impl Authorizer {
     /// Returns whether both authorizers are clones of the same one, without comparing their rules.
     /// If so, results cached for one are valid for the other.
     #[must_use]
-    pub fn is_same_instance(&self, other: &Self) -> bool {
+    pub fn is_clone_of(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (AuthorizerKind::AllowAll, AuthorizerKind::AllowAll) => true,
             (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => Arc::ptr_eq(one, other),
@@ -102,7 +102,7 @@ impl Authorizer {
     /// Returns `previous` if it has equal rules, so that results cached for it stay valid.
     /// Otherwise returns `self`.
     #[must_use]
-    pub fn reuse_if_equal(self, previous: &Self) -> Self {
+    pub fn reuse_previous_if_equal(self, previous: &Self) -> Self {
         let is_equal = match (&self.0, &previous.0) {
             (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => one == other,
             (AuthorizerKind::AllowAll, _) | (_, AuthorizerKind::AllowAll) => false,
@@ -118,7 +118,7 @@ impl Authorizer {
 
     #[must_use]
     pub fn can_read_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Key, key.as_ref(), AccessLevel::Read)
     }
 
     /// Checks permission to list the keys under a prefix. Without `enable_key_list_policy` this is
@@ -127,14 +127,14 @@ impl Authorizer {
     pub fn can_list_keys(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => policy.allows_list(prefix.as_ref()),
+            AuthorizerKind::Rules(policy) => policy.allows_listing_keys(prefix.as_ref()),
         }
     }
 
     /// Checks permission to modify, lock or delete a key.
     #[must_use]
     pub fn can_write_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Key, key.as_ref(), AccessLevel::Write)
     }
 
     /// Checks permission to delete all keys under a prefix. Every rule under the prefix must grant
@@ -144,7 +144,7 @@ impl Authorizer {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
             AuthorizerKind::Rules(policy) => {
-                policy.allows_prefix(NamedResource::Key, prefix.as_ref(), AccessLevel::Write)
+                policy.allows_all_under_prefix(NamedResource::Key, prefix.as_ref(), AccessLevel::Write)
             }
         }
     }
@@ -152,19 +152,19 @@ impl Authorizer {
     /// Checks permission to read a service, its instances and their checks.
     #[must_use]
     pub fn can_read_service(&self, name: &ServiceName) -> bool {
-        self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to register and deregister a service's instances and their checks.
     #[must_use]
     pub fn can_write_service(&self, name: &ServiceName) -> bool {
-        self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read a node, its node-level checks and its coordinates.
     #[must_use]
     pub fn can_read_node(&self, name: &NodeName) -> bool {
-        self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to read an instance, which requires access to both its node and its
@@ -177,131 +177,131 @@ impl Authorizer {
     /// Checks permission to register and deregister a node and its node-level checks.
     #[must_use]
     pub fn can_write_node(&self, name: &NodeName) -> bool {
-        self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read an agent's configuration, metrics and logs.
     #[must_use]
     pub fn can_read_agent(&self, node: &NodeName) -> bool {
-        self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to make an agent join, leave, reload or change its tokens.
     #[must_use]
     pub fn can_write_agent(&self, node: &NodeName) -> bool {
-        self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read a node's sessions.
     #[must_use]
     pub fn can_read_session(&self, node: &NodeName) -> bool {
-        self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to create, renew and destroy a node's sessions.
     #[must_use]
     pub fn can_write_session(&self, node: &NodeName) -> bool {
-        self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read user events with this name.
     #[must_use]
     pub fn can_read_event(&self, name: &str) -> bool {
-        self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Event, name.as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to fire user events with this name.
     #[must_use]
     pub fn can_write_event(&self, name: &str) -> bool {
-        self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Event, name.as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read a prepared query. Unnamed queries require
     /// [`Authorizer::can_write_acl`] instead.
     #[must_use]
     pub fn can_read_query(&self, name: &str) -> bool {
-        self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Read)
+        self.check_named_resource_access(NamedResource::Query, name.as_bytes(), AccessLevel::Read)
     }
 
     /// Checks permission to create, update and delete a prepared query.
     #[must_use]
     pub fn can_write_query(&self, name: &str) -> bool {
-        self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Write)
+        self.check_named_resource_access(NamedResource::Query, name.as_bytes(), AccessLevel::Write)
     }
 
     /// Checks permission to read operator data: Raft peers, autopilot, usage and agent host
     /// information.
     #[must_use]
     pub fn can_read_operator(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Read)
+        self.check_cluster_resource_access(ClusterResource::Operator, AccessLevel::Read)
     }
 
     /// Checks permission to change cluster settings and to force members to leave.
     #[must_use]
     pub fn can_write_operator(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Write)
+        self.check_cluster_resource_access(ClusterResource::Operator, AccessLevel::Write)
     }
 
     /// Checks permission to read the gossip encryption keys.
     #[must_use]
     pub fn can_read_keyring(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Read)
+        self.check_cluster_resource_access(ClusterResource::Keyring, AccessLevel::Read)
     }
 
     /// Checks permission to change the gossip encryption keys.
     #[must_use]
     pub fn can_write_keyring(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Write)
+        self.check_cluster_resource_access(ClusterResource::Keyring, AccessLevel::Write)
     }
 
     /// Checks permission to read tokens, policies and roles.
     #[must_use]
     pub fn can_read_acl(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Read)
+        self.check_cluster_resource_access(ClusterResource::Acl, AccessLevel::Read)
     }
 
     /// Checks permission to change tokens, policies and roles, which amounts to management access.
     #[must_use]
     pub fn can_write_acl(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
+        self.check_cluster_resource_access(ClusterResource::Acl, AccessLevel::Write)
     }
 
     /// Checks permission to save and restore snapshots. This requires `acl:write`, because
     /// snapshots contain all secrets.
     #[must_use]
-    pub fn can_snapshot(&self) -> bool {
-        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
+    pub fn can_save_and_restore_snapshots(&self) -> bool {
+        self.check_cluster_resource_access(ClusterResource::Acl, AccessLevel::Write)
     }
 
     /// Checks access to a named resource. Unlike the `can_…` methods, this never adds to the
     /// `log_missing_rules` log.
     #[must_use]
-    pub fn allows(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
-        self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), required)
+    pub fn allows_named_resource(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
+        self.allows_without_logging(&RuleSubject::Exact(kind, name.to_owned()), required)
     }
 
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`. Unlike the `can_…`
     /// methods, this never adds to the `log_missing_rules` log.
     #[must_use]
     pub fn allows_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
-        self.would_allow(&RuleSubject::ClusterWide(kind), required)
+        self.allows_without_logging(&RuleSubject::ClusterWide(kind), required)
     }
 
-    fn would_allow(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
+    fn allows_without_logging(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => policy.would_allow(subject, required),
+            AuthorizerKind::Rules(policy) => policy.allows_without_logging(subject, required),
         }
     }
 
-    fn check_named(&self, kind: NamedResource, name: &[u8], required: AccessLevel) -> bool {
+    fn check_named_resource_access(&self, kind: NamedResource, name: &[u8], required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => policy.allows(kind, name, required),
+            AuthorizerKind::Rules(policy) => policy.allows_named_resource(kind, name, required),
         }
     }
 
-    fn check_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
+    fn check_cluster_resource_access(&self, kind: ClusterResource, required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
             AuthorizerKind::Rules(policy) => policy.allows_cluster_wide(kind, required),

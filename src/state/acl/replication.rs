@@ -33,20 +33,20 @@ pub enum ReplicatedAcl {
 /// where it was last modified at `revision`.
 #[must_use]
 pub fn add_replication_suffix(description: &str, revision: Revision) -> String {
-    format!("{}{MARKER}{}]", public_description(description), revision.0)
+    format!("{}{MARKER}{}]", strip_replication_suffix(description), revision.0)
 }
 
 /// Parses the primary datacenter's revision from the description of a replicated policy or role.
 /// Returns `None` for one that was created locally.
 #[must_use]
-pub fn replicated_revision(description: &str) -> Option<Revision> {
+pub fn revision_from_replication_suffix(description: &str) -> Option<Revision> {
     split_replication_suffix(description).map(|(_, revision)| revision)
 }
 
 /// Returns the description without its `[replicated from the primary datacenter …]` suffix, if it
 /// has one.
 #[must_use]
-pub fn public_description(description: &str) -> &str {
+pub fn strip_replication_suffix(description: &str) -> &str {
     split_replication_suffix(description).map_or(description, |(public, _)| public)
 }
 

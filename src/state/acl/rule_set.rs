@@ -216,7 +216,7 @@ impl RuleSet {
     /// access level.
     #[must_use]
     pub fn with_exact_rule(mut self, kind: NamedResource, name: &str, access: AccessLevel) -> Self {
-        self.rules_mut(kind).add_exact(normalize_name(kind, name), access);
+        self.rules_for_resource_mut(kind).add_exact_name_rule(normalize_name(kind, name), access);
         self
     }
 
@@ -228,7 +228,7 @@ impl RuleSet {
         prefix: &str,
         access: AccessLevel,
     ) -> Self {
-        self.rules_mut(kind).add_prefix(normalize_name(kind, prefix), access);
+        self.rules_for_resource_mut(kind).add_prefix_rule(normalize_name(kind, prefix), access);
         self
     }
 
@@ -260,29 +260,29 @@ impl RuleSet {
 
     /// Checks permission to list the keys under a prefix. The caller must still check read access
     /// to each key.
-    pub(in crate::acl) fn allows_list(&self, prefix: &[u8]) -> bool {
-        !self.enable_key_list_policy || self.allows(NamedResource::Key, prefix, AccessLevel::List)
+    pub(in crate::acl) fn allows_listing_keys(&self, prefix: &[u8]) -> bool {
+        !self.enable_key_list_policy || self.allows_named_resource(NamedResource::Key, prefix, AccessLevel::List)
     }
 
     /// Checks access to a named resource. Node and service names must already be case-folded.
-    pub(in crate::acl) fn allows(
+    pub(in crate::acl) fn allows_named_resource(
         &self,
         kind: NamedResource,
         name: &[u8],
         required: AccessLevel,
     ) -> bool {
         let subject = || Some(RuleSubject::Exact(kind, String::from_utf8_lossy(name).into()));
-        self.allows_by_rule_or_default(self.rules(kind).access_for(name), required, subject)
+        self.allows_by_rule_or_default(self.rules_for_resource(kind).access_level_for_name(name), required, subject)
     }
 
     /// Checks access to all names under a prefix, including those with more specific rules.
-    pub(in crate::acl) fn allows_prefix(
+    pub(in crate::acl) fn allows_all_under_prefix(
         &self,
         kind: NamedResource,
         prefix: &[u8],
         required: AccessLevel,
     ) -> bool {
-        let (rules, subject) = (self.rules(kind), || {
+        let (rules, subject) = (self.rules_for_resource(kind), || {
             Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()))
         });
         rules.access_levels_under(prefix).all(|access| required <= access)
@@ -299,24 +299,24 @@ impl RuleSet {
         kind: ClusterResource,
         required: AccessLevel,
     ) -> bool {
-        self.allows_by_rule_or_default(self.cluster_rule(kind), required, || {
+        self.allows_by_rule_or_default(self.cluster_resource_access(kind), required, || {
             Some(RuleSubject::ClusterWide(kind))
         })
     }
 
     /// Checks access without adding to the `log_missing_rules` log, for clients that only query
     /// their permissions.
-    pub(in crate::acl) fn would_allow(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
+    pub(in crate::acl) fn allows_without_logging(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
         let rule = match subject {
             RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
-                self.rules(*kind).access_for(&normalize_name(*kind, name))
+                self.rules_for_resource(*kind).access_level_for_name(&normalize_name(*kind, name))
             }
-            RuleSubject::ClusterWide(kind) => self.cluster_rule(*kind),
+            RuleSubject::ClusterWide(kind) => self.cluster_resource_access(*kind),
         };
         self.allows_by_rule_or_default(rule, required, || None)
     }
 
-    fn cluster_rule(&self, kind: ClusterResource) -> Option<AccessLevel> {
+    fn cluster_resource_access(&self, kind: ClusterResource) -> Option<AccessLevel> {
         match kind {
             // ACL access never falls back to the default policy, which would make every token a
             // management token.
@@ -340,14 +340,14 @@ impl RuleSet {
                     && let Some(subject) = missing_subject()
                 {
                     let rule = AclRule { subject, access: required };
-                    missing.add(MissingRule { accessor: accessor.clone(), rule, count: 1 });
+                    missing.record_missing_rule(MissingRule { accessor: accessor.clone(), rule, count: 1 });
                 }
                 true
             }
         }
     }
 
-    pub(in crate::acl) fn rules(&self, kind: NamedResource) -> &ResourceRules {
+    pub(in crate::acl) fn rules_for_resource(&self, kind: NamedResource) -> &ResourceRules {
         match kind {
             NamedResource::Agent => &self.agents,
             NamedResource::Event => &self.events,
@@ -359,7 +359,7 @@ impl RuleSet {
         }
     }
 
-    fn rules_mut(&mut self, kind: NamedResource) -> &mut ResourceRules {
+    fn rules_for_resource_mut(&mut self, kind: NamedResource) -> &mut ResourceRules {
         match kind {
             NamedResource::Agent => &mut self.agents,
             NamedResource::Event => &mut self.events,

@@ -13,16 +13,16 @@ pub(in crate::acl) struct ResourceRules {
 }
 
 impl ResourceRules {
-    pub(in crate::acl) fn add_exact(&mut self, name: Vec<u8>, access: AccessLevel) {
+    pub(in crate::acl) fn add_exact_name_rule(&mut self, name: Vec<u8>, access: AccessLevel) {
         merge_rule(&mut self.exact, name, access);
     }
 
-    pub(in crate::acl) fn add_prefix(&mut self, prefix: Vec<u8>, access: AccessLevel) {
+    pub(in crate::acl) fn add_prefix_rule(&mut self, prefix: Vec<u8>, access: AccessLevel) {
         merge_rule(&mut self.prefix, prefix, access);
     }
 
     /// Returns the access level of the rule that applies to `name`, if any.
-    pub(in crate::acl) fn access_for(&self, name: &[u8]) -> Option<AccessLevel> {
+    pub(in crate::acl) fn access_level_for_name(&self, name: &[u8]) -> Option<AccessLevel> {
         self.exact.get(name).copied().or_else(|| self.longest_prefix_access(name))
     }
 

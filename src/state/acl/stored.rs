@@ -248,12 +248,12 @@ impl AclPolicy {
     /// Returns whether the policy was generated from a service identity, node identity or policy
     /// template, rather than stored in the catalog.
     #[must_use]
-    pub fn is_synthetic(&self) -> bool {
+    pub fn is_generated_from_identity(&self) -> bool {
         self.id.as_str() == SYNTHETIC_POLICY_ID
     }
 
     #[must_use]
-    pub fn applies_in(&self, datacenter: &Datacenter) -> bool {
+    pub fn applies_in_datacenter(&self, datacenter: &Datacenter) -> bool {
         let is_match = |name: &String| name.to_lowercase() == datacenter.folded();
         self.datacenters.is_empty() || self.datacenters.iter().any(is_match)
     }
@@ -261,25 +261,25 @@ impl AclPolicy {
 
 impl AclIdentities {
     /// Expands the identities into synthetic policies, as Consul does.
-    pub fn synthetic_policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
+    pub fn generate_policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
         let services = self.services.iter().map(|identity| {
-            let rules = PolicyTemplate::Service.rules(&identity.service);
-            synthetic_policy(&identity.service, rules, identity.datacenters.clone())
+            let rules = PolicyTemplate::Service.generate_rules(&identity.service);
+            build_identity_policy(&identity.service, rules, identity.datacenters.clone())
         });
         let nodes = self.nodes.iter().map(|identity| {
-            let rules = PolicyTemplate::Node.rules(&identity.node);
-            synthetic_policy(&identity.node, rules, vec![identity.datacenter.clone()])
+            let rules = PolicyTemplate::Node.generate_rules(&identity.node);
+            build_identity_policy(&identity.node, rules, vec![identity.datacenter.clone()])
         });
         let templated = self.templated.iter().map(|policy| {
             let template = PolicyTemplate::from_name_or_id(&policy.template);
-            let rules = template.map(|template| template.rules(&policy.name)).unwrap_or_default();
-            synthetic_policy(&policy.template, rules, policy.datacenters.clone())
+            let rules = template.map(|template| template.generate_rules(&policy.name)).unwrap_or_default();
+            build_identity_policy(&policy.template, rules, policy.datacenters.clone())
         });
         services.chain(nodes).chain(templated)
     }
 }
 
-fn synthetic_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
+fn build_identity_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
     Arc::new(AclPolicy {
         id: parse_builtin_id(SYNTHETIC_POLICY_ID),
         name: name.to_owned(),

@@ -65,13 +65,13 @@ impl PolicyTemplate {
 
     /// Returns whether the template takes a name as its argument.
     #[must_use]
-    pub const fn needs_name(self) -> bool {
+    pub const fn needs_name_argument(self) -> bool {
         !matches!(self, Self::Dns | Self::NomadServer)
     }
 
     /// Generates the template's rules for `name`.
     #[must_use]
-    pub fn rules(self, name: &str) -> Vec<AclRule> {
+    pub fn generate_rules(self, name: &str) -> Vec<AclRule> {
         let exact = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);
         let all = |kind, access| rule(RuleSubject::Prefix(kind, String::new()), access);
         let (read, write) = (AccessLevel::Read, AccessLevel::Write);
@@ -129,8 +129,8 @@ mod tests {
         for template in PolicyTemplate::ALL {
             let found = [template.name(), template.id()].map(PolicyTemplate::from_name_or_id);
             assert_eq!(found, [Some(template); 2]);
-            let has_name = template.rules("web") != template.rules("db");
-            assert_eq!(has_name, template.needs_name(), "{template:?}");
+            let has_name = template.generate_rules("web") != template.generate_rules("db");
+            assert_eq!(has_name, template.needs_name_argument(), "{template:?}");
         }
         assert_eq!(PolicyTemplate::from_name_or_id("builtin/newer"), None);
     }

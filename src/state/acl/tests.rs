@@ -83,7 +83,7 @@ fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
         "keyring_write" => authorizer.can_write_keyring(),
         "acl_read" => authorizer.can_read_acl(),
         "acl_write" => authorizer.can_write_acl(),
-        "snapshot" => authorizer.can_snapshot(),
+        "snapshot" => authorizer.can_save_and_restore_snapshots(),
         _ => panic!("invalid permission: {permission}"),
     }
 }
@@ -311,8 +311,8 @@ fn is_same_compares_identity() {
     let one = Authorizer::from_rules(parse_rule_set("key a read"));
     let other = Authorizer::from_rules(parse_rule_set("key a read"));
     let all = Authorizer::allow_all();
-    assert!(one.is_same_instance(&one.clone()) && all.is_same_instance(&Authorizer::allow_all()));
+    assert!(one.is_clone_of(&one.clone()) && all.is_clone_of(&Authorizer::allow_all()));
     assert!(
-        !one.is_same_instance(&other) && !one.is_same_instance(&all) && !all.is_same_instance(&one)
+        !one.is_clone_of(&other) && !one.is_clone_of(&all) && !all.is_clone_of(&one)
     );
 }

@@ -44,7 +44,7 @@ pub trait TokenResolver: Send + Sync + 'static {
     }
 
     /// Returns the secret of the token that applies to `principal`, or `None` if it needs no token.
-    fn secret_for(&self, _principal: &Principal) -> Option<TokenSecret> {
+    fn token_secret_for_principal(&self, _principal: &Principal) -> Option<TokenSecret> {
         None
     }
 

@@ -82,7 +82,7 @@ impl Catalog {
     /// datacenter, such a token is a copy that Consul replicated from the primary.
     #[must_use]
     pub fn is_restored_global_token(&self, token: &AclToken) -> bool {
-        !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
+        !token.is_local && !token.is_anonymous() && token.create_revision < self.table_revisions.restored
     }
 
     /// Returns the built-in policy, followed by the stored policies ordered by ID.
@@ -155,7 +155,7 @@ impl Catalog {
 
     /// Returns the revision at which a token's grants last changed. Deletions are covered too,
     /// because deleting a policy or role modifies the tokens that link to it.
-    pub(in crate::catalog) fn grants_revision(&self, secret: SecretHash) -> Revision {
+    pub(in crate::catalog) fn token_grants_revision(&self, secret: SecretHash) -> Revision {
         let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
         let (mut last, mut policies) = (token.modify_revision, token.policies.clone());
@@ -176,7 +176,7 @@ impl Catalog {
         let linked = linked.filter_map(|id| self.acl_policy(id));
         let identities = roles.iter().map(|role| &role.identities).chain([&token.identities]);
         let mut policies: Vec<Arc<AclPolicy>> = Vec::new();
-        for policy in linked.chain(identities.flat_map(AclIdentities::synthetic_policies)) {
+        for policy in linked.chain(identities.flat_map(AclIdentities::generate_policies)) {
             if !policies.contains(&policy) {
                 policies.push(policy);
             }
@@ -229,14 +229,14 @@ impl Catalog {
     }
 
     pub(in crate::catalog) fn put_auth_method(&mut self, method: &Arc<AuthMethod>) {
-        self.acl.methods.insert(method.folded_name(), Arc::clone(method));
+        self.acl.methods.insert(method.lowercase_name(), Arc::clone(method));
     }
 
     pub(in crate::catalog) fn put_binding_rule(&mut self, rule: &Arc<BindingRule>) {
         self.acl.bindings.insert(rule.id.clone(), Arc::clone(rule));
     }
 
-    pub(in crate::catalog) fn audit_acl(&self, violations: &mut Vec<String>) {
+    pub(in crate::catalog) fn check_acl_invariants(&self, violations: &mut Vec<String>) {
         let AclTables {
             tokens,
             secrets,
@@ -277,7 +277,7 @@ impl Catalog {
             }
         }
         for (name, method) in methods {
-            if method.folded_name() != *name {
+            if method.lowercase_name() != *name {
                 violations.push(format!("auth method {name} is stored as {}", method.name));
             }
         }

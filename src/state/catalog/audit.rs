@@ -16,12 +16,12 @@ impl Catalog {
     #[must_use]
     pub fn audit(&self) -> Vec<String> {
         let mut violations = Vec::new();
-        self.audit_nodes(&mut violations);
-        self.audit_services(&mut violations);
-        self.audit_sessions(&mut violations);
-        self.audit_locks(&mut violations);
-        self.audit_prepared_queries(&mut violations);
-        self.audit_acl(&mut violations);
+        self.check_node_invariants(&mut violations);
+        self.check_service_invariants(&mut violations);
+        self.check_session_invariants(&mut violations);
+        self.check_lock_invariants(&mut violations);
+        self.check_prepared_query_invariants(&mut violations);
+        self.check_acl_invariants(&mut violations);
         for key in self.tombstones.keys().filter(|key| self.kv.contains_key(*key)) {
             violations.push(format!("key {key:?} has an entry and a tombstone"));
         }
@@ -51,14 +51,14 @@ impl Catalog {
             }
         }
         if let Some(staged) = &self.staged
-            && (staged.parts.is_empty() || !staged.parts.keys().copied().eq(0..staged.part_count()))
+            && (staged.parts.is_empty() || !staged.parts.keys().copied().eq(0..staged.uploaded_chunk_count()))
         {
             violations.push(format!("the parts of restore {} have a gap", staged.id));
         }
         violations
     }
 
-    fn audit_nodes(&self, violations: &mut Vec<String>) {
+    fn check_node_invariants(&self, violations: &mut Vec<String>) {
         for (name, entry) in &self.nodes {
             if entry.node.name != *name {
                 violations.push(format!("node {name} is stored as {}", entry.node.name));
@@ -85,7 +85,7 @@ impl Catalog {
         }
     }
 
-    fn audit_services(&self, violations: &mut Vec<String>) {
+    fn check_service_invariants(&self, violations: &mut Vec<String>) {
         for (service_name, service_entry) in &self.services {
             if service_entry.instances.is_empty() {
                 violations.push(format!("service {service_name} has no instance"));
@@ -119,7 +119,7 @@ impl Catalog {
         }
     }
 
-    fn audit_sessions(&self, violations: &mut Vec<String>) {
+    fn check_session_invariants(&self, violations: &mut Vec<String>) {
         let mut check_links = 0;
         for (id, session) in &self.sessions {
             let entry = self.nodes.get(&session.node);
@@ -148,7 +148,7 @@ impl Catalog {
         }
     }
 
-    fn audit_locks(&self, violations: &mut Vec<String>) {
+    fn check_lock_invariants(&self, violations: &mut Vec<String>) {
         let mut locked = 0;
         for (key, entry) in &self.kv {
             let Some(session) = entry.session else { continue };

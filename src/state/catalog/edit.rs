@@ -20,7 +20,7 @@ impl Catalog {
     pub(in crate::catalog) fn put_node(&mut self, node: &Arc<Node>, revision: Revision) {
         let name = node.name.clone();
         if let Some(before) = self.nodes.get(&name).map(|entry| Arc::clone(&entry.node)) {
-            self.unindex_node(&before);
+            self.remove_node_from_indexes(&before);
         }
         if !node.id.is_empty() {
             self.node_ids.insert(node.id.clone(), name.clone());
@@ -43,9 +43,9 @@ impl Catalog {
     }
 
     /// Removes a node. Its services and checks must already have been removed.
-    pub(in crate::catalog) fn remove_empty_node(&mut self, name: &NodeName) {
+    pub(in crate::catalog) fn remove_node_without_services(&mut self, name: &NodeName) {
         if let Some(entry) = self.nodes.remove(name) {
-            self.unindex_node(&entry.node);
+            self.remove_node_from_indexes(&entry.node);
         }
     }
 
@@ -58,7 +58,7 @@ impl Catalog {
     ) {
         let id = service.id.clone();
         let before = self.instance(node, &id).map(|instance| instance.service_checks.clone());
-        self.unindex_instance(node, &id, revision);
+        self.remove_instance_from_indexes(node, &id, revision);
         let Some(entry) = self.nodes.get_mut(node) else { return };
         let entry = Arc::make_mut(entry);
         entry.services.insert(id.clone(), Arc::clone(service));
@@ -96,7 +96,7 @@ impl Catalog {
         id: &ServiceId,
         revision: Revision,
     ) {
-        self.unindex_instance(node, id, revision);
+        self.remove_instance_from_indexes(node, id, revision);
         if let Some(entry) = self.nodes.get_mut(node) {
             let entry = Arc::make_mut(entry);
             entry.services.remove(id);
@@ -116,11 +116,11 @@ impl Catalog {
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
         {
-            self.edit_check_list(&before, revision, |checks| {
+            self.edit_list_containing_check(&before, revision, |checks| {
                 remove_check_by_id(checks, &before.id);
             });
         }
-        self.edit_check_list(check, revision, |checks| upsert_check(checks, check));
+        self.edit_list_containing_check(check, revision, |checks| upsert_check(checks, check));
     }
 
     pub(in crate::catalog) fn remove_check(
@@ -133,12 +133,12 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
         entry.revision = entry.revision.max(revision);
-        self.edit_check_list(&check, revision, |checks| remove_check_by_id(checks, id));
+        self.edit_list_containing_check(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
     /// Applies `change` to the list that `check` belongs in: its service's checks, or the node
     /// checks that all instances share.
-    fn edit_check_list(
+    fn edit_list_containing_check(
         &mut self,
         check: &Check,
         revision: Revision,
@@ -194,7 +194,7 @@ impl Catalog {
     }
 
     /// Removes an instance from the service and address indexes.
-    fn unindex_instance(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
+    fn remove_instance_from_indexes(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)).cloned()
         else {
             return;
@@ -213,7 +213,7 @@ impl Catalog {
     }
 
     /// Removes a node from the ID and address indexes.
-    fn unindex_node(&mut self, node: &Node) {
+    fn remove_node_from_indexes(&mut self, node: &Node) {
         if self.node_ids.get(&node.id) == Some(&node.name) {
             self.node_ids.remove(&node.id);
         }

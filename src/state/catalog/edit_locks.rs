@@ -14,7 +14,7 @@ impl Catalog {
     /// Inserts or replaces a key/value pair and updates the lock index.
     pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
-        self.unindex_lock(before.as_deref());
+        self.remove_from_session_locks(before.as_deref());
         if let Some(session) = pair.session {
             self.session_keys.entry(session).or_default().insert(pair.key.clone());
         }
@@ -23,11 +23,11 @@ impl Catalog {
     /// Removes a key/value pair and its lock.
     pub(in crate::catalog) fn remove_kv_pair(&mut self, key: &KvKey) {
         let before = self.kv.remove(key);
-        self.unindex_lock(before.as_deref());
+        self.remove_from_session_locks(before.as_deref());
     }
 
     /// Removes a replaced or deleted pair from its session's set of locked keys.
-    fn unindex_lock(&mut self, before: Option<&KvPair>) {
+    fn remove_from_session_locks(&mut self, before: Option<&KvPair>) {
         let Some((key, session)) = before.and_then(|pair| Some((&pair.key, pair.session?))) else {
             return;
         };

@@ -66,11 +66,11 @@ impl Catalog {
     /// The result is at least 1, because 0 means that the agent has nothing cached. No command has
     /// revision 1, since the log begins with the cluster membership.
     #[must_use]
-    pub fn excerpt_revision(&self, key: &ExcerptKey) -> Revision {
+    pub fn revision_for_cache_key(&self, key: &ExcerptKey) -> Revision {
         let revision = match key {
             ExcerptKey::Service(name) => self.service_revision(name.folded()),
             ExcerptKey::Node(name) => self.node_revision(name.folded()),
-            ExcerptKey::Token(secret) => self.grants_revision(*secret),
+            ExcerptKey::Token(secret) => self.token_grants_revision(*secret),
         };
         revision.max(Revision(1))
     }
@@ -78,18 +78,18 @@ impl Catalog {
     /// Collects the data of one service, node or token for a client agent's cache.
     /// `cached_revision` is the revision that the agent already has, or 0 for none.
     #[must_use]
-    pub fn excerpt(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
-        let revision = self.excerpt_revision(key);
+    pub fn collect_for_client_cache(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
+        let revision = self.revision_for_cache_key(key);
         // Send the full data instead of a delta if the agent's revision predates a restore, which
         // can bring back older data, or is ahead of this catalog's, as after a cluster rebuild.
         let is_comparable =
-            self.tables().restored <= cached_revision && cached_revision <= revision;
+            self.table_revisions().restored <= cached_revision && cached_revision <= revision;
         let cached_revision = if is_comparable { cached_revision } else { Revision(0) };
         let mut excerpt = Excerpt { revision, ..Excerpt::default() };
         match key {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {
-                    let is_changed = |node: &NodeName| self.has_node_changed(node, cached_revision);
+                    let is_changed = |node: &NodeName| self.has_node_changed_since(node, cached_revision);
                     excerpt.nodes.extend(service.instances_by_node(is_changed));
                     excerpt
                         .unchanged
@@ -97,7 +97,7 @@ impl Catalog {
                 }
             }
             ExcerptKey::Node(name) => {
-                excerpt.nodes.extend(self.node(name.folded()).map(full_node_excerpt));
+                excerpt.nodes.extend(self.node(name.folded()).map(node_with_services_and_checks));
             }
             ExcerptKey::Token(secret) => excerpt.grants = self.grants_for_secret(*secret),
         }
@@ -106,7 +106,7 @@ impl Catalog {
 
     /// Returns whether a node, its services or its checks changed after `cached_revision`.
     #[must_use]
-    pub fn has_node_changed(&self, node: &NodeName, cached_revision: Revision) -> bool {
+    pub fn has_node_changed_since(&self, node: &NodeName, cached_revision: Revision) -> bool {
         cached_revision < self.node_revision(node.folded())
     }
 }
@@ -142,7 +142,7 @@ impl ServiceEntry {
     }
 }
 
-fn full_node_excerpt(entry: &Arc<NodeEntry>) -> NodeExcerpt {
+fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {
     NodeExcerpt {
         node: Arc::clone(&entry.node),
         services: entry.services.values().cloned().collect(),

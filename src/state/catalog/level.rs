@@ -29,7 +29,7 @@ impl Command {
     /// Returns the lowest command set version that a server must support to apply this command
     /// correctly.
     #[must_use]
-    pub fn level(&self) -> CommandLevel {
+    pub fn required_command_level(&self) -> CommandLevel {
         match self {
             Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
@@ -88,7 +88,7 @@ impl Command {
             });
             added.chain(&mut update.seed).for_each(|record| record.spelling = None);
         }
-        (command.level() <= level).then_some(command)
+        (command.required_command_level() <= level).then_some(command)
     }
 }
 

@@ -51,7 +51,7 @@ impl Catalog {
     #[must_use]
     pub fn node_revision(&self, folded_name: &str) -> Revision {
         let found = self.node(folded_name).map(|entry| entry.revision);
-        found.unwrap_or(self.tables.node_extinction).max(self.tables.restored)
+        found.unwrap_or(self.table_revisions.node_extinction).max(self.table_revisions.restored)
     }
 
     #[must_use]
@@ -69,7 +69,7 @@ impl Catalog {
     #[must_use]
     pub fn service_revision(&self, folded_name: &str) -> Revision {
         let found = self.service(folded_name).map(|entry| entry.revision);
-        found.unwrap_or(self.tables.service_extinction).max(self.tables.restored)
+        found.unwrap_or(self.table_revisions.service_extinction).max(self.table_revisions.restored)
     }
 
     /// Returns the blocking-query index for a service.
@@ -78,8 +78,8 @@ impl Catalog {
     /// last change to any node, service or check. Consul does the same, and clients may reuse an
     /// index from another query.
     #[must_use]
-    pub fn service_index(&self, folded_name: &str) -> Revision {
-        let tables = &self.tables;
+    pub fn service_blocking_query_index(&self, folded_name: &str) -> Revision {
+        let tables = &self.table_revisions;
         if self.services.contains_key(folded_name) || Revision(0) < tables.service_extinction {
             return self.service_revision(folded_name);
         }
@@ -89,12 +89,12 @@ impl Catalog {
     /// Returns the blocking-query index for a node's checks. As in Consul, an unknown node gets the
     /// revision of the last change to any check.
     #[must_use]
-    pub fn node_checks_index(&self, folded_name: &str) -> Revision {
+    pub fn node_checks_blocking_query_index(&self, folded_name: &str) -> Revision {
         let revision = self.node_revision(folded_name);
         if self.nodes.contains_key(folded_name) {
             revision
         } else {
-            revision.max(self.tables.checks)
+            revision.max(self.table_revisions.checks)
         }
     }
 
@@ -172,11 +172,11 @@ impl Catalog {
     #[must_use]
     pub fn key_revision(&self, key: impl AsRef<[u8]>) -> Revision {
         let found = self.kv_pair(key).map(|entry| entry.modify_revision);
-        found.unwrap_or(self.tables.kv).max(self.tables.restored).max(Revision(1))
+        found.unwrap_or(self.table_revisions.kv).max(self.table_revisions.restored).max(Revision(1))
     }
 
     /// Returns the pairs whose keys start with `prefix`, ordered by key.
-    pub fn pairs_with_prefix<'a>(
+    pub fn kv_pairs_with_prefix<'a>(
         &'a self,
         prefix: &'a (impl AsRef<[u8]> + ?Sized),
     ) -> impl Iterator<Item = &'a Arc<KvPair>> {
@@ -193,13 +193,13 @@ impl Catalog {
     /// If no key or tombstone matches, returns the revision of the last change to any key. Consul
     /// does the same, and clients reuse indexes across prefixes.
     #[must_use]
-    pub fn prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
+    pub fn kv_prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
         let prefix = prefix.as_ref();
-        let set = || self.pairs_with_prefix(prefix).map(|entry| entry.modify_revision).max();
+        let set = || self.kv_pairs_with_prefix(prefix).map(|entry| entry.modify_revision).max();
         let deleted = || self.tombstones_with_prefix(prefix).map(|(_, revision)| *revision).max();
         let latest = if prefix.is_empty() { None } else { set().max(deleted()) };
-        let revision = latest.map(|latest| latest.max(self.tables.tombstones_reaped));
-        revision.unwrap_or(self.tables.kv).max(Revision(1))
+        let revision = latest.map(|latest| latest.max(self.table_revisions.tombstones_reaped));
+        revision.unwrap_or(self.table_revisions.kv).max(Revision(1))
     }
 
     /// Returns the tombstones of deleted keys and key trees that start with `prefix`.
@@ -249,7 +249,7 @@ impl Catalog {
     #[must_use]
     pub fn session_revision(&self, id: SessionId) -> Revision {
         let found = self.session(id).map(|found| found.modify_revision);
-        found.unwrap_or(self.tables.sessions).max(self.tables.restored)
+        found.unwrap_or(self.table_revisions.sessions).max(self.table_revisions.restored)
     }
 
     /// Returns the last revision at which a session was created on this node or destroyed on any
@@ -257,7 +257,7 @@ impl Catalog {
     #[must_use]
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
         let created = self.sessions_on_node(node).map(|session| session.modify_revision).max();
-        created.unwrap_or_default().max(self.tables.session_extinction)
+        created.unwrap_or_default().max(self.table_revisions.session_extinction)
     }
 
     /// Returns the stored autopilot configuration, or the defaults if none is stored.
@@ -268,11 +268,11 @@ impl Catalog {
 
     /// Returns the restore in progress, if any.
     #[must_use]
-    pub fn staged_restore(&self) -> Option<&Arc<StagedRestore>> {
+    pub fn restore_in_progress(&self) -> Option<&Arc<StagedRestore>> {
         self.staged.as_ref()
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &KvKey> {
+    pub fn kv_keys(&self) -> impl Iterator<Item = &KvKey> {
         self.kv.keys()
     }
 }

@@ -77,7 +77,7 @@ pub struct Catalog {
     /// Outcomes of the dynamic updates whose signatures are still valid, so that a replay is not
     /// applied twice.
     pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
-    pub(in crate::catalog) tables: TableRevisions,
+    pub(in crate::catalog) table_revisions: TableRevisions,
 }
 
 /// The revision at which each table last changed, and other catalog-wide metadata.
@@ -226,7 +226,7 @@ impl Instance {
 impl Catalog {
     /// Returns the revision at which each table last changed.
     #[must_use]
-    pub fn tables(&self) -> TableRevisions {
-        self.tables
+    pub fn table_revisions(&self) -> TableRevisions {
+        self.table_revisions
     }
 }

@@ -61,7 +61,7 @@ impl View {
     /// Creates a client agent's partial view, which covers only the cached services, nodes and
     /// tokens in `excerpts`.
     #[must_use]
-    pub fn from_excerpts(catalog: Catalog, excerpts: ExcerptSet) -> Self {
+    pub fn from_client_cache(catalog: Catalog, excerpts: ExcerptSet) -> Self {
         Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
     }
 
@@ -74,32 +74,32 @@ impl View {
     /// Returns whether the view contains the cluster's entire state. If not, objects missing from
     /// it may still exist.
     #[must_use]
-    pub fn is_complete(&self) -> bool {
+    pub fn has_entire_catalog(&self) -> bool {
         matches!(self.coverage, ViewCoverage::Complete)
     }
 
     /// Returns whether the view is authoritative for a service: it has all instances, or the
     /// service does not exist.
     #[must_use]
-    pub fn covers_service(&self, folded_name: &str) -> bool {
-        self.covers_and_records_access(|excerpts| excerpts.services.get(folded_name))
+    pub fn can_answer_for_service(&self, folded_name: &str) -> bool {
+        self.can_answer_and_mark_used(|excerpts| excerpts.services.get(folded_name))
     }
 
     /// Returns whether the view is authoritative for a node: it has all its services and checks, or
     /// the node does not exist.
     #[must_use]
-    pub fn covers_node(&self, folded_name: &str) -> bool {
-        self.covers_and_records_access(|excerpts| excerpts.nodes.get(folded_name))
+    pub fn can_answer_for_node(&self, folded_name: &str) -> bool {
+        self.can_answer_and_mark_used(|excerpts| excerpts.nodes.get(folded_name))
     }
 
     /// Returns whether the view is authoritative for a token: it has the token's grants, or no
     /// token has this secret.
     #[must_use]
-    pub fn covers_token(&self, secret: SecretHash) -> bool {
-        self.covers_and_records_access(|excerpts| excerpts.tokens.get(&secret))
+    pub fn can_resolve_token_locally(&self, secret: SecretHash) -> bool {
+        self.can_answer_and_mark_used(|excerpts| excerpts.tokens.get(&secret))
     }
 
-    fn covers_and_records_access<'a>(
+    fn can_answer_and_mark_used<'a>(
         &'a self,
         find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>,
     ) -> bool {
@@ -113,7 +113,7 @@ impl View {
     /// Returns the last revision applied to this view.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.catalog.tables().applied
+        self.catalog.table_revisions().applied
     }
 }
 

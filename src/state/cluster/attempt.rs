@@ -50,7 +50,7 @@ impl<T> AttemptOutcome<T> {
 ///
 /// # Errors
 /// Returns the error from the final attempt or from `backoff`.
-pub async fn retry_until_final<T, A, P>(
+pub async fn retry_write_while_safe<T, A, P>(
     mut attempt: impl FnMut() -> A,
     mut backoff: impl FnMut(ProposeError) -> P,
 ) -> Result<T, ProposeError>
@@ -109,7 +109,7 @@ mod tests {
             std::future::ready(if backoffs < 3 { Ok(()) } else { Err(error) })
         };
         assert_eq!(
-            retry_until_final(attempt, backoff).now_or_never(),
+            retry_write_while_safe(attempt, backoff).now_or_never(),
             Some(Err(ProposeError::Stopping))
         );
         assert_eq!(tries, 3);

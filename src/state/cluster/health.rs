@@ -24,7 +24,7 @@ impl ClusterStatus {
     /// A server is healthy if its disk and Raft node work, it is alive in gossip, and both its last
     /// contact with the leader and its lag behind the local log are within the autopilot limits.
     #[must_use]
-    pub fn health(
+    pub fn compute_server_health(
         &self,
         local: &NodeName,
         members: &[Member],
@@ -72,7 +72,7 @@ impl RaftPeer {
     /// Returns the ID that clients see for this server: its node's UUID, or its Raft ID if the
     /// catalog does not have the node. `local` is the local node's name and UUID.
     #[must_use]
-    pub fn public_id(&self, view: &View, local: (&NodeName, &str)) -> String {
+    pub fn server_id_for_api(&self, view: &View, local: (&NodeName, &str)) -> String {
         let (local_node, local_id) = local;
         let catalog_id = view.node(self.node.folded()).map(|entry| entry.node.id.as_str());
         match catalog_id.filter(|id| !id.is_empty()) {
@@ -120,7 +120,7 @@ mod tests {
         let local = NodeName::new("n1").unwrap();
         let (address, port, tags) = ([127, 0, 0, 1].into(), 8301, Arc::default());
         let members = [Member { name: local.clone(), address, port, tags, status }];
-        let health = cluster.health(&local, &members, &AutopilotConfig::default());
+        let health = cluster.compute_server_health(&local, &members, &AutopilotConfig::default());
         let is_healthy = !healthy.is_empty() && !healthy.contains(&false);
         let expected = ClusterHealth { peers: healthy.to_vec(), is_healthy, failure_tolerance };
         assert_eq!(health, expected, "{cluster:?}");
@@ -176,7 +176,7 @@ mod tests {
         ] {
             let cluster =
                 ClusterStatus { last_log: 1_000, reports: vec![report], ..healthy_cluster(2) };
-            let health = cluster.health(&local, &members, &AutopilotConfig::default());
+            let health = cluster.compute_server_health(&local, &members, &AutopilotConfig::default());
             assert_eq!(health.peers, [true, is_healthy], "{cluster:?}");
         }
     }
@@ -197,7 +197,7 @@ mod tests {
         let ids = healthy_cluster(2)
             .peers
             .iter()
-            .map(|peer| peer.public_id(&view, (&local, "uuid")))
+            .map(|peer| peer.server_id_for_api(&view, (&local, "uuid")))
             .collect::<Vec<_>>();
         assert_eq!(ids, ["uuid", "2"]);
     }

@@ -21,7 +21,7 @@ mod renewals;
 
 mod transport;
 
-pub use self::attempt::{AttemptOutcome, retry_until_final};
+pub use self::attempt::{AttemptOutcome, retry_write_while_safe};
 pub use self::health::ClusterHealth;
 pub use self::propose::{ProposeError, ProposeFuture, Proposer};
 pub use self::renewals::SessionRenewals;

@@ -34,7 +34,7 @@ pub trait Proposer: Send + Sync + 'static {
     ) -> ProposeFuture<'a, ()>;
 
     /// Changes the Raft membership or transfers leadership.
-    fn change_peers<'a>(
+    fn change_raft_peers<'a>(
         &'a self,
         principal: &'a Principal,
         change: PeerChange,
@@ -52,7 +52,7 @@ pub trait Proposer: Send + Sync + 'static {
 
     /// Returns whether this client agent is switching to a new cluster and its view still contains
     /// the old cluster's data, which lacks the current registrations.
-    fn is_view_obsolete(&self) -> bool {
+    fn is_view_from_previous_cluster(&self) -> bool {
         false
     }
 }

@@ -24,14 +24,14 @@ struct SessionRenewalsInner {
 
 impl SessionRenewals {
     /// Records a renewal and wakes the waiter.
-    pub fn record(&self, session: SessionId) {
+    pub fn record_renewal(&self, session: SessionId) {
         lock(&self.shared.renewed).insert(session);
         self.shared.notify.notify_one();
     }
 
     /// Removes and returns the sessions that were added since the last call.
     #[must_use = "renewals that are not passed to the timers are lost"]
-    pub fn take(&self) -> BTreeSet<SessionId> {
+    pub fn take_renewed_sessions(&self) -> BTreeSet<SessionId> {
         std::mem::take(&mut *lock(&self.shared.renewed))
     }
 
@@ -55,23 +55,23 @@ mod tests {
     async fn renewals_are_shared_by_clones_and_taken_once() {
         let renewals = SessionRenewals::default();
         let clone = renewals.clone();
-        assert_eq!(renewals.take(), BTreeSet::new());
+        assert_eq!(renewals.take_renewed_sessions(), BTreeSet::new());
         for number in [2, 1, 2] {
-            clone.record(session(number));
+            clone.record_renewal(session(number));
         }
         // The waiter wakes up even though the renewal was recorded before it started waiting.
         renewals.wait_for_renewal().await;
-        assert_eq!(renewals.take(), BTreeSet::from([session(1), session(2)]));
-        assert_eq!(clone.take(), BTreeSet::new());
+        assert_eq!(renewals.take_renewed_sessions(), BTreeSet::from([session(1), session(2)]));
+        assert_eq!(clone.take_renewed_sessions(), BTreeSet::new());
     }
 
     #[tokio::test]
     async fn waiter_blocks_until_next_renewal() {
         let renewals = SessionRenewals::default();
-        renewals.record(session(1));
+        renewals.record_renewal(session(1));
         renewals.wait_for_renewal().await;
         assert_eq!(renewals.wait_for_renewal().now_or_never(), None);
-        renewals.record(session(2));
+        renewals.record_renewal(session(2));
         assert_eq!(renewals.wait_for_renewal().now_or_never(), Some(()));
     }
 }

@@ -128,7 +128,7 @@ pub struct LeaderContact {
 impl ClusterStatus {
     /// Builds the status report that the local server sends to other servers. `id` is its Raft ID.
     #[must_use]
-    pub fn local_report(&self, id: u64) -> PeerReport {
+    pub fn build_own_status_report(&self, id: u64) -> PeerReport {
         PeerReport {
             id,
             last_contact: self.last_contact,

@@ -151,7 +151,7 @@ impl RpcMethod {
     /// Returns whether agents other than this datacenter's servers may call this method. Servers
     /// check ACL tokens for such calls.
     #[must_use]
-    pub fn is_open_to_clients(self) -> bool {
+    pub fn is_callable_by_any_agent(self) -> bool {
         matches!(
             self,
             Self::ClientRequest
@@ -165,7 +165,7 @@ impl RpcMethod {
 
     /// Returns this method's RPC traffic class, which selects the connection that carries it.
     #[must_use]
-    pub fn lane(self) -> RpcLane {
+    pub fn traffic_class(self) -> RpcLane {
         match self {
             Self::PreVote
             | Self::Vote

@@ -39,7 +39,7 @@ pub struct ViewPublisher {
 
 impl ViewPublisher {
     /// Publishes a view, then wakes the waiters for `topics`.
-    pub fn publish<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
+    pub fn publish_and_wake_topics<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
         self.shared.current.store(Arc::new(view));
         self.shared.waiters.wake(topics);
     }
@@ -55,7 +55,7 @@ impl ViewPublisher {
         if changes.is_full_reset {
             self.publish_and_wake_all(view);
         } else {
-            self.publish(view, &changes.topics);
+            self.publish_and_wake_topics(view, &changes.topics);
         }
     }
 
@@ -94,20 +94,20 @@ impl ViewReader {
 
     /// Removes and returns the sessions that ended while they held locks, since the last call.
     #[must_use = "no later call returns them again"]
-    pub fn take_ended_sessions(&self) -> Vec<InvalidatedSession> {
+    pub fn take_invalidated_lock_holders(&self) -> Vec<InvalidatedSession> {
         std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 
     /// Returns the recent changes to nodes, services and checks. The history is empty on an agent
     /// that caches only part of the catalog.
     #[must_use]
-    pub fn history(&self) -> &ChangeHistory {
+    pub fn recent_catalog_changes(&self) -> &ChangeHistory {
         &self.shared.history
     }
 
     /// Returns the number of waiting blocking queries.
     #[must_use]
-    pub fn waiter_count(&self) -> usize {
+    pub fn blocking_query_count(&self) -> usize {
         self.shared.waiters.count()
     }
 }

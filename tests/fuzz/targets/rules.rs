@@ -22,19 +22,19 @@ pub(crate) fn rules(bytes: &[u8]) {
     let default = DefaultPolicy::Deny;
     let settings =
         RuleSettings { missing_rules: None, datacenter, default, enable_key_list_policy: false };
-    let authorizer = grants.authorizer(&settings);
+    let authorizer = grants.build_authorizer(&settings);
     for rule in &grants.rules {
         // A prefix rule also covers the name that equals the prefix.
         let subject = match &rule.subject {
             RuleSubject::Prefix(kind, name) => RuleSubject::Exact(*kind, name.clone()),
             other => other.clone(),
         };
-        let deciding = grants.deciding_rule(&settings.datacenter, &subject);
+        let deciding = grants.find_deciding_rule(&settings.datacenter, &subject);
         let (deciding, _) = deciding.expect("this rule or a more specific one applies");
         for wanted in [AccessLevel::Read, AccessLevel::Write] {
             let is_allowed = match &subject {
                 RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
-                    authorizer.allows(*kind, name, wanted)
+                    authorizer.allows_named_resource(*kind, name, wanted)
                 }
                 RuleSubject::ClusterWide(kind) => authorizer.allows_cluster_wide(*kind, wanted),
             };

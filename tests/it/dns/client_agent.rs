@@ -86,7 +86,7 @@ pub(super) fn query_client_agent(
 impl FakeClientAgent<'_> {
     fn subscribe(&mut self, key: ExcerptKey) {
         assert!(!self.missing.contains(&key), "{key:?} was requested twice");
-        let excerpt = self.server.view.excerpt(&key, Revision(0));
+        let excerpt = self.server.view.collect_for_client_cache(&key, Revision(0));
         if excerpt.nodes.is_empty() {
             self.missing.push(key);
         } else {
@@ -122,7 +122,7 @@ impl UpstreamSource for ClientAgentUpstream<'_, '_> {
         self.0.borrow().server.upstream.recursor_result(upstream_query)
     }
 
-    fn cache_fetch_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    fn catalog_cache_fill_failure(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.0.borrow().missing.contains(key).then_some(ExcerptMiss::NotFound)
     }
 
@@ -144,5 +144,5 @@ impl UpstreamSource for ClientAgentUpstream<'_, '_> {
 #[test]
 fn empty_client_view_is_ready_but_incomplete() {
     let view: View = ExcerptStore::default().view();
-    assert!(view.is_ready() && !view.is_complete() && !view.covers_service("web"));
+    assert!(view.is_ready() && !view.has_entire_catalog() && !view.can_answer_for_service("web"));
 }

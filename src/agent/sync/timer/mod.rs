@@ -39,7 +39,7 @@ impl SyncTimer {
     }
 
     /// Schedules the next full sync according to `outcome`. The jitter grows with `node_count`.
-    pub(super) fn record_outcome(
+    pub(super) fn schedule_next_full_sync(
         &mut self,
         outcome: SyncOutcome,
         node_count: usize,
@@ -49,7 +49,7 @@ impl SyncTimer {
         let wait = match outcome {
             SyncOutcome::InSync => {
                 FULL_SYNC_INTERVAL
-                    + FULL_SYNC_INTERVAL.mul_f64(rng.f64()) * jitter_scale(node_count)
+                    + FULL_SYNC_INTERVAL.mul_f64(rng.f64()) * jitter_factor_for_cluster_size(node_count)
             }
             SyncOutcome::Refused => self.refusal_backoff.mul_f64(1.0 + rng.f64()),
             SyncOutcome::NoLeader => self.no_leader_backoff,
@@ -68,7 +68,7 @@ impl SyncTimer {
 
 /// Returns the factor by which jitter grows in a large cluster, to spread the load on the leader.
 /// As in Consul, it is 1 for up to 128 nodes, plus 1 for each doubling beyond that.
-fn jitter_scale(node_count: usize) -> u32 {
+fn jitter_factor_for_cluster_size(node_count: usize) -> u32 {
     if node_count <= 128 {
         return 1;
     }

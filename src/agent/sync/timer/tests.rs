@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use lictor_base::model::time::Now;
 
-use super::{SyncOutcome, SyncTimer, jitter_scale};
+use super::{SyncOutcome, SyncTimer, jitter_factor_for_cluster_size};
 
 /// Asserts that the delay after repeated `outcome`s ranges from `min_s` to `max_s` seconds over
 /// 1000 samples.
@@ -11,7 +11,7 @@ fn check(outcome: SyncOutcome, nodes: usize, min_s: u64, max_s: u64) {
     let waits: Vec<u64> = (0..1000)
         .map(|_| {
             let mut timer = SyncTimer::new(Now(0));
-            (0..10).for_each(|_| timer.record_outcome(outcome, nodes, Now(0), &mut rng));
+            (0..10).for_each(|_| timer.schedule_next_full_sync(outcome, nodes, Now(0), &mut rng));
             timer.next_deadline().0
         })
         .collect();
@@ -33,7 +33,7 @@ fn refused_write_backs_off_exponentially() {
     let mut timer = SyncTimer::new(Now(0));
     for min_ms in [250, 500, 1_000, 2_000, 4_000, 8_000, 15_000, 15_000] {
         let before = timer.next_deadline();
-        timer.record_outcome(SyncOutcome::Refused, 1, before, &mut rng);
+        timer.schedule_next_full_sync(SyncOutcome::Refused, 1, before, &mut rng);
         let wait_ms = timer.next_deadline().since(before).as_millis();
         assert!((min_ms..=2 * min_ms).contains(&wait_ms), "{wait_ms} after {min_ms}");
     }
@@ -41,7 +41,7 @@ fn refused_write_backs_off_exponentially() {
 
 #[test]
 fn jitter_grows_with_cluster_size() {
-    let scales = [0, 1, 128, 129, 256, 257, 512, 8_192, 8_193, 10_000].map(jitter_scale);
+    let scales = [0, 1, 128, 129, 256, 257, 512, 8_192, 8_193, 10_000].map(jitter_factor_for_cluster_size);
     assert_eq!(scales, [1, 1, 1, 2, 2, 3, 3, 7, 8, 8]);
 }
 
@@ -52,11 +52,11 @@ fn missing_leader_backs_off_exponentially() {
     let mut waits = Vec::new();
     for _ in 0..10 {
         let before = timer.next_deadline();
-        timer.record_outcome(SyncOutcome::NoLeader, 1, before, &mut rng);
+        timer.schedule_next_full_sync(SyncOutcome::NoLeader, 1, before, &mut rng);
         waits.push(u64::try_from(timer.next_deadline().since(before).as_millis()).unwrap());
     }
     assert_eq!(waits, [10, 20, 40, 80, 160, 320, 640, 1280, 2000, 2000]);
-    timer.record_outcome(SyncOutcome::InSync, 1, Now(0), &mut rng);
-    timer.record_outcome(SyncOutcome::NoLeader, 1, Now(0), &mut rng);
+    timer.schedule_next_full_sync(SyncOutcome::InSync, 1, Now(0), &mut rng);
+    timer.schedule_next_full_sync(SyncOutcome::NoLeader, 1, Now(0), &mut rng);
     assert_eq!(timer.next_deadline(), Now(0).after(Duration::from_millis(10)));
 }

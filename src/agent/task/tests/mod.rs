@@ -93,7 +93,7 @@ async fn file_definitions_are_in_catalog_after_sync() {
         ..HarnessOptions::default()
     });
     check(&harness.format_catalog(), &expect!["no node"]);
-    harness.agent.wait_until_synced().await;
+    harness.agent.wait_for_catalog_sync().await;
     check(
         &harness.format_catalog(),
         &expect![[r#"
@@ -102,7 +102,7 @@ async fn file_definitions_are_in_catalog_after_sync() {
     );
     let agent = harness.agent.clone();
     harness.shutdown().await;
-    agent.wait_until_synced().await;
+    agent.wait_for_catalog_sync().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,11 +113,11 @@ async fn agent_is_not_synced_without_leader() {
         ..HarnessOptions::default()
     };
     let harness = AgentHarness::start(setup);
-    let waited = tokio::time::timeout(seconds(20), harness.agent.wait_until_synced()).await;
+    let waited = tokio::time::timeout(seconds(20), harness.agent.wait_for_catalog_sync()).await;
     assert!(waited.is_err(), "the sync cannot finish without a leader");
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.cluster.has_leader.store(true, Ordering::SeqCst);
-    harness.agent.wait_until_synced().await;
+    harness.agent.wait_for_catalog_sync().await;
     check(
         &harness.format_catalog(),
         &expect![[r#"

@@ -50,7 +50,7 @@ async fn agent_task_recovers_from_panic() {
 #[tokio::test(start_paused = true)]
 async fn sync_task_recovers_from_panic() {
     let harness = AgentHarness::start(HarnessOptions::default());
-    harness.agent.wait_until_synced().await;
+    harness.agent.wait_for_catalog_sync().await;
     harness.cluster.should_panic.store(true, Ordering::SeqCst);
     harness.agent.register_service(service("web", Vec::new()), false).await.unwrap();
     assert!(!harness.cluster.should_panic.load(Ordering::SeqCst));

@@ -9,7 +9,7 @@ use crate::Api;
 use crate::endpoint::acl::require_acls_enabled;
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::empty_ok_response;
@@ -24,7 +24,7 @@ pub(super) async fn set_agent_token(
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let value = parse_json(&body).map_err(|error| {
         ApiError::Invalid(format!("Bad request: Request decode failed: {error}"))
     })?;

@@ -14,29 +14,29 @@ use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
 use crate::endpoint::acl::links::validate_acl_name;
-use crate::endpoint::acl::token::secret_visibility;
-use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::endpoint::acl::token::secret_visibility_for_caller;
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
 use crate::json::acl::SecretVisibility;
 use crate::json::acl::login::{AuthMethodInput, AuthMethodJson, read_auth_method};
 use crate::login::{LoginError, LoginVerifier};
 use crate::request::call::ApiCall;
-use crate::response::{json, not_found};
+use crate::response::{json, not_found_response};
 
 pub(super) async fn list_auth_methods(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let items: Vec<_> =
-        view.auth_methods().map(|method| AuthMethodJson::list_entry(method)).collect();
+        view.auth_methods().map(|method| AuthMethodJson::for_list_response(method)).collect();
     index.json_response(&call, &items)
 }
 
 pub(super) async fn get_auth_method(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     match view.auth_method(&call.required_path_suffix(MISSING_NAME)?) {
         Some(method) => {
-            index.json_response(&call, &AuthMethodJson::new(method, secret_visibility(&call)))
+            index.json_response(&call, &AuthMethodJson::new(method, secret_visibility_for_caller(&call)))
         }
-        None => Ok(not_found(HeaderMap::new())),
+        None => Ok(not_found_response(HeaderMap::new())),
     }
 }
 

@@ -14,18 +14,18 @@ use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_id, is_valid_identity_name, parse_acl_id, validate_acl_name,
+    generate_uuid, is_valid_identity_name, parse_acl_id, validate_acl_name,
 };
-use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
 use crate::json::acl::login::{BindingRuleInput, BindingRuleJson, read_binding_rule};
 use crate::login::{LoginVerifier, VerifiedIdentity};
 use crate::request::call::ApiCall;
 use crate::request::filter::{Filter, FilterError, FilterSchema};
-use crate::response::{json, not_found};
+use crate::response::{json, not_found_response};
 
 pub(super) async fn list_binding_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
     let method = method.map(str::to_lowercase);
     let matches_method = |rule: &BindingRule| {
@@ -37,11 +37,11 @@ pub(super) async fn list_binding_rules(api: Api, call: ApiCall) -> Result<Respon
 }
 
 pub(super) async fn get_binding_rule(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let id = parse_acl_id("binding rule", &call.required_path_suffix(MISSING_ID)?)?;
     match view.binding_rule(&id) {
         Some(rule) => index.json_response(&call, &BindingRuleJson::new(rule)),
-        None => Ok(not_found(HeaderMap::new())),
+        None => Ok(not_found_response(HeaderMap::new())),
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn create_binding_rule(
     if !input.id.is_empty() {
         return Err(ApiError::Invalid(ID_MISMATCH.to_owned()));
     }
-    store_binding_rule(&api, &call, generate_id()?, input).await
+    store_binding_rule(&api, &call, generate_uuid()?, input).await
 }
 
 pub(super) async fn update_binding_rule(
@@ -117,7 +117,7 @@ async fn store_binding_rule(
     let name = name.ok_or_else(|| invalid("invalid BindName: a `${` has no `}`"))?;
     let verifier = LoginVerifier::new(&method.kind, &method.config);
     let verifier = verifier.map_err(|error| invalid(&error.to_string()))?;
-    if let Some(variable) = name.variables().find(|variable| !verifier.has_field(variable)) {
+    if let Some(variable) = name.variables().find(|variable| !verifier.provides_identity_field(variable)) {
         return Err(invalid(&format!("invalid BindName: unknown variable accessed: {variable}")));
     }
     if !is_valid_bind_name(kind, &name.render(|_| "x")) {
@@ -166,7 +166,7 @@ pub(super) fn apply_binding_rules<'a>(
         // The bind name may use a variable that has since been removed from the auth method's claim
         // mappings. Such a name is treated as invalid.
         let unknown = |name: &BindNameTemplate| {
-            name.variables().any(|variable| !verifier.has_field(variable))
+            name.variables().any(|variable| !verifier.provides_identity_field(variable))
         };
         let name = name.filter(|name| !unknown(name));
         let name = name.map(|name| name.render(|variable| identity.field_value(variable)));

@@ -18,17 +18,17 @@ use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
 use crate::Api;
-use crate::endpoint::acl::links::{generate_id, parse_acl_id};
+use crate::endpoint::acl::links::{generate_uuid, parse_acl_id};
 use crate::endpoint::acl::token::should_read_from_primary;
-use crate::endpoint::acl::{primary, read_acl_view, require_acl_write, require_acls_enabled};
+use crate::endpoint::acl::{primary, authorize_and_read_acls, require_acl_write, require_acls_enabled};
 use crate::error::ApiError;
 use crate::json::acl::LegacyTokenJson;
 use crate::json::acl::input::{LegacyTokenInput, read_legacy_token};
 use crate::read::blocking::read_view;
 use crate::relay::forward_to_primary;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
-use crate::response::{json, plain_text};
+use crate::response::{json, plain_text_response};
 
 #[derive(Serialize)]
 struct LegacyTokenIdJson<'a> {
@@ -39,7 +39,7 @@ struct LegacyTokenIdJson<'a> {
 pub(super) async fn list_legacy_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // Listing requires `acl:write` because the response contains secrets.
     require_acl_write(&api, &call)?;
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let tokens = view.acl_tokens();
     let items: Vec<_> = tokens.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
     index.json_response(&call, &items)
@@ -49,7 +49,7 @@ pub(super) async fn list_legacy_tokens(api: Api, call: ApiCall) -> Result<Respon
 pub(super) async fn get_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let secret = call.required_path_suffix(MISSING_ID)?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     if primary::is_missing_in_secondary_datacenter(&api, |view| {
         view.acl_token_by_secret(SecretHash::from_secret(&secret)).is_some()
     })
@@ -58,7 +58,7 @@ pub(super) async fn get_legacy_token(api: Api, call: ApiCall) -> Result<Response
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
     let (view, index) =
-        read_view(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
+        read_view(&api, options, vec![Topic::Acl], |view| view.table_revisions().acl).await?;
     let token = view.acl_token_by_secret(SecretHash::from_secret(&secret));
     let items: Vec<_> = token.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
     index.json_response(&call, &items)
@@ -70,7 +70,7 @@ pub(super) async fn create_legacy_token(
     body: Body,
 ) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let input = read_legacy_token(body.clone().into()).await?;
     store_legacy_token(&api, &call, input, body).await
 }
@@ -81,7 +81,7 @@ pub(super) async fn update_legacy_token(
     body: Body,
 ) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let input = read_legacy_token(body.clone().into()).await?;
     if input.id.is_empty() {
         return Err(ApiError::Invalid("ACL ID must be set".to_owned()));
@@ -96,8 +96,8 @@ pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Respon
     }
     let existing = find_token_by_secret(&api, &call)?.ok_or(TokenError::Unknown)?;
     let token = AclToken {
-        accessor: generate_id()?,
-        secret: TokenSecret::new(generate_id()?.as_str()),
+        accessor: generate_uuid()?,
+        secret: TokenSecret::new(generate_uuid()?.as_str()),
         ..AclToken::clone(&existing)
     };
     store_token_and_respond(&api, &call, token).await
@@ -131,13 +131,13 @@ pub(super) async fn translate_token_rules(api: Api, call: ApiCall) -> Result<Res
     if should_read_from_primary(&api, &call).await? {
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
-    let (view, _) = read_acl_view(&api, &call).await?;
+    let (view, _) = authorize_and_read_acls(&api, &call).await?;
     let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
     let legacy = token.legacy.as_ref().ok_or_else(|| {
         ApiError::Refused("The specified token does not have any rules set".to_owned())
     })?;
     let rules = translate_acl_rules(&legacy.text).map_err(ApiError::Refused)?;
-    Ok(plain_text(axum::http::StatusCode::OK, &rules))
+    Ok(plain_text_response(axum::http::StatusCode::OK, &rules))
 }
 
 fn find_token_by_secret(api: &Api, call: &ApiCall) -> Result<Option<Arc<AclToken>>, ApiError> {
@@ -175,8 +175,8 @@ async fn store_legacy_token(
     let token = match existing {
         Some(existing) => AclToken::clone(&existing),
         None => {
-            let secret = if id.is_empty() { generate_id()?.to_string() } else { id };
-            let token = AclToken::new(generate_id()?, TokenSecret::new(&secret));
+            let secret = if id.is_empty() { generate_uuid()?.to_string() } else { id };
+            let token = AclToken::new(generate_uuid()?, TokenSecret::new(&secret));
             AclToken { created: api.services.backend.now(), ..token }
         }
     };

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::error::ApiError;
 use crate::json::acl::input::AclLinkInput;
 
-pub(super) fn generate_id() -> Result<UuidText, ApiError> {
+pub(super) fn generate_uuid() -> Result<UuidText, ApiError> {
     UuidText::new(&Uuid::new_v4().to_string())
         .map_err(|error| ApiError::Internal(error.to_string()))
 }
@@ -24,7 +24,7 @@ pub(super) fn parse_acl_id(kind: &str, text: &str) -> Result<UuidText, ApiError>
 
 /// Rejects a body ID that differs from the ID in the path. `kind` is `Policy`, `Role` or
 /// `Token Accessor`.
-pub(super) fn require_matching_id(
+pub(super) fn require_body_id_matches_path(
     kind: &str,
     body_id: &str,
     id: &UuidText,
@@ -36,7 +36,7 @@ pub(super) fn require_matching_id(
 }
 
 /// Rejects an ID in the body of a create request, because the server generates the ID.
-pub(super) fn require_no_id(kind: &str, body_id: &str) -> Result<(), ApiError> {
+pub(super) fn reject_client_supplied_id(kind: &str, body_id: &str) -> Result<(), ApiError> {
     if body_id.is_empty() {
         return Ok(());
     }
@@ -93,29 +93,29 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
     for identity in &identities.services {
         let name = &identity.service;
         if name.is_empty() {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Service identity is missing the service name field on this {owner}"
             ));
         }
         if !is_valid_identity_name(name) {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Service identity {name:?} has an invalid name. {ALLOWED_CHARS_HINT}"
             ));
         }
     }
     for identity in &identities.nodes {
         if identity.node.is_empty() {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Node identity is missing the node name field on this {owner}"
             ));
         }
         if identity.datacenter.is_empty() {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Node identity is missing the datacenter field on this {owner}"
             ));
         }
         if !is_valid_identity_name(&identity.node) {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Node identity has an invalid name. {ALLOWED_CHARS_HINT}"
             ));
         }
@@ -123,9 +123,9 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
     for policy in &identities.templated {
         let template = &policy.template;
         let needs_name =
-            PolicyTemplate::from_name_or_id(template).is_some_and(PolicyTemplate::needs_name);
+            PolicyTemplate::from_name_or_id(template).is_some_and(PolicyTemplate::needs_name_argument);
         if needs_name && policy.name.is_empty() {
-            return fail_validation(format!(
+            return validation_failure(format!(
                 "Templated policy {template:?} on this {owner} needs a `Name` in `TemplateVariables`"
             ));
         }
@@ -137,10 +137,10 @@ pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Re
 pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() {
-        return fail_validation(format!("Invalid {kind}: no Name is set"));
+        return validation_failure(format!("Invalid {kind}: no Name is set"));
     }
     if NAME_BYTES_MAX < name.len() || !name.bytes().all(is_allowed) {
-        return fail_validation(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
+        return validation_failure(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
     }
     Ok(())
 }
@@ -158,7 +158,7 @@ pub(super) fn is_valid_identity_name(name: &str) -> bool {
             .all(|end| end.is_some_and(|byte| is_alphanumeric(*byte)))
 }
 
-fn fail_validation(text: String) -> Result<(), ApiError> {
+fn validation_failure(text: String) -> Result<(), ApiError> {
     Err(ApiError::Refused(text))
 }
 

@@ -20,14 +20,14 @@ use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::endpoint::acl::binding_rule::apply_binding_rules;
-use crate::endpoint::acl::links::generate_id;
+use crate::endpoint::acl::links::generate_uuid;
 use crate::endpoint::acl::require_acls_enabled;
 use crate::endpoint::acl::token::stored_token_response;
 use crate::error::ApiError;
 use crate::json::acl::SecretVisibility;
-use crate::json::acl::login::read_login;
+use crate::json::acl::login::read_login_input;
 use crate::login::{LoginError, LoginVerifier};
-use crate::read::blocking::ensure_freshness;
+use crate::read::blocking::wait_for_read_consistency;
 use crate::relay::forward_to_datacenter;
 use crate::request::call::{ApiCall, ReadFreshness};
 use crate::response::json;
@@ -41,12 +41,12 @@ pub(crate) struct VerifierCache(RwLock<BTreeMap<String, CachedVerifier>>);
 type CachedVerifier = (Arc<AuthMethod>, Arc<LoginVerifier>);
 
 impl VerifierCache {
-    fn get_or_create(
+    fn get_or_create_verifier(
         &self,
         view: &View,
         method: &Arc<AuthMethod>,
     ) -> Result<Arc<LoginVerifier>, LoginError> {
-        let name = method.folded_name();
+        let name = method.lowercase_name();
         let cached = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
         let has_same_config = |other_method: &AuthMethod| {
             (&other_method.kind, &other_method.config) == (&method.kind, &method.config)
@@ -66,14 +66,14 @@ impl VerifierCache {
 
 /// Loads an up-to-date view, so that a login is not evaluated against stale ACL data.
 async fn load_fresh_view(api: &Api) -> Result<Arc<View>, ApiError> {
-    ensure_freshness(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
+    wait_for_read_consistency(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
 }
 
 pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
-    call.check_datacenter(&api.options)?;
-    let input = read_login(body).await.map_err(|error| match error {
+    call.require_local_datacenter(&api.options)?;
+    let input = read_login_input(body).await.map_err(|error| match error {
         ApiError::Decode(message) => {
             ApiError::Invalid(format!("Bad request: Failed to decode request body: {message}"))
         }
@@ -96,12 +96,12 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         }
         LoginError::Rejected(reason) => ApiError::Refused(reason),
     };
-    let verifier = api.verifiers.get_or_create(&view, &method).map_err(refused)?;
+    let verifier = api.verifiers.get_or_create_verifier(&view, &method).map_err(refused)?;
     let now = api.services.backend.now();
     let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
     // Reload the view, because verification by the identity provider may have been slow.
     let view = load_fresh_view(&api).await?;
-    let name = method.folded_name();
+    let name = method.lowercase_name();
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);
     let datacenter = api.options.datacenter.as_str();
     let bindings = apply_binding_rules(
@@ -131,7 +131,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         created: now,
         expires: (method.token_life != 0).then_some(Now(now.0.saturating_add(method.token_life))),
         method: Some(method.name.clone()),
-        ..AclToken::new(generate_id()?, TokenSecret::new(generate_id()?.as_str()))
+        ..AclToken::new(generate_uuid()?, TokenSecret::new(generate_uuid()?.as_str()))
     };
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
@@ -153,9 +153,9 @@ fn login_token_description(meta: &BTreeMap<String, String>) -> Result<String, Ap
 /// Deletes the caller's token. Only tokens created by a login can be deleted this way.
 pub(super) async fn log_out(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let view = api.services.reader.load_full();
-    let secret = call.client_secret().map(SecretHash::from_secret);
+    let secret = call.token_sent_by_client().map(SecretHash::from_secret);
     let token = secret.and_then(|secret| view.acl_token_by_secret(secret));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()

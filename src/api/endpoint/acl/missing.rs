@@ -26,14 +26,14 @@ pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Respon
         "Enabled": api.options.logs_missing_rules,
         "Truncated": MISSING_RULES_MAX <= missing.len(),
         "Unanswered": unreachable,
-        "Tokens": by_token.filter_map(|rules| token_missing_rules(&api.options, &view, rules)).collect::<Vec<_>>(),
+        "Tokens": by_token.filter_map(|rules| report_rules_token_lacks(&api.options, &view, rules)).collect::<Vec<_>>(),
     });
     response::json(call.pretty, &report)
 }
 
 /// Returns the rules that one token still lacks, or `None` if they have all been granted or the
 /// token was deleted.
-fn token_missing_rules(
+fn report_rules_token_lacks(
     options: &ApiOptions,
     view: &View,
     missing: &[MissingRule],
@@ -44,7 +44,7 @@ fn token_missing_rules(
     let is_still_missing =
         |MissingRule { rule, .. }: &&MissingRule| match &grants {
             // An explicit `deny` is intentional, so it does not count as a missing rule.
-            Some(grants) => grants.deciding_rule(&options.datacenter, &rule.subject).is_none_or(
+            Some(grants) => grants.find_deciding_rule(&options.datacenter, &rule.subject).is_none_or(
                 |(granted, _)| AccessLevel::Deny < granted.access && granted.access < rule.access,
             ),
             None => options.primary_datacenter.is_some(),

@@ -42,10 +42,10 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::read::blocking::read_view;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{QueryMeta, json, plain_text};
+use crate::response::{QueryMeta, json, plain_text_response};
 use crate::router::{Routes, get, post, put};
 
 pub(crate) fn routes() -> Routes {
@@ -93,10 +93,10 @@ pub(crate) fn routes() -> Routes {
         )
         .route("/v1/acl/login", post(login::log_in))
         .route("/v1/acl/logout", post(login::log_out))
-        .route("/v1/acl/explain", get(explain_access))
+        .route("/v1/acl/explain", get(explain_acl_decision))
         .route("/v1/acl/missing", get(missing::list_missing_rules))
         .route("/v1/acl/replication", get(get_replication_status))
-        .route("/v1/acl/rules/translate", post(translate_rules))
+        .route("/v1/acl/rules/translate", post(translate_legacy_rules))
         .route("/v1/acl/rules/translate/", get(legacy::translate_token_rules))
         .route("/v1/acl/list", get(legacy::list_legacy_tokens))
         .route("/v1/acl/info/", get(legacy::get_legacy_token))
@@ -105,7 +105,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/acl/clone/", put(legacy::clone_legacy_token))
         .route("/v1/acl/destroy/", put(legacy::destroy_legacy_token))
         .route("/v1/agent/token/", put(agent_token::set_agent_token))
-        .route("/v1/internal/acl/authorize", post(authorize_batch))
+        .route("/v1/internal/acl/authorize", post(check_permissions_batch))
 }
 
 /// Checks that ACLs are enabled.
@@ -122,13 +122,13 @@ fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
 }
 
 /// Checks for `acl:read`, then performs a (possibly blocking) read of the ACL tables.
-async fn read_acl_view(
+async fn authorize_and_read_acls(
     api: &Api,
     call: &ApiCall,
 ) -> Result<(std::sync::Arc<View>, QueryMeta), ApiError> {
     require_acl_read(api, call)?;
-    let options = call.read_options(&api.options)?;
-    read_view(api, options, vec![Topic::Acl], |view| view.tables().acl).await
+    let options = call.parse_read_options(&api.options)?;
+    read_view(api, options, vec![Topic::Acl], |view| view.table_revisions().acl).await
 }
 
 /// Checks that ACLs are enabled, that the caller has `acl:write`, and that the request is for this
@@ -136,7 +136,7 @@ async fn read_acl_view(
 fn require_acl_write(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
     require_acls_enabled(api)?;
     call.acl.can_write_acl().or_deny("acl:write", "")?;
-    call.check_datacenter(&api.options)
+    call.require_local_datacenter(&api.options)
 }
 
 #[derive(Serialize)]
@@ -173,13 +173,13 @@ async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, Api
 }
 
 /// Translates legacy ACL rules (before Consul 1.4) to the current syntax.
-async fn translate_rules(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+async fn translate_legacy_rules(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acl_read(&api, &call)?;
-    let rules = read_json(body).await?;
+    let rules = read_json_body_bytes(body).await?;
     let translated = translate_acl_rules(&String::from_utf8_lossy(&rules));
     let translated =
         translated.map_err(|error| ApiError::Invalid(format!("Bad request: {error}")))?;
-    Ok(plain_text(axum::http::StatusCode::OK, &translated))
+    Ok(plain_text_response(axum::http::StatusCode::OK, &translated))
 }
 
 #[derive(Serialize)]
@@ -193,15 +193,15 @@ struct AuthorizationJson<'a> {
 }
 
 /// Checks a list of resource and access level pairs against the caller's token.
-async fn authorize_batch(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+async fn check_permissions_batch(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
-    let value = parse_json(&read_json(body).await?)?;
+    let value = parse_json(&read_json_body_bytes(body).await?)?;
     let mut decisions = Vec::new();
     for item in expect_array(&value, "[]structs.ACLAuthorizationRequest")? {
         let object = JsonObject::from_value(item, "structs.ACLAuthorizationRequest")?;
         let (resource, segment) = (object.get_str("Resource")?, object.get_str("Segment")?);
         let access = object.get_str("Access")?;
-        let allow = is_allowed(&call.acl, resource, segment, access)?;
+        let allow = is_resource_access_allowed(&call.acl, resource, segment, access)?;
         decisions.push(AuthorizationJson { resource, segment, access, allow });
     }
     json(call.pretty, &decisions)
@@ -215,12 +215,12 @@ struct AccessDecisionJson {
 }
 
 /// Reports whether the caller's token has the requested access, and which rule determines that.
-async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn explain_acl_decision(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let param = |name: &str| call.params.non_empty_value(name).unwrap_or_default();
     let (resource, segment) = (param("resource"), param("segment"));
-    let allow = is_allowed(&call.acl, resource, segment, param("access"))?;
-    let secret = api.services.tokens.secret_for(&call.principal);
+    let allow = is_resource_access_allowed(&call.acl, resource, segment, param("access"))?;
+    let secret = api.services.tokens.token_secret_for_principal(&call.principal);
     let view = api.services.reader.load();
     let grants =
         secret.and_then(|secret| view.grants_for_secret(SecretHash::from_secret(secret.as_str())));
@@ -229,10 +229,10 @@ async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             Ok(kind) => RuleSubject::Exact(kind, segment.to_owned()),
             Err(()) => RuleSubject::ClusterWide(resource.parse().ok()?),
         };
-        grants.deciding_rule(&api.options.datacenter, &subject)
+        grants.find_deciding_rule(&api.options.datacenter, &subject)
     });
     let reason = match deciding_rule {
-        Some((rule, Some(policy))) if policy.is_synthetic() => {
+        Some((rule, Some(policy))) if policy.is_generated_from_identity() => {
             format!("`{rule}` of the identity `{}`", policy.name)
         }
         Some((rule, Some(policy))) => format!("`{rule}` of policy `{}`", policy.name),
@@ -240,7 +240,7 @@ async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         None if grants.is_some() => {
             "no rule of the token matches, so the default policy applies".to_owned()
         }
-        None if api.options.primary_datacenter.is_some() && call.client_secret().is_some() => {
+        None if api.options.primary_datacenter.is_some() && call.token_sent_by_client().is_some() => {
             "the token and its rules are stored in the primary datacenter".to_owned()
         }
         None => "this agent's own token applies".to_owned(),
@@ -251,7 +251,7 @@ async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 /// Checks access to a resource. `resource` and `access` are keywords of the ACL rule syntax.
 /// # Errors
 /// Returns [`ApiError::Invalid`] if the resource or the access level is unknown.
-fn is_allowed(
+fn is_resource_access_allowed(
     acl: &Authorizer,
     resource: &str,
     segment: &str,
@@ -262,7 +262,7 @@ fn is_allowed(
     };
     let level = access.parse().map_err(|()| invalid("access level", access))?;
     if let Ok(kind) = resource.parse::<NamedResource>() {
-        return Ok(acl.allows(kind, segment, level));
+        return Ok(acl.allows_named_resource(kind, segment, level));
     }
     let kind: ClusterResource = resource.parse().map_err(|()| invalid("ACL resource", resource))?;
     Ok(acl.allows_cluster_wide(kind, level))

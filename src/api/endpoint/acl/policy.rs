@@ -11,40 +11,40 @@ use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_id, parse_acl_id, require_matching_id, require_no_id, validate_acl_name,
+    generate_uuid, parse_acl_id, require_body_id_matches_path, reject_client_supplied_id, validate_acl_name,
 };
 use crate::endpoint::acl::primary::{ReplicatedAclKind, is_secondary_datacenter};
-use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
 use crate::json::acl::PolicyJson;
-use crate::json::acl::input::{PolicyInput, read_policy};
+use crate::json::acl::input::{PolicyInput, read_policy_input};
 use crate::request::call::ApiCall;
 use crate::response::json;
 
 pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let policies = view.acl_policies();
-    let items: Vec<_> = policies.iter().map(|policy| PolicyJson::list_entry(policy)).collect();
+    let items: Vec<_> = policies.iter().map(|policy| PolicyJson::for_list_response(policy)).collect();
     index.json_response(&call, &items)
 }
 
 pub(super) async fn get_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let id = call.required_path_suffix("Bad request: Missing policy ID")?;
-    let policy = view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found)?;
+    let policy = view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found_error)?;
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
 pub(super) async fn get_policy_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let name = call.required_path_suffix("Bad request: Missing policy Name")?;
-    let policy = view.acl_policy_by_name(&name).ok_or_else(policy_not_found)?;
+    let policy = view.acl_policy_by_name(&name).ok_or_else(policy_not_found_error)?;
     index.json_response(&call, &PolicyJson::new(&policy))
 }
 
 /// Returns a 404 error, like newer Consul versions. Consul 1.8 denies the request, which clients
 /// mistake for a missing permission.
-fn policy_not_found() -> ApiError {
+fn policy_not_found_error() -> ApiError {
     ApiError::NotFound("ACL not found".to_owned())
 }
 
@@ -57,9 +57,9 @@ pub(super) async fn create_policy(
     if is_secondary_datacenter(&api) {
         return ReplicatedAclKind::Policy.forward_write_to_primary(&api, &call, body).await;
     }
-    let input = read_policy(body).await?;
-    require_no_id("policy", &input.id)?;
-    store_policy(&api, &call, generate_id()?, input).await
+    let input = read_policy_input(body).await?;
+    reject_client_supplied_id("policy", &input.id)?;
+    store_policy(&api, &call, generate_uuid()?, input).await
 }
 
 pub(super) async fn update_policy(
@@ -76,8 +76,8 @@ pub(super) async fn update_policy(
     if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
         return ReplicatedAclKind::Policy.forward_write_to_primary(&api, &call, body).await;
     }
-    let input = read_policy(body).await?;
-    require_matching_id("Policy", &input.id, &id)?;
+    let input = read_policy_input(body).await?;
+    require_body_id_matches_path("Policy", &input.id, &id)?;
     let view = api.services.reader.load_full();
     let missing = || ApiError::Refused(format!("cannot find policy {id}"));
     if view.acl_policy(&id).ok_or_else(missing)?.is_global_management() {
@@ -122,6 +122,6 @@ async fn store_policy(
         modify_revision: Revision(0),
     };
     api.propose_unconditional(call, Command::AclPolicySet(Box::new(policy))).await?;
-    let stored = api.services.reader.load().acl_policy(&id).ok_or_else(policy_not_found)?;
+    let stored = api.services.reader.load().acl_policy(&id).ok_or_else(policy_not_found_error)?;
     json(call.pretty, &PolicyJson::new(&stored))
 }

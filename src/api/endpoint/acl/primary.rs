@@ -10,7 +10,7 @@ use axum::response::Response;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::replication::replicated_revision;
+use lictor_state::acl::replication::revision_from_replication_suffix;
 use lictor_state::acl::stored::AclToken;
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::reply::Topic;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::Api;
 use crate::error::ApiError;
 use crate::relay::{RelayError, forward_to_primary};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 
 pub(super) fn is_secondary_datacenter(api: &Api) -> bool {
@@ -77,7 +77,7 @@ pub(super) async fn forward_token_delete(
 
 /// Waits until `is_ready` returns true or `REPLICATION_TIMEOUT` elapses. Returns immediately in the
 /// primary datacenter.
-pub(super) async fn await_replication(api: &Api, is_ready: impl Fn(&View) -> bool) {
+pub(super) async fn wait_for_acl_replication(api: &Api, is_ready: impl Fn(&View) -> bool) {
     if !is_secondary_datacenter(api) {
         return;
     }
@@ -112,9 +112,9 @@ impl ReplicatedAclKind {
     /// Returns whether this is a secondary datacenter and the policy or role was not created
     /// locally.
     pub(super) fn is_owned_by_primary(self, api: &Api, id: &UuidText) -> bool {
-        let description = self.stored_description(&api.services.reader.load(), id);
+        let description = self.find_policy_or_role_description(&api.services.reader.load(), id);
         is_secondary_datacenter(api)
-            && description.is_none_or(|it| replicated_revision(&it).is_some())
+            && description.is_none_or(|it| revision_from_replication_suffix(&it).is_some())
     }
 
     /// Forwards the creation or update of a policy or role to the primary datacenter, then waits
@@ -125,14 +125,14 @@ impl ReplicatedAclKind {
         call: &ApiCall,
         body: Body,
     ) -> Result<Response, ApiError> {
-        let response = forward_to_primary(api, call, Method::PUT, read_json(body).await?).await?;
+        let response = forward_to_primary(api, call, Method::PUT, read_json_body_bytes(body).await?).await?;
         let (head, body) = response.into_parts();
         let body =
             to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|_| RelayError::ConnectionLost)?;
         if let Ok(PrimaryWriteResponse { id, revision }) = serde_json::from_slice(&body) {
             let replicated =
-                |view: &View| replicated_revision(&self.stored_description(view, &id)?);
-            await_replication(api, |view| Some(revision) <= replicated(view)).await;
+                |view: &View| revision_from_replication_suffix(&self.find_policy_or_role_description(view, &id)?);
+            wait_for_acl_replication(api, |view| Some(revision) <= replicated(view)).await;
         }
         Ok(Response::from_parts(head, body.into()))
     }
@@ -149,8 +149,8 @@ impl ReplicatedAclKind {
         if !response.status().is_success() {
             return Ok(response);
         }
-        let is_gone = |view: &View| self.stored_description(view, &id).is_none();
-        await_replication(api, is_gone).await;
+        let is_gone = |view: &View| self.find_policy_or_role_description(view, &id).is_none();
+        wait_for_acl_replication(api, is_gone).await;
         // If the replica still exists, delete it directly. Replication deletes nothing when the
         // primary datacenter has lost its data.
         if !is_gone(&api.services.reader.load()) {
@@ -163,7 +163,7 @@ impl ReplicatedAclKind {
         Ok(response)
     }
 
-    fn stored_description(self, view: &View, id: &UuidText) -> Option<String> {
+    fn find_policy_or_role_description(self, view: &View, id: &UuidText) -> Option<String> {
         match self {
             Self::Policy => view.acl_policy(id).map(|policy| policy.description.clone()),
             Self::Role => view.acl_role(id).map(|role| role.description.clone()),

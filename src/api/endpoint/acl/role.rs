@@ -12,21 +12,21 @@ use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_id, parse_acl_id, require_matching_id, require_no_id, resolve_policy_links,
+    generate_uuid, parse_acl_id, require_body_id_matches_path, reject_client_supplied_id, resolve_policy_links,
     validate_acl_name, validate_identities,
 };
 use crate::endpoint::acl::primary::{
-    ReplicatedAclKind, await_replication, is_secondary_datacenter,
+    ReplicatedAclKind, wait_for_acl_replication, is_secondary_datacenter,
 };
-use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::endpoint::acl::{authorize_and_read_acls, require_acl_write};
 use crate::error::ApiError;
 use crate::json::acl::RoleJson;
-use crate::json::acl::input::{RoleInput, read_role};
+use crate::json::acl::input::{RoleInput, read_role_input};
 use crate::request::call::ApiCall;
-use crate::response::{json, not_found};
+use crate::response::{json, not_found_response};
 
 pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let policy = call.params.non_empty_value("policy");
     let has_policy = |role: &&std::sync::Arc<AclRole>| {
         policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
@@ -37,20 +37,20 @@ pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiE
 }
 
 pub(super) async fn get_role(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let id = call.required_path_suffix("Bad request: Missing role ID")?;
     match view.acl_role(&parse_acl_id("role", &id)?) {
         Some(role) => index.json_response(&call, &RoleJson::new(&view, role)),
-        None => Ok(not_found(HeaderMap::new())),
+        None => Ok(not_found_response(HeaderMap::new())),
     }
 }
 
 pub(super) async fn get_role_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let name = call.required_path_suffix("Bad request: Missing role Name")?;
     match view.acl_role_by_name(&name) {
         Some(role) => index.json_response(&call, &RoleJson::new(&view, role)),
-        None => Ok(not_found(HeaderMap::new())),
+        None => Ok(not_found_response(HeaderMap::new())),
     }
 }
 
@@ -59,9 +59,9 @@ pub(super) async fn create_role(api: Api, call: ApiCall, body: Body) -> Result<R
     if is_secondary_datacenter(&api) {
         return ReplicatedAclKind::Role.forward_write_to_primary(&api, &call, body).await;
     }
-    let input = read_role(body).await?;
-    require_no_id("role", &input.id)?;
-    store_role(&api, &call, generate_id()?, input).await
+    let input = read_role_input(body).await?;
+    reject_client_supplied_id("role", &input.id)?;
+    store_role(&api, &call, generate_uuid()?, input).await
 }
 
 pub(super) async fn update_role(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
@@ -74,8 +74,8 @@ pub(super) async fn update_role(api: Api, call: ApiCall, body: Body) -> Result<R
     if ReplicatedAclKind::Role.is_owned_by_primary(&api, &id) {
         return ReplicatedAclKind::Role.forward_write_to_primary(&api, &call, body).await;
     }
-    let input = read_role(body).await?;
-    require_matching_id("Role", &input.id, &id)?;
+    let input = read_role_input(body).await?;
+    require_body_id_matches_path("Role", &input.id, &id)?;
     if api.services.reader.load().acl_role(&id).is_none() {
         return Err(ApiError::Refused(format!("cannot find role {id}")));
     }
@@ -102,7 +102,7 @@ async fn store_role(
     let RoleInput { name, description, policies: links, identities, .. } = input;
     validate_acl_name("Role", &name)?;
     validate_identities(&identities, "role")?;
-    await_replication(api, |view| resolve_policy_links(view, &links).is_ok()).await;
+    wait_for_acl_replication(api, |view| resolve_policy_links(view, &links).is_ok()).await;
     let role = AclRole {
         id: id.clone(),
         name,

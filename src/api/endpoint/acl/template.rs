@@ -12,7 +12,7 @@ use crate::Api;
 use crate::endpoint::acl::links::validate_identities;
 use crate::endpoint::acl::require_acl_read;
 use crate::error::ApiError;
-use crate::json::acl::input::read_name_variable;
+use crate::json::acl::input::read_template_name_variable;
 use crate::json::acl::{PolicyJson, PolicyTemplateJson, format_rules};
 use crate::request::call::ApiCall;
 use crate::response::json;
@@ -37,12 +37,12 @@ pub(super) async fn preview_policy_template(
 ) -> Result<Response, ApiError> {
     require_acl_read(&api, &call)?;
     let template = template_from_path(&call)?;
-    let name = read_name_variable(body).await?;
+    let name = read_template_name_variable(body).await?;
     let template = template.name().to_owned();
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
     let identities = AclIdentities { templated, ..AclIdentities::default() };
     validate_identities(&identities, "preview")?;
-    let policies = identities.synthetic_policies().map(|policy| AclPolicy {
+    let policies = identities.generate_policies().map(|policy| AclPolicy {
         name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
         text: format_rules(&policy.rules),
         ..AclPolicy::clone(&policy)

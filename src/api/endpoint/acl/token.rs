@@ -22,18 +22,18 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
-    generate_id, parse_acl_id, require_matching_id, resolve_policy_links, resolve_role_links,
+    generate_uuid, parse_acl_id, require_body_id_matches_path, resolve_policy_links, resolve_role_links,
     validate_identities,
 };
 use crate::endpoint::acl::{
-    primary, read_acl_view, require_acl_read, require_acl_write, require_acls_enabled,
+    primary, authorize_and_read_acls, require_acl_read, require_acl_write, require_acls_enabled,
 };
 use crate::error::ApiError;
-use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token};
+use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token_input};
 use crate::json::acl::{SecretVisibility, TokenJson};
 use crate::read::blocking::read_view;
 use crate::relay::{forward_to_datacenter, forward_to_primary};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::response::json;
 
@@ -45,8 +45,8 @@ pub(super) async fn bootstrap_acl(
 ) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let secret = read_bootstrap_secret(body).await?;
-    call.check_datacenter(&api.options)?;
-    let last_bootstrap = api.services.reader.load().tables().acl_bootstrapped;
+    call.require_local_datacenter(&api.options)?;
+    let last_bootstrap = api.services.reader.load().table_revisions().acl_bootstrapped;
     if last_bootstrap == Revision(0) && api.options.primary_datacenter.is_some() {
         return Err(ApiError::Forbidden(BOOTSTRAP_IN_PRIMARY));
     }
@@ -58,7 +58,7 @@ pub(super) async fn bootstrap_acl(
     let token = AclToken {
         description: "Bootstrap Token (Global Management)".to_owned(),
         created: api.services.backend.now(),
-        ..AclToken::new(generate_id()?, parse_or_generate_secret(&secret)?).with_global_management()
+        ..AclToken::new(generate_uuid()?, parse_or_generate_secret(&secret)?).with_global_management()
     };
     let accessor = token.accessor.clone();
     let command = AclBootstrap { token, after: last_bootstrap };
@@ -67,7 +67,7 @@ pub(super) async fn bootstrap_acl(
 }
 
 pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
     let (policy, role) =
         (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
@@ -80,9 +80,9 @@ pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, Api
         policy.is_none_or(|policy| has(&token.policies, policy))
             && role.is_none_or(|role| has(&token.roles, role))
             && service.is_none_or(|service| has_service(token, service))
-            && method.is_none_or(|method| has_auth_method(token, method))
+            && method.is_none_or(|method| was_issued_by_auth_method(token, method))
     });
-    let visibility = secret_visibility(&call);
+    let visibility = secret_visibility_for_caller(&call);
     let items: Vec<_> =
         tokens.iter().map(|token| TokenJson::new(&view, token, visibility)).collect();
     index.json_response(&call, &items)
@@ -90,7 +90,7 @@ pub(super) async fn list_tokens(api: Api, call: ApiCall) -> Result<Response, Api
 
 /// Returns whether the token was created by a login with the auth method `method`
 /// (case-insensitive).
-fn has_auth_method(token: &AclToken, method: &str) -> bool {
+fn was_issued_by_auth_method(token: &AclToken, method: &str) -> bool {
     let name = method.to_lowercase();
     token.method.as_ref().is_some_and(|method| method.to_lowercase() == name)
 }
@@ -98,24 +98,24 @@ fn has_auth_method(token: &AclToken, method: &str) -> bool {
 /// Returns the token that the request was made with.
 pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let (view, index) =
-        read_view(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
-    let secret = api.services.tokens.secret_for(&call.principal);
+        read_view(&api, options, vec![Topic::Acl], |view| view.table_revisions().acl).await?;
+    let secret = api.services.tokens.token_secret_for_principal(&call.principal);
     let secret = secret
-        .filter(|secret| secret.as_str() != ANONYMOUS_SECRET || call.client_secret().is_some());
+        .filter(|secret| secret.as_str() != ANONYMOUS_SECRET || call.token_sent_by_client().is_some());
     let token = secret
         .and_then(|secret| view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
-        && call.client_secret().is_some()
+        && call.token_sent_by_client().is_some()
         && !call.is_cross_dc()
     {
         return forward_to_datacenter(&api, &call, primary.folded(), Method::GET, Bytes::new())
             .await;
     }
     // A caller without a token may see which token the agent uses by default, but not its secret.
-    let visibility = if call.client_secret().is_some() {
+    let visibility = if call.token_sent_by_client().is_some() {
         SecretVisibility::Visible
     } else {
         SecretVisibility::Hidden
@@ -128,10 +128,10 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
     if should_read_from_primary(&api, &call).await? {
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
-    let (view, index) = read_acl_view(&api, &call).await?;
+    let (view, index) = authorize_and_read_acls(&api, &call).await?;
     let accessor = call.required_path_suffix(MISSING_ID)?;
     let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
-    index.json_response(&call, &TokenJson::new(&view, &token, secret_visibility(&call)))
+    index.json_response(&call, &TokenJson::new(&view, &token, secret_visibility_for_caller(&call)))
 }
 
 /// Returns whether a read of the token in the request path must be forwarded to the primary
@@ -141,14 +141,14 @@ pub(super) async fn should_read_from_primary(api: &Api, call: &ApiCall) -> Resul
         return Ok(false);
     }
     require_acl_read(api, call)?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let accessor = parse_acl_id("token", &call.required_path_suffix(MISSING_ID)?)?;
     Ok(primary::is_missing_in_secondary_datacenter(api, |view| view.acl_token(&accessor).is_some())
         .await)
 }
 
 /// Reveals token secrets only to callers with `acl:write`.
-pub(super) fn secret_visibility(call: &ApiCall) -> SecretVisibility {
+pub(super) fn secret_visibility_for_caller(call: &ApiCall) -> SecretVisibility {
     if call.acl.can_write_acl() { SecretVisibility::Visible } else { SecretVisibility::Hidden }
 }
 
@@ -158,8 +158,8 @@ pub(super) async fn create_token(
     body: Body,
 ) -> Result<Response, ApiError> {
     require_acl_write(&api, &call)?;
-    let body = read_json(body).await?;
-    let input = read_token(body.clone().into()).await?;
+    let body = read_json_body_bytes(body).await?;
+    let input = read_token_input(body.clone().into()).await?;
     if !input.is_local && primary::is_secondary_datacenter(&api) {
         return forward_to_primary(&api, &call, Method::PUT, body).await;
     }
@@ -167,7 +167,7 @@ pub(super) async fn create_token(
         let text = "AuthMethod field is disallowed outside of Login";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    let token = new_token(&api, &input)?;
+    let token = build_token_from_input(&api, &input)?;
     store_token(&api, &call, token, input).await
 }
 
@@ -188,22 +188,22 @@ pub(super) async fn update_or_clone_token(
     };
     let accessor = parse_acl_id("token", accessor)?;
     if primary::primary_owns_token(&api, |view| view.acl_token(&accessor)).await {
-        return forward_to_primary(&api, &call, Method::PUT, read_json(body).await?).await;
+        return forward_to_primary(&api, &call, Method::PUT, read_json_body_bytes(body).await?).await;
     }
-    let input = read_token(body).await?;
+    let input = read_token_input(body).await?;
     let unknown = || ApiError::Refused(format!("Cannot find token {:?}", accessor.as_str()));
     let existing = api.services.reader.load().acl_token(&accessor).ok_or_else(unknown)?;
     if is_clone && existing.method.is_some() {
         let text = "Cannot clone a token created from an auth method";
         return Err(ApiError::Refused(text.to_owned()));
     }
-    if !input.method.is_empty() && !has_auth_method(&existing, &input.method) {
+    if !input.method.is_empty() && !was_issued_by_auth_method(&existing, &input.method) {
         return Err(ApiError::Refused(format!("Cannot change AuthMethod of {accessor}")));
     }
     if is_clone {
         return clone_token(&api, &call, &existing, input).await;
     }
-    require_matching_id("Token Accessor", &input.accessor, &accessor)?;
+    require_body_id_matches_path("Token Accessor", &input.accessor, &accessor)?;
     // Clients that may not read secrets send back the `<hidden>` placeholder.
     if !["", "<hidden>", existing.secret.as_str()].contains(&input.secret.as_str()) {
         return Err(ApiError::Refused("Changing a tokens SecretID is not permitted".to_owned()));
@@ -241,8 +241,8 @@ async fn clone_token(
     let description =
         if input.description.is_empty() { existing.description.clone() } else { input.description };
     let token = AclToken {
-        accessor: generate_id()?,
-        secret: TokenSecret::new(generate_id()?.as_str()),
+        accessor: generate_uuid()?,
+        secret: TokenSecret::new(generate_uuid()?.as_str()),
         description,
         is_local: existing.is_local || primary::is_secondary_datacenter(api),
         created: api.services.backend.now(),
@@ -254,12 +254,12 @@ async fn clone_token(
 }
 
 /// Builds a token with the requested accessor, secret and expiry. Missing IDs are generated.
-fn new_token(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
+fn build_token_from_input(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
     let view = api.services.reader.load();
     let already_in_use =
         |what: &str| ApiError::Refused(format!("Invalid Token: {what} is already in use"));
     let accessor = match input.accessor.as_str() {
-        "" => generate_id()?,
+        "" => generate_uuid()?,
         accessor => UuidText::new(accessor).map_err(|error| {
             let lookup = "Failed acl token lookup by accessor: failed acl token lookup";
             ApiError::Refused(format!("{lookup}: index error: {error}"))
@@ -276,7 +276,7 @@ fn new_token(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
     Ok(AclToken {
         is_local: input.is_local,
         created: now,
-        expires: requested_expiry(now, input)?,
+        expires: parse_requested_expiry(now, input)?,
         ..AclToken::new(accessor, secret)
     })
 }
@@ -284,7 +284,7 @@ fn new_token(api: &Api, input: &TokenInput) -> Result<AclToken, ApiError> {
 /// Validates the secret supplied by the client, or generates one if `input` is empty.
 fn parse_or_generate_secret(input: &str) -> Result<TokenSecret, ApiError> {
     match input {
-        "" => Ok(TokenSecret::new(generate_id()?.as_str())),
+        "" => Ok(TokenSecret::new(generate_uuid()?.as_str())),
         // Secrets are case-sensitive, so keep the original string instead of the parsed UUID.
         secret if UuidText::new(secret).is_ok() => Ok(TokenSecret::new(secret)),
         _ => Err(ApiError::Refused("Invalid Token: SecretID is not a valid UUID".to_owned())),
@@ -308,7 +308,7 @@ fn parse_expiration_time(text: &str) -> Result<Now, ApiError> {
 }
 
 /// Returns the expiry requested for a new token, or `None` if it never expires.
-fn requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, ApiError> {
+fn parse_requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, ApiError> {
     let ttl = if input.expires.is_empty() {
         input.ttl
     } else {
@@ -342,13 +342,13 @@ async fn store_token(
 ) -> Result<Response, ApiError> {
     validate_identities(&input.identities, "token")?;
     if token.is_local {
-        reject_datacenter_lists(&input.identities)?;
+        reject_datacenter_scoped_identities(&input.identities)?;
     }
     let has_links = |view: &View| {
         resolve_policy_links(view, &input.policies).is_ok()
             && resolve_role_links(view, &input.roles).is_ok()
     };
-    primary::await_replication(api, has_links).await;
+    primary::wait_for_acl_replication(api, has_links).await;
     let view = api.services.reader.load_full();
     let token = AclToken {
         description: input.description,
@@ -365,7 +365,7 @@ async fn store_token(
 
 /// Rejects service identities and templated policies that list datacenters. Used for local tokens,
 /// which are valid in only one datacenter.
-fn reject_datacenter_lists(identities: &AclIdentities) -> Result<(), ApiError> {
+fn reject_datacenter_scoped_identities(identities: &AclIdentities) -> Result<(), ApiError> {
     let services = identities.services.iter();
     let services = services.map(|item| ("Service identity", &item.service, &item.datacenters));
     let templated = identities.templated.iter();

@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::object::{JsonObject, parse_json};
 use crate::request::authorize::{authorize_check_change, authorize_check_registration};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::response::{self, empty_ok_response};
@@ -37,7 +37,7 @@ pub(crate) async fn list_local_checks(api: Api, call: ApiCall) -> Result<Respons
         filter.retain_matching(checks.map(|check| CheckJson::from_local(check, &local, node)))?;
     let by_id: BTreeMap<&str, &CheckJson<'_>> =
         filtered.iter().map(|check| (check.check_id, check)).collect();
-    response::json_list(&call, &by_id)
+    response::json_response_without_index(&call, &by_id)
 }
 
 pub(crate) async fn register_check(
@@ -45,7 +45,7 @@ pub(crate) async fn register_check(
     call: ApiCall,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let decoded = lictor_config::check_from_json(&body);
     let definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let node = &api.options.node;
@@ -88,7 +88,7 @@ pub(crate) async fn update_ttl_check(
     body: Body,
 ) -> Result<Response, ApiError> {
     let id = call.path_suffix()?;
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let value = parse_json(&body)?;
     let root = JsonObject::from_value(&value, "checkUpdate")?
         .reject_unknown_fields(&["Status", "Output"])?;
@@ -103,7 +103,7 @@ async fn set_ttl_status_with_note(
     call: &ApiCall,
     status: HealthStatus,
 ) -> Result<Response, ApiError> {
-    let note = call.params.first("note").unwrap_or_default();
+    let note = call.params.first_value("note").unwrap_or_default();
     set_ttl_status(api, call, &call.path_suffix()?, status, note).await
 }
 

@@ -13,7 +13,7 @@ use crate::json::check::CheckJson;
 use crate::json::service::AgentServiceJson;
 use crate::request::call::ApiCall;
 use crate::request::guard::deny_unless;
-use crate::response::{REASON, json_with_headers, plain_text};
+use crate::response::{REASON, json_response_with_headers, plain_text_response};
 use crate::{Api, ApiOptions};
 use lictor_agent::{LocalService, LocalView};
 
@@ -56,11 +56,11 @@ pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response
         let missing =
             LocalHealthJson { aggregated_status: "critical", service: None, checks: None };
         let reason = format!("ServiceId {id} not found");
-        return health_response(&call, StatusCode::NOT_FOUND, &reason, &missing);
+        return build_health_response(&call, StatusCode::NOT_FOUND, &reason, &missing);
     };
     deny_unless(call.acl.can_read_service(&service.definition.name))?;
     let (aggregated, health) = evaluate_service_health(&local, service, &api.options);
-    health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
+    build_health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
 }
 
 /// Returns the health of all local services with the given name. The worst of them determines the
@@ -78,11 +78,11 @@ pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Respon
     let (statuses, health): (Vec<AggregatedStatus>, Vec<_>) = evaluated.unzip();
     match statuses.into_iter().max() {
         Some(aggregated) => {
-            health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
+            build_health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
         }
         None => {
             let reason = format!("ServiceName {name} Not Found");
-            health_response(&call, StatusCode::NOT_FOUND, &reason, &health)
+            build_health_response(&call, StatusCode::NOT_FOUND, &reason, &health)
         }
     }
 }
@@ -117,7 +117,7 @@ fn evaluate_service_health<'a>(
     (aggregated, health)
 }
 
-fn health_response<T: serde::Serialize>(
+fn build_health_response<T: serde::Serialize>(
     call: &ApiCall,
     status: StatusCode,
     reason: &str,
@@ -127,8 +127,8 @@ fn health_response<T: serde::Serialize>(
     if let Ok(value) = HeaderValue::from_str(reason) {
         headers.insert(REASON, value);
     }
-    if call.prefers_text || call.params.first("format") == Some("text") {
-        return Ok((headers, plain_text(status, reason)).into_response());
+    if call.prefers_text || call.params.first_value("format") == Some("text") {
+        return Ok((headers, plain_text_response(status, reason)).into_response());
     }
-    json_with_headers(call.pretty, status, headers, health)
+    json_response_with_headers(call.pretty, status, headers, health)
 }

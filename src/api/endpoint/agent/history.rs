@@ -15,11 +15,11 @@ use crate::{Api, response};
 
 /// Returns the changes within the `?since` period (24 hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let period = parse_duration(call.params.non_empty_value("since").unwrap_or("24h"));
     let period = period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))?;
     let backend = &api.services.backend;
-    let ((history, unreachable), now) = (backend.collect_history().await, backend.now());
+    let ((history, unreachable), now) = (backend.collect_change_history().await, backend.now());
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
         // Omit changes of the `serfHealth` check, because the history already has the same events
@@ -35,7 +35,7 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
         "Summary": summarize_history(&entries),
         "Changes": entries.iter().map(history_entry_json).collect::<Vec<_>>(),
     });
-    response::json_list(&call, &report)
+    response::json_response_without_index(&call, &report)
 }
 
 fn history_entry_json(entry: &HistoryEntry) -> Value {

@@ -25,7 +25,7 @@ use crate::json::coordinate::CoordinateJson;
 use crate::request::call::{ApiCall, parse_bool};
 use crate::request::filter::FilterSchema;
 use crate::request::guard::PermissionExt as _;
-use crate::response::{empty_ok_response, json, json_list};
+use crate::response::{empty_ok_response, json, json_response_without_index};
 use crate::router::{Routes, get, put};
 use crate::{Api, OutlineSource};
 
@@ -35,7 +35,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/members", get(list_members))
         .route("/v1/agent/maintenance", put(set_node_maintenance))
         .route("/v1/agent/reload", put(reload_config))
-        .route("/v1/agent/outline", get(get_config_outline))
+        .route("/v1/agent/outline", get(get_config_summary))
         .route("/v1/agent/leave", put(leave_cluster))
         .route("/v1/agent/host", get(get_host_info))
         .route("/v1/agent/tasks", get(tasks::list_tasks))
@@ -82,7 +82,7 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         debug_config: backend.debug_config(),
         coord: options
             .coordinates_enabled
-            .then(|| CoordinateJson::new(&local_coordinate(&view, &options.node))),
+            .then(|| CoordinateJson::new(&node_coordinate_or_origin(&view, &options.node))),
         member: member.map(MemberJson::new),
         stats: backend.stats(),
         xds: XdsJson::default(),
@@ -92,7 +92,7 @@ async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Returns this node's network coordinate, or the origin if none is stored yet.
-fn local_coordinate(view: &View, node: &NodeName) -> Coordinate {
+fn node_coordinate_or_origin(view: &View, node: &NodeName) -> Coordinate {
     let coordinates = view.node_coordinates(node.folded());
     let coordinate = coordinates.and_then(|coordinates| coordinates.segments.get(""));
     coordinate.copied().unwrap_or_else(Coordinate::origin)
@@ -120,7 +120,7 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let is_wan = call.params.non_empty_value("wan").is_some();
     let members = if is_wan { backend.wan_members() } else { backend.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
-    json_list(&call, &filter.retain_matching(output.map(MemberJson::new))?)
+    json_response_without_index(&call, &filter.retain_matching(output.map(MemberJson::new))?)
 }
 
 /// Enables or disables maintenance mode, which excludes the whole node from service discovery.
@@ -135,7 +135,7 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
-    api.services.backend.reload().await.map_err(ApiError::Refused)?;
+    api.services.backend.reload_config().await.map_err(ApiError::Refused)?;
     Ok(empty_ok_response())
 }
 
@@ -144,7 +144,7 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 ///
 /// This preview is not a parameter of `/v1/agent/reload`, because an older agent would ignore the
 /// parameter and actually reload.
-async fn get_config_outline(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_config_summary(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
@@ -152,7 +152,7 @@ async fn get_config_outline(api: Api, call: ApiCall) -> Result<Response, ApiErro
         if call.bool_param("next")? { OutlineSource::Files } else { OutlineSource::Running };
     json(
         call.pretty,
-        &api.services.backend.config_outline(source).await.map_err(ApiError::Refused)?,
+        &api.services.backend.summarize_config(source).await.map_err(ApiError::Refused)?,
     )
 }
 
@@ -160,7 +160,7 @@ async fn leave_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
-    api.services.backend.leave().await.map_err(ApiError::Refused)?;
+    api.services.backend.leave_cluster().await.map_err(ApiError::Refused)?;
     Ok(empty_ok_response())
 }
 
@@ -172,7 +172,7 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let address = call.path_suffix()?;
     let error = |reason| ApiError::Refused(format!("Failed to join {address}: {reason}"));
     let is_wan = call.params.has("wan");
-    api.services.backend.join(address.clone(), is_wan).await.map_err(error)?;
+    api.services.backend.join_gossip_pool(address.clone(), is_wan).await.map_err(error)?;
     Ok(empty_ok_response())
 }
 
@@ -212,7 +212,7 @@ async fn abandon_previous_cluster(api: Api, call: ApiCall) -> Result<Response, A
 /// Parses the `enable` and `reason` parameters. Returns `Some(reason)` to enter maintenance mode
 /// and `None` to leave it.
 fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> {
-    let Some(enable) = call.params.first("enable") else {
+    let Some(enable) = call.params.first_value("enable") else {
         return Err(ApiError::Invalid("Missing value for enable".to_owned()));
     };
     let invalid = || ApiError::Invalid(format!("Invalid value for enable: {enable:?}"));

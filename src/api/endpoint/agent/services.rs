@@ -14,11 +14,11 @@ use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
 use crate::read::blocking::wait_for_change;
 use crate::request::authorize::{authorize_service_change, authorize_service_registration};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
-use crate::response::{self, CONTENT_HASH, empty_ok_response, json_with_headers, to_json_bytes};
+use crate::response::{self, CONTENT_HASH, empty_ok_response, json_response_with_headers, to_json_bytes};
 use lictor_agent::{AgentError, LocalView};
 
 /// Returns the local services that the caller may read, keyed by ID.
@@ -32,14 +32,14 @@ pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Respo
     let filtered = filter.retain_matching(visible)?;
     let by_id: BTreeMap<&str, &AgentServiceJson<'_>> =
         filtered.iter().map(|service| (service.id, service)).collect();
-    response::json_list(&call, &by_id)
+    response::json_response_without_index(&call, &by_id)
 }
 
 /// Returns a local service and its content hash. With `?hash`, blocks until the hash differs from
 /// the given one.
 pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let text = call.path_suffix()?;
-    let block = call.hash_blocking_options(&api.options)?;
+    let block = call.parse_hash_blocking_options(&api.options)?;
     let unknown = || ApiError::NotFound(format!("unknown service ID: {text}"));
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
     let (agent, datacenter) = (&api.services.agent, api.options.datacenter.folded());
@@ -50,7 +50,7 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let mut watcher = agent.watch_local_view();
     if let Some((client_hash, wait)) = block {
         let changed = async {
-            while content_hash(&agent.local(), &id, datacenter)?
+            while hash_local_service(&agent.local(), &id, datacenter)?
                 .is_some_and(|hash| hash == client_hash)
             {
                 watcher.changed().await;
@@ -62,17 +62,17 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let local = agent.local();
     let service = local.services.get(&id).ok_or_else(unknown)?;
     deny_unless(call.acl.can_read_service(&service.definition.name))?;
-    let hash = content_hash(&local, &id, datacenter)?.unwrap_or_default();
+    let hash = hash_local_service(&local, &id, datacenter)?.unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Ok(value) = HeaderValue::from_str(&hash) {
         headers.insert(CONTENT_HASH, value);
     }
-    let visible = AgentServiceJson::new(&service.definition, datacenter).with_hash(hash);
-    json_with_headers(call.pretty, StatusCode::OK, headers, &visible)
+    let visible = AgentServiceJson::new(&service.definition, datacenter).with_content_hash(hash);
+    json_response_with_headers(call.pretty, StatusCode::OK, headers, &visible)
 }
 
 /// Returns the content hash of a local service, or `None` if it is not registered.
-fn content_hash(
+fn hash_local_service(
     local: &LocalView,
     id: &ServiceId,
     datacenter: &str,
@@ -87,7 +87,7 @@ pub(crate) async fn register_service(
     call: ApiCall,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let decoded = lictor_config::service_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let replace_checks = call.bool_param("replace-existing-checks")?;

@@ -25,7 +25,7 @@ pub(super) async fn list_tasks(api: Api, call: ApiCall) -> Result<Response, ApiE
     let report = json!({
         "Tasks": runtime.num_alive_tasks(),
         "Queued": runtime.global_queue_depth(),
-        "BlockingQueries": api.services.reader.waiter_count(),
+        "BlockingQueries": api.services.reader.blocking_query_count(),
         "Parts": supervised.collect::<Vec<_>>(),
         "Threads": threads.filter_map(|entry| read_thread_stats(&entry.path())).collect::<Vec<_>>(),
     });

@@ -15,23 +15,23 @@ use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::cluster::{ClusterStatus, PeerReport, RaftPeer};
 
 use crate::Api;
-use crate::endpoint::operator::raft_servers;
+use crate::endpoint::operator::raft_servers_to_json;
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 use crate::json::operator::{
     AutopilotConfigJson, AutopilotHealthJson, AutopilotStateJson, ServerHealthJson,
 };
-use crate::read::blocking::ensure_freshness;
-use crate::request::body::read_json;
+use crate::read::blocking::wait_for_read_consistency;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::request::params::parse_number;
-use crate::response::{json, json_with_headers};
+use crate::response::{json, json_response_with_headers};
 
 pub(crate) async fn get_autopilot_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
-    let options = call.read_options(&api.options)?;
-    ensure_freshness(&api, options.freshness).await?;
+    let options = call.parse_read_options(&api.options)?;
+    wait_for_read_consistency(&api, options.freshness).await?;
     let view = api.services.reader.load_full();
     json(call.pretty, &AutopilotConfigJson::new(view.autopilot().map(|entry| &**entry)))
 }
@@ -44,15 +44,15 @@ pub(crate) async fn set_autopilot_config(
     body: Body,
 ) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
-    call.check_datacenter(&api.options)?;
-    let body = read_json(body).await?;
+    call.require_local_datacenter(&api.options)?;
+    let body = read_json_body_bytes(body).await?;
     let settings = parse_autopilot_config(&body).map_err(|error| match error {
         ApiError::Decode(text) => {
             ApiError::Invalid(format!("Bad request: Error parsing autopilot config: {text}"))
         }
         other => other,
     })?;
-    let cas = call.params.first("cas").map(|text| {
+    let cas = call.params.first_value("cas").map(|text| {
         let invalid = |error: ApiError| {
             ApiError::Invalid(format!("Bad request: Error parsing cas value: {error}"))
         };
@@ -96,17 +96,17 @@ fn parse_autopilot_config(body: &[u8]) -> Result<AutopilotConfig, ApiError> {
 /// the status code.
 pub(crate) async fn get_autopilot_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let health = evaluate_cluster_health(&api);
     let status = if health.healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
-    json_with_headers(call.pretty, status, HeaderMap::new(), &health)
+    json_response_with_headers(call.pretty, status, HeaderMap::new(), &health)
 }
 
 /// Handles `/v1/operator/autopilot/state`, which reports server health in the format of newer
 /// Consul versions.
 pub(crate) async fn get_autopilot_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     json(call.pretty, &AutopilotStateJson::new(evaluate_cluster_health(&api)))
 }
 
@@ -119,11 +119,11 @@ fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
         now: api.services.backend.now(),
     };
     let settings = view.autopilot_settings();
-    let health = context.cluster.health(&api.options.node, &context.members, &settings);
-    let ids = raft_servers(api, &context.cluster, &view).into_iter().map(|server| server.id);
+    let health = context.cluster.compute_server_health(&api.options.node, &context.members, &settings);
+    let ids = raft_servers_to_json(api, &context.cluster, &view).into_iter().map(|server| server.id);
     let peers = ids.zip(&context.cluster.peers).zip(&health.peers);
     let servers = peers
-        .map(|((id, peer), is_healthy)| context.server_health(id, peer, *is_healthy))
+        .map(|((id, peer), is_healthy)| context.build_server_health_entry(id, peer, *is_healthy))
         .collect();
     AutopilotHealthJson::new(servers, &health)
 }
@@ -140,11 +140,11 @@ struct ServerHealthContext<'a> {
 impl ServerHealthContext<'_> {
     /// Builds one server's health entry. Its Raft statistics are zero unless the server has
     /// reported them recently.
-    fn server_health(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
+    fn build_server_health_entry(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);
         let report = if peer.node == self.api.options.node {
-            Some(cluster.local_report(peer.id))
+            Some(cluster.build_own_status_report(peer.id))
         } else {
             cluster.reports.iter().find(|report| report.id == peer.id).cloned()
         };

@@ -18,7 +18,7 @@ use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
 use crate::json::operator::KeyringJson;
 use crate::relay::forward_to_datacenter;
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::{empty_ok_response, json};
@@ -30,12 +30,12 @@ pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response
     let is_local_only = parse_local_only(&call)?;
     let mut errors = KeyringErrors::default();
     let mut pools = Vec::new();
-    for is_wan in pools_to_query(&call, is_local_only) {
+    for is_wan in gossip_pools_to_query(&call, is_local_only) {
         let responses =
             api.services.backend.run_keyring_operation(is_wan, KeyringOperation::List).await;
         errors.record_failures(&api, is_wan, &responses);
         pools.push(
-            serde_json::to_value(summarize_keyring(&api, is_wan, &responses)).unwrap_or_default(),
+            serde_json::to_value(count_members_per_key(&api, is_wan, &responses)).unwrap_or_default(),
         );
     }
     if !is_local_only {
@@ -87,17 +87,17 @@ async fn change_keyring(
     call.acl.can_write_keyring().or_deny("keyring:write", "")?;
     if parse_local_only(call)? {
         let text = "Invalid use of local-only: local-only can only be set for list requests";
-        return Err(bad_request(text));
+        return Err(bad_request_error(text));
     }
-    let body = read_json(body).await?;
+    let body = read_json_body_bytes(body).await?;
     let key = parse_json(&body).and_then(|value| {
         Ok(JsonObject::from_value(&value, "keyringArgs")?.get_str("Key")?.to_owned())
     });
-    let key = key.map_err(|error| bad_request(&error.to_string()))?;
+    let key = key.map_err(|error| bad_request_error(&error.to_string()))?;
     let mut errors = KeyringErrors::default();
     match GossipKey::new(&key) {
         Ok(key) => {
-            for is_wan in pools_to_query(call, false) {
+            for is_wan in gossip_pools_to_query(call, false) {
                 let responses = api
                     .services
                     .backend
@@ -108,8 +108,8 @@ async fn change_keyring(
             query_remote_datacenters(api, call, method, &body, &mut errors).await;
         }
         Err(error) => {
-            for is_wan in pools_to_query(call, false) {
-                errors.0.push(format!("{} error: {error}", pool_name(api, is_wan)));
+            for is_wan in gossip_pools_to_query(call, false) {
+                errors.0.push(format!("{} error: {error}", gossip_pool_name(api, is_wan)));
             }
         }
     }
@@ -117,7 +117,7 @@ async fn change_keyring(
 }
 
 /// Returns the gossip pools to query: `true` for the WAN pool, `false` for the LAN pool.
-fn pools_to_query(call: &ApiCall, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
+fn gossip_pools_to_query(call: &ApiCall, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
     let includes_wan = !is_local_only && !is_from_remote_datacenter(call);
     [true, false].into_iter().filter(move |is_wan| !is_wan || includes_wan)
 }
@@ -149,7 +149,7 @@ async fn query_remote_datacenters(
             {
                 Ok(response) => {
                     let is_success = response.status().is_success();
-                    read_json(response.into_body()).await.map(|body| (is_success, body))
+                    read_json_body_bytes(response.into_body()).await.map(|body| (is_success, body))
                 }
                 Err(error) => Err(error),
             };
@@ -171,7 +171,7 @@ async fn query_remote_datacenters(
 }
 
 /// Counts how many members of a pool have each key.
-fn summarize_keyring(api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) -> KeyringJson {
+fn count_members_per_key(api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) -> KeyringJson {
     let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
     for MemberKeyringReport { report, .. } in responses {
         for key in &report.keys {
@@ -201,20 +201,20 @@ fn parse_local_only(call: &ApiCall) -> Result<bool, ApiError> {
                 }
                 _ => "invalid syntax",
             };
-            bad_request(&format!(
+            bad_request_error(&format!(
                 "Error parsing relay factor: strconv.Atoi: parsing {text:?}: {reason}"
             ))
         };
         let factor: i64 = text.parse().map_err(invalid)?;
         if !(0..=RELAY_FACTOR_MAX).contains(&factor) {
             let text = format!("Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]");
-            return Err(bad_request(&format!("Invalid relay-factor: {text}")));
+            return Err(bad_request_error(&format!("Invalid relay-factor: {text}")));
         }
     }
     call.bool_param("local-only")
 }
 
-fn bad_request(text: &str) -> ApiError {
+fn bad_request_error(text: &str) -> ApiError {
     ApiError::Invalid(format!("Bad request: {text}"))
 }
 
@@ -230,7 +230,7 @@ impl KeyringErrors {
         });
         let failures: Vec<String> = failures.collect();
         if !failures.is_empty() {
-            let (pool, count) = (pool_name(api, is_wan), failures.len());
+            let (pool, count) = (gossip_pool_name(api, is_wan), failures.len());
             self.0
                 .push(format!("{pool} error: {count}/{} nodes reported failure", responses.len()));
             self.0.extend(failures);
@@ -249,7 +249,7 @@ impl KeyringErrors {
     }
 }
 
-fn pool_name(api: &Api, is_wan: bool) -> String {
+fn gossip_pool_name(api: &Api, is_wan: bool) -> String {
     if is_wan { "WAN".to_owned() } else { format!("{} (LAN)", api.options.datacenter) }
 }
 

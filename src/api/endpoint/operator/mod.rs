@@ -35,10 +35,10 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Returns the Raft servers in the same order as `cluster.peers`.
-pub(crate) fn raft_servers(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<RaftServerJson> {
+pub(crate) fn raft_servers_to_json(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<RaftServerJson> {
     let local = (&api.options.node, api.options.node_id.as_str());
     let server = |peer: &RaftPeer| RaftServerJson {
-        id: peer.public_id(view, local),
+        id: peer.server_id_for_api(view, local),
         node: peer.node.as_str().to_owned(),
         address: peer.address.to_string(),
         leader: cluster.leader == Some(peer.id),

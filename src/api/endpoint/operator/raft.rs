@@ -6,20 +6,20 @@ use lictor_state::cluster::PeerChange;
 use serde::Serialize;
 
 use crate::Api;
-use crate::endpoint::operator::raft_servers;
+use crate::endpoint::operator::raft_servers_to_json;
 use crate::error::ApiError;
 use crate::json::operator::{RaftConfigurationJson, RaftServerJson};
-use crate::read::blocking::ensure_freshness;
+use crate::read::blocking::wait_for_read_consistency;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::json;
 
 pub(crate) async fn get_raft_configuration(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
-    let options = call.read_options(&api.options)?;
-    ensure_freshness(&api, options.freshness).await?;
+    let options = call.parse_read_options(&api.options)?;
+    wait_for_read_consistency(&api, options.freshness).await?;
     let cluster = api.services.proposer.cluster_status();
-    let servers = raft_servers(&api, &cluster, &api.services.reader.load());
+    let servers = raft_servers_to_json(&api, &cluster, &api.services.reader.load());
     json(call.pretty, &RaftConfigurationJson { servers, index: cluster.membership_index })
 }
 
@@ -28,7 +28,7 @@ pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, Api
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let bad_request = |message: &str| Err(ApiError::Invalid(format!("Bad request: {message}")));
     let (id, address) = (call.params.non_empty_value("id"), call.params.non_empty_value("address"));
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let (kind, value) = match (id, address) {
         (None, None) => {
             return bad_request(
@@ -46,7 +46,7 @@ pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, Api
         _ => server.address == value,
     });
     let change = PeerChange::Remove(peer_id.ok_or_else(missing)?);
-    api.services.proposer.change_peers(&call.principal, change).await?;
+    api.services.proposer.change_raft_peers(&call.principal, change).await?;
     Ok(crate::response::empty_ok_response())
 }
 
@@ -60,7 +60,7 @@ struct LeaderTransferJson {
 /// Transfers leadership to another server, optionally selected by `?id`.
 pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let to = match call.params.non_empty_value("id") {
         None => None,
         Some(id) => {
@@ -69,14 +69,14 @@ pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response,
             Some(find_peer_id(&api, |server| server.id == id).ok_or_else(missing)?)
         }
     };
-    api.services.proposer.change_peers(&call.principal, PeerChange::Lead(to)).await?;
+    api.services.proposer.change_raft_peers(&call.principal, PeerChange::Lead(to)).await?;
     json(call.pretty, &LeaderTransferJson { success: true })
 }
 
 /// Returns the numeric Raft ID of the first server that matches `predicate`.
 fn find_peer_id(api: &Api, predicate: impl Fn(&RaftServerJson) -> bool) -> Option<u64> {
     let cluster = api.services.proposer.cluster_status();
-    let servers = raft_servers(api, &cluster, &api.services.reader.load());
+    let servers = raft_servers_to_json(api, &cluster, &api.services.reader.load());
     let position = servers.iter().position(predicate)?;
     cluster.peers.get(position).map(|peer| peer.id)
 }

@@ -16,9 +16,9 @@ use crate::request::guard::PermissionExt as _;
 /// Counts nodes, services and instances.
 pub(crate) async fn get_usage(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_operator().or_deny("operator:read", "")?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Nodes, Topic::Services];
-    let revision = |view: &View| view.tables().nodes.max(view.tables().services);
+    let revision = |view: &View| view.table_revisions().nodes.max(view.table_revisions().services);
     let (view, index) = read_view(&api, options, topics, revision).await?;
     let datacenter = api.options.datacenter.folded().to_owned();
     let usage = BTreeMap::from([(datacenter, UsageCountsJson::new(&view))]);

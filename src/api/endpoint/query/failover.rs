@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::{QueryExecution, read_without_blocking};
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::{RelayingAgent, forward_via_relay, local_relaying_agent};
-use crate::request::body::read_json;
+use crate::relay::{RelayingAgent, forward_via_relay, describe_agent_for_forwarding};
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
 /// The body of a failover request to another datacenter.
@@ -38,8 +38,8 @@ pub(super) async fn query_failover_datacenters(
 ) -> Option<Response> {
     let datacenters = api.services.datacenters.as_ref()?;
     let rules = api.services.rules.load_full();
-    let agent = call.agent().cloned().unwrap_or_else(|| local_relaying_agent(api, rules));
-    let others = datacenters.list().into_iter().map(|area| area.datacenter);
+    let agent = call.agent().cloned().unwrap_or_else(|| describe_agent_for_forwarding(api, rules));
+    let others = datacenters.list_datacenters().into_iter().map(|area| area.datacenter);
     let others: Vec<Datacenter> = others.filter(|name| *name != api.options.datacenter).collect();
     let mut last = None;
     let candidates = execution.query.service.failover.candidate_datacenters(&others);
@@ -53,7 +53,7 @@ pub(super) async fn query_failover_datacenters(
         let body = serde_json::to_vec(&failover_query).unwrap_or_default();
         // Mark the request as cross-datacenter, so that the receiver does not forward it again.
         let agent = RelayingAgent { is_cross_dc: true, ..agent.clone() };
-        let Some(relay) = datacenters.relay_to(datacenter.folded()) else { continue };
+        let Some(relay) = datacenters.relay_to_datacenter(datacenter.folded()) else { continue };
         match forward_via_relay(call, (relay, agent), Method::PUT, body.into()).await {
             Ok(mut response) if response.status().is_success() => {
                 let is_empty = response.headers_mut().remove(EMPTY_RESULT_HEADER).is_some();
@@ -80,7 +80,7 @@ pub(super) async fn execute_failover_query(
     call: &ApiCall,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let failover_query: FailoverQuery = serde_json::from_slice(&read_json(body).await?)
+    let failover_query: FailoverQuery = serde_json::from_slice(&read_json_body_bytes(body).await?)
         .map_err(|error| ApiError::Invalid(format!("Invalid prepared query: {error}")))?;
     let FailoverQuery { query, near, limit, failovers } = failover_query;
     // Allow stale reads: slightly outdated instances are better than none.

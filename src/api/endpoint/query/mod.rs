@@ -25,27 +25,27 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::prepared_query::{
     PreparedQueryInput, PreparedQueryJson, QueryCreatedJson, QueryExplanationJson, QueryMetaJson,
-    QueryResultJson, parse_query,
+    QueryResultJson, parse_prepared_query,
 };
 use crate::json::service::InstanceJson;
 use crate::read::blocking::read_view;
-use crate::read::near::near_context;
-use crate::request::body::read_json;
+use crate::read::near::build_near_context;
+use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
 use crate::request::guard::deny_unless;
 use crate::response::{QueryMeta, empty_ok_response, json, translate};
 use crate::router::{Routes, get as on_get, method_not_allowed};
-use crate::telemetry::record_elapsed;
+use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route("/v1/query", on_get(list_queries).post(create_query))
-        .route("/v1/query/", on_get(dispatch_query_get).put(update_query).delete(delete_query))
+        .route("/v1/query/", on_get(get_execute_or_explain_query).put(update_query).delete(delete_query))
 }
 
 async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let options = call.read_options(&api.options)?;
-    let revision = |view: &View| view.tables().prepared_queries;
+    let options = call.parse_read_options(&api.options)?;
+    let revision = |view: &View| view.table_revisions().prepared_queries;
     let (view, index) = read_view(&api, options, vec![Topic::PreparedQueries], revision).await?;
     let items = view.prepared_queries().filter(|query| call.can_see_query(query));
     let items: Vec<_> = items.map(|query| PreparedQueryJson::new(query, &call)).collect();
@@ -54,10 +54,10 @@ async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 
 /// Stores a prepared query under a newly generated ID.
 async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let uuid = Uuid::new_v4().to_string();
     let id = PreparedQueryId::new(&uuid).map_err(|error| ApiError::Internal(error.to_string()))?;
-    let input = parse_query(&read_json(body).await?, id)?;
+    let input = parse_prepared_query(&read_json_body_bytes(body).await?, id)?;
     if !input.id.is_empty() {
         let text = "ID must be empty when creating a new prepared query";
         return Err(ApiError::Refused(text.to_owned()));
@@ -70,19 +70,19 @@ async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
 }
 
 /// Returns, executes (`/execute`) or explains (`/explain`) a prepared query, depending on the path.
-async fn dispatch_query_get(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+async fn get_execute_or_explain_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
-    match QueryAction::split_path(&path) {
+    match QueryAction::split_name_and_action(&path) {
         (name, QueryAction::Execute) => {
             let started = Instant::now();
             let executed = execute_query(&api, &call, name).await;
-            record_elapsed("consul.prepared-query.execute", started);
+            record_elapsed_ms("consul.prepared-query.execute", started);
             executed
         }
         (name, QueryAction::Explain) => {
             let started = Instant::now();
             let explained = explain_query(&api, &call, name).await;
-            record_elapsed("consul.prepared-query.explain", started);
+            record_elapsed_ms("consul.prepared-query.explain", started);
             explained
         }
         (id, QueryAction::None) => get_query(&api, &call, id).await,
@@ -93,22 +93,22 @@ async fn dispatch_query_get(api: Api, call: ApiCall) -> Result<Response, ApiErro
 /// other datacenters.
 async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
-    let (id, action) = QueryAction::split_path(&path);
+    let (id, action) = QueryAction::split_name_and_action(&path);
     if action == QueryAction::Execute && call.is_cross_dc() {
         return failover::execute_failover_query(&api, &call, body).await;
     }
     if action != QueryAction::None {
-        return Ok(allow_only_get_response(&Method::PUT));
+        return Ok(method_not_allowed_except_get(&Method::PUT));
     }
-    call.check_datacenter(&api.options)?;
-    let body = read_json(body).await?;
+    call.require_local_datacenter(&api.options)?;
+    let body = read_json_body_bytes(body).await?;
     let id = PreparedQueryId::new(id);
     // Report an invalid body before an invalid or unknown ID. An empty body is parsed as an empty
     // query.
     let body_id = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
     let body_id = body_id.map_err(|error| ApiError::Internal(error.to_string()))?;
     let body = if body.is_empty() { &b"null"[..] } else { &body };
-    let input = parse_query(body, body_id)?;
+    let input = parse_prepared_query(body, body_id)?;
     let id = id.map_err(invalid_id_error)?;
     call.authorize_query_write(&input.query)?;
     let existing = find_existing_query(&api, &id)?;
@@ -123,10 +123,10 @@ async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, A
 
 async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let path = call.path_suffix()?;
-    let (id, QueryAction::None) = QueryAction::split_path(&path) else {
-        return Ok(allow_only_get_response(&Method::DELETE));
+    let (id, QueryAction::None) = QueryAction::split_name_and_action(&path) else {
+        return Ok(method_not_allowed_except_get(&Method::DELETE));
     };
-    call.check_datacenter(&api.options)?;
+    call.require_local_datacenter(&api.options)?;
     let id = PreparedQueryId::new(id).map_err(invalid_id_error)?;
     let existing = find_existing_query(&api, &id)?;
     call.authorize_query_write(&existing)?;
@@ -138,14 +138,14 @@ async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiError> {
     let id =
         PreparedQueryId::new(id).map_err(|error| ApiError::Refused(invalid_id_message(error)))?;
-    let options = call.read_options(&api.options)?;
+    let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::PreparedQuery(id.clone())];
     // Give a deleted prepared query the highest revision, so that a blocking query for it returns
     // immediately. IDs are never reused, so it cannot reappear.
     let gone = Revision(u64::MAX);
     let revision = |view: &View| view.prepared_query(&id).map_or(gone, |q| q.modify_revision);
     let (view, index) = read_view(api, options, topics, revision).await?;
-    let query = view.prepared_query(&id).ok_or_else(query_not_found)?;
+    let query = view.prepared_query(&id).ok_or_else(query_not_found_error)?;
     // For an unnamed query, knowing its ID is sufficient authorization.
     deny_unless(query.acl_name().is_none() || call.can_see_query(query))?;
     index.json_response(call, &[PreparedQueryJson::new(query, call)])
@@ -161,8 +161,8 @@ async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response
         })?,
     };
     let (view, index) =
-        read_without_blocking(api, call.cacheable_read_options(&api.options)?).await?;
-    let ResolvedQuery { query, filter, .. } = resolve_query(&view, name)?;
+        read_without_blocking(api, call.parse_cacheable_read_options(&api.options)?).await?;
+    let ResolvedQuery { query, filter, .. } = resolve_query_by_name(&view, name)?;
     let filter =
         if is_mesh { Arc::new(InstanceFilter::clone(&filter).only_mesh_proxies()) } else { filter };
     let near = call.params.non_empty_value("near").unwrap_or(&query.service.near);
@@ -216,24 +216,24 @@ impl QueryExecution<'_> {
         let acl = query_auth.as_ref().unwrap_or(&call.acl);
         let mut instances = view.matching_instances(self.filter);
         instances.retain(|i| {
-            call.record_visibility(acl.can_read_instance(&i.node.name, &i.service.name))
+            call.record_if_hidden_by_acl(acl.can_read_instance(&i.node.name, &i.service.name))
         });
-        shuffle(&mut instances);
-        if let Some(near) = view.resolve_near(self.near, &near_context(api, call)) {
+        shuffle_instances(&mut instances);
+        if let Some(near) = view.resolve_near_parameter(self.near, &build_near_context(api, call)) {
             view.sort_by_proximity(&mut instances, &near);
         }
         instances.truncate(self.limit);
         let mut buffer = Vec::new();
-        let translated = translate::translate_instances(call, instances, &mut buffer);
+        let translated = translate::translate_instance_addresses(call, instances, &mut buffer);
         let datacenter = api.options.datacenter.folded();
         let items =
             translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
         let name = ServiceName::new(&query.service.service);
         let is_service_visible = call
-            .record_visibility(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
+            .record_if_hidden_by_acl(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
         let executed = QueryResultJson::new(query, items, datacenter, query_meta_json(index));
-        let executed = executed.with_failovers(self.failovers);
-        let executed = if is_service_visible { executed } else { executed.without_service() };
+        let executed = executed.with_failover_count(self.failovers);
+        let executed = if is_service_visible { executed } else { executed.without_service_name() };
         Ok(QueryResponse {
             response: index.json_response(call, &executed)?,
             is_empty: translated.is_empty(),
@@ -244,8 +244,8 @@ impl QueryExecution<'_> {
 async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
     // `?limit` has no effect here, but Consul still rejects a non-numeric value.
     parse_limit(call)?;
-    let (view, index) = read_without_blocking(api, call.read_options(&api.options)?).await?;
-    let query = resolve_query(&view, name)?.query;
+    let (view, index) = read_without_blocking(api, call.parse_read_options(&api.options)?).await?;
+    let query = resolve_query_by_name(&view, name)?.query;
     deny_unless(call.can_see_query(&query))?;
     let freshness = query_meta_json(&index);
     index.json_response(
@@ -264,7 +264,7 @@ enum QueryAction {
 
 impl QueryAction {
     /// Splits a path into the query's name or ID and the trailing action.
-    fn split_path(path: &str) -> (&str, Self) {
+    fn split_name_and_action(path: &str) -> (&str, Self) {
         // As in Consul, a path that is just `execute` or `explain` is both the action and the name
         // of the prepared query.
         let (name, action) = path.rsplit_once('/').unwrap_or((path, path));
@@ -285,9 +285,9 @@ async fn read_without_blocking(
     read_view(api, options, Vec::new(), |_| Revision(1)).await
 }
 
-fn resolve_query(view: &View, name: &str) -> Result<ResolvedQuery, ApiError> {
+fn resolve_query_by_name(view: &View, name: &str) -> Result<ResolvedQuery, ApiError> {
     let refused = |error: TemplateError| ApiError::Refused(error.to_string());
-    view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(query_not_found)
+    view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(query_not_found_error)
 }
 
 fn find_existing_query(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, ApiError> {
@@ -322,7 +322,7 @@ fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a random order spreads clients across instances")]
-fn shuffle<T>(instances: &mut [T]) {
+fn shuffle_instances<T>(instances: &mut [T]) {
     fastrand::shuffle(instances);
 }
 
@@ -335,11 +335,11 @@ fn query_meta_json(index: &QueryMeta) -> QueryMetaJson {
     }
 }
 
-fn allow_only_get_response(method: &Method) -> Response {
+fn method_not_allowed_except_get(method: &Method) -> Response {
     method_not_allowed(method, "GET")
 }
 
-fn query_not_found() -> ApiError {
+fn query_not_found_error() -> ApiError {
     ApiError::NotFound("Query not found".to_owned())
 }
 

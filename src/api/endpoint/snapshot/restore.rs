@@ -31,7 +31,7 @@ use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::empty_ok_response;
-use crate::telemetry::record_elapsed;
+use crate::telemetry::record_elapsed_ms;
 
 /// Replaces the whole state with the uploaded snapshot. Nothing is changed until the entire
 /// snapshot has been validated.
@@ -40,8 +40,8 @@ pub(crate) async fn restore_snapshot(
     call: ApiCall,
     body: Body,
 ) -> Result<Response, ApiError> {
-    call.acl.can_snapshot().or_deny("acl:write", "")?;
-    call.check_datacenter(&api.options)?;
+    call.acl.can_save_and_restore_snapshots().or_deny("acl:write", "")?;
+    call.require_local_datacenter(&api.options)?;
     if call.params.has("stale") {
         return Err(ApiError::Refused("stale not allowed for restore".to_owned()));
     }
@@ -69,11 +69,11 @@ pub(crate) async fn restore_snapshot(
         let _ = api.services.proposer.propose(&call.principal, command).await;
     }
     restored?;
-    record_elapsed("consul.raft.restoreUserSnapshot", started);
+    record_elapsed_ms("consul.raft.restoreUserSnapshot", started);
     tracing::info!(index, from = %call.client, "restored user snapshot");
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
-    lines.extend(global_tokens_warning(&api));
+    lines.extend(restored_global_tokens_warning(&api));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
@@ -82,7 +82,7 @@ pub(crate) async fn restore_snapshot(
 
 /// Returns a warning if this is a secondary datacenter and the snapshot contained global tokens.
 /// They belong to the primary datacenter, and are deleted here once it is reachable.
-fn global_tokens_warning(api: &Api) -> Option<String> {
+fn restored_global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
     view.acl_tokens().iter().any(|token| view.is_restored_global_token(token)).then(|| {

@@ -4,7 +4,7 @@
 
 use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
 use lictor_base::model::name::Datacenter;
-use lictor_state::acl::replication::replicated_revision;
+use lictor_state::acl::replication::revision_from_replication_suffix;
 use lictor_state::catalog::archive::Archive;
 use lictor_state::catalog::{Catalog, View};
 
@@ -26,7 +26,7 @@ pub(super) fn validate_consul_restore(
             "this snapshot is from the datacenter {other:?}, but this cluster is {:?}: set `datacenter` on the servers",
             datacenter.as_str()
         )
-    } else if let Some(written) = find_data_at_risk(view, catalog) {
+    } else if let Some(written) = find_data_lost_by_restore(view, catalog) {
         format!(
             "this cluster is in use: {written} was written here, and would be lost. Back it up with `lictor snapshot save`"
         )
@@ -41,9 +41,9 @@ pub(super) fn validate_consul_restore(
 /// Describes one item that restoring `incoming` would lose, because a client wrote it after the
 /// last restore (or at any time, if there was none). Services are ignored, because agents register
 /// them again.
-fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
-    let restored = view.tables().restored;
-    let mut pairs = view.pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
+fn find_data_lost_by_restore(view: &View, incoming: &Catalog) -> Option<String> {
+    let restored = view.table_revisions().restored;
+    let mut pairs = view.kv_pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
         // Sessions from an earlier restore expire, which modifies the keys they had locked. That is
         // not a client write, so ignore unlocked keys whose value and flags match the snapshot.
@@ -59,7 +59,7 @@ fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
     let is_new = |revision| 0 < restored.0 && restored < revision;
     // Replicated policies and roles are not at risk, because they are fetched again from the
     // primary datacenter.
-    let is_local = |description: &str| replicated_revision(description).is_none();
+    let is_local = |description: &str| revision_from_replication_suffix(description).is_none();
     let policy = view
         .acl_policies()
         .into_iter()

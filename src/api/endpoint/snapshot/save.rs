@@ -16,17 +16,17 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::Api;
-use crate::endpoint::operator::raft_servers;
+use crate::endpoint::operator::raft_servers_to_json;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::QueryMeta;
-use crate::telemetry::record_elapsed;
+use crate::telemetry::record_elapsed_ms;
 
 /// Responds with a snapshot of the whole state. The read is linearizable unless `?stale` is set.
 pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    call.acl.can_snapshot().or_deny("acl:write", "")?;
-    call.check_datacenter(&api.options)?;
+    call.acl.can_save_and_restore_snapshots().or_deny("acl:write", "")?;
+    call.require_local_datacenter(&api.options)?;
     let is_stale = call.params.has("stale");
     let consistency = if is_stale { ReadConsistency::Stale } else { ReadConsistency::Linearizable };
     api.services.proposer.read_barrier(consistency).await?;
@@ -40,7 +40,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     }
     let cluster = api.services.proposer.cluster_status();
     let now = api.services.backend.now();
-    let members = raft_servers(&api, &cluster, &view).into_iter().map(|server| ArchivedServer {
+    let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| ArchivedServer {
         suffrage: u8::from(!server.voter),
         id: server.id,
         address: server.address,
@@ -63,9 +63,9 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
             .and_then(|()| writer.flush());
         // Take the `BufWriter` apart, because dropping it would try to flush its buffer again.
         let (mut writer, _buffered) = writer.into_parts();
-        match written.and_then(|()| writer.send(SnapshotFrame::End)) {
+        match written.and_then(|()| writer.send_frame(SnapshotFrame::End)) {
             Ok(()) => {
-                record_elapsed("consul.raft.snapshot.takeSnapshot", started);
+                record_elapsed_ms("consul.raft.snapshot.takeSnapshot", started);
                 let duration = GoDuration(started.elapsed());
                 tracing::info!(index, %duration, "snapshot created");
             }
@@ -84,7 +84,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         }
     });
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"))];
-    Ok((index.headers(&call), content_type, Body::from_stream(chunks)).into_response())
+    Ok((index.index_and_leader_headers(&call), content_type, Body::from_stream(chunks)).into_response())
 }
 
 /// A message from the encoding thread to the response body.
@@ -102,7 +102,7 @@ struct SnapshotBodyWriter {
 }
 
 impl SnapshotBodyWriter {
-    fn send(&mut self, frame: SnapshotFrame) -> io::Result<()> {
+    fn send_frame(&mut self, frame: SnapshotFrame) -> io::Result<()> {
         let sent = self.handle.block_on(self.sender.send_timeout(frame, SNAPSHOT_CHUNK_TIMEOUT));
         match sent {
             Ok(()) => Ok(()),
@@ -114,7 +114,7 @@ impl SnapshotBodyWriter {
 
 impl Write for SnapshotBodyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.send(SnapshotFrame::Bytes(Bytes::copy_from_slice(bytes)))?;
+        self.send_frame(SnapshotFrame::Bytes(Bytes::copy_from_slice(bytes)))?;
         Ok(bytes.len())
     }
 

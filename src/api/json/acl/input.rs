@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::error::ApiError;
 use crate::json::object::{JsonObject, parse_json};
-use crate::request::body::read_json;
+use crate::request::body::read_json_body_bytes;
 
 /// A reference to a policy or role, by ID or by name.
 pub(crate) struct AclLinkInput {
@@ -57,9 +57,9 @@ pub(crate) struct LegacyTokenInput {
     pub(crate) rules: String,
 }
 
-pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
+pub(crate) async fn read_token_input(body: Body) -> Result<TokenInput, ApiError> {
     let value = read_acl_body(body, "Token").await?;
-    with_decode_context("Token", || {
+    prefix_decode_errors("Token", || {
         let object = JsonObject::from_value(&value, "structs.ACLToken")?
             .reject_unknown_fields(TOKEN_KEYS)?;
         if !object.get_str("Rules")?.is_empty() {
@@ -69,8 +69,8 @@ pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
             accessor: object.get_str("AccessorID")?.to_owned(),
             secret: object.get_str("SecretID")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
-            policies: parse_links(&object, "Policies")?,
-            roles: parse_links(&object, "Roles")?,
+            policies: parse_policy_or_role_links(&object, "Policies")?,
+            roles: parse_policy_or_role_links(&object, "Roles")?,
             identities: parse_identities(&object)?,
             is_local: object.get_bool("Local")?,
             method: object.get_str("AuthMethod")?.to_owned(),
@@ -88,9 +88,9 @@ pub(crate) async fn read_bootstrap_secret(body: Body) -> Result<String, ApiError
     Ok(object.get_str("BootstrapSecret")?.to_owned())
 }
 
-pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
+pub(crate) async fn read_policy_input(body: Body) -> Result<PolicyInput, ApiError> {
     let value = read_acl_body(body, "Policy").await?;
-    with_decode_context("Policy", || {
+    prefix_decode_errors("Policy", || {
         let object = JsonObject::from_value(&value, "structs.ACLPolicy")?
             .reject_unknown_fields(POLICY_KEYS)?;
         Ok(PolicyInput {
@@ -98,21 +98,21 @@ pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
             name: object.get_str("Name")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
             rules: object.get_str("Rules")?.to_owned(),
-            datacenters: owned_strings(&object, "Datacenters")?,
+            datacenters: get_owned_string_list(&object, "Datacenters")?,
         })
     })
 }
 
-pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
+pub(crate) async fn read_role_input(body: Body) -> Result<RoleInput, ApiError> {
     let value = read_acl_body(body, "Role").await?;
-    with_decode_context("Role", || {
+    prefix_decode_errors("Role", || {
         let object =
             JsonObject::from_value(&value, "structs.ACLRole")?.reject_unknown_fields(ROLE_KEYS)?;
         Ok(RoleInput {
             id: object.get_str("ID")?.to_owned(),
             name: object.get_str("Name")?.to_owned(),
             description: object.get_str("Description")?.to_owned(),
-            policies: parse_links(&object, "Policies")?,
+            policies: parse_policy_or_role_links(&object, "Policies")?,
             identities: parse_identities(&object)?,
         })
     })
@@ -120,7 +120,7 @@ pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
 
 /// Reads the `Name` variable for a templated policy preview. Returns an empty string if it is not
 /// set.
-pub(crate) async fn read_name_variable(body: Body) -> Result<String, ApiError> {
+pub(crate) async fn read_template_name_variable(body: Body) -> Result<String, ApiError> {
     let value = read_body_or_null(body).await?;
     let object = JsonObject::from_value(&value, "structs.ACLTemplatedPolicyVariables")?;
     Ok(object.get_str("Name")?.to_owned())
@@ -140,17 +140,17 @@ pub(crate) async fn read_legacy_token(body: Body) -> Result<LegacyTokenInput, Ap
 
 /// Parses a JSON body, treating an empty body as `null`.
 pub(super) async fn read_body_or_null(body: Body) -> Result<Value, ApiError> {
-    let bytes = read_json(body).await?;
+    let bytes = read_json_body_bytes(body).await?;
     if bytes.is_empty() { Ok(Value::Null) } else { parse_json(&bytes) }
 }
 
 pub(super) async fn read_acl_body(body: Body, kind: &str) -> Result<Value, ApiError> {
-    let bytes = read_json(body).await?;
-    with_decode_context(kind, || parse_json(&bytes))
+    let bytes = read_json_body_bytes(body).await?;
+    prefix_decode_errors(kind, || parse_json(&bytes))
 }
 
 /// Runs `read` and prefixes any decoding error with `kind`, the type of object being decoded.
-pub(super) fn with_decode_context<T>(
+pub(super) fn prefix_decode_errors<T>(
     kind: &str,
     read: impl FnOnce() -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
@@ -162,7 +162,7 @@ pub(super) fn with_decode_context<T>(
     })
 }
 
-fn parse_links(object: &JsonObject<'_>, key: &str) -> Result<Vec<AclLinkInput>, ApiError> {
+fn parse_policy_or_role_links(object: &JsonObject<'_>, key: &str) -> Result<Vec<AclLinkInput>, ApiError> {
     let link = |object: JsonObject<'_>| {
         let (id, name) = (object.get_str("ID")?.to_owned(), object.get_str("Name")?.to_owned());
         Ok(AclLinkInput { id, name })
@@ -173,7 +173,7 @@ fn parse_links(object: &JsonObject<'_>, key: &str) -> Result<Vec<AclLinkInput>, 
 fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> {
     let service = |object: JsonObject<'_>| {
         let service = object.get_str("ServiceName")?.to_owned();
-        Ok(ServiceIdentity { service, datacenters: owned_strings(&object, "Datacenters")? })
+        Ok(ServiceIdentity { service, datacenters: get_owned_string_list(&object, "Datacenters")? })
     };
     let node = |object: JsonObject<'_>| {
         let node = object.get_str("NodeName")?.to_owned();
@@ -192,7 +192,7 @@ fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> 
                 .name()
                 .to_owned(),
             name: variables.map_or(Ok(""), |variables| variables.get_str("Name"))?.to_owned(),
-            datacenters: owned_strings(&object, "Datacenters")?,
+            datacenters: get_owned_string_list(&object, "Datacenters")?,
         })
     };
     let services = object.get_objects("ServiceIdentities", "structs.ACLServiceIdentity")?;
@@ -205,7 +205,7 @@ fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> 
     })
 }
 
-fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
+fn get_owned_string_list(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
     Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 

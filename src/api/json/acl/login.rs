@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::ApiError;
-use crate::json::acl::input::{read_acl_body, read_body_or_null, with_decode_context};
+use crate::json::acl::input::{read_acl_body, read_body_or_null, prefix_decode_errors};
 use crate::json::acl::{HIDDEN_SECRET, SecretVisibility};
 use crate::json::object::JsonObject;
 
@@ -50,12 +50,12 @@ impl<'a> AuthMethodJson<'a> {
             max_token_ttl: (!ttl.is_zero()).then(|| GoDuration(ttl).to_string()),
             token_locality: &method.locality,
             config: Some(config),
-            ..Self::list_entry(method)
+            ..Self::for_list_response(method)
         }
     }
 
     /// Builds the form used in list responses, which omits the identity provider's configuration.
-    pub(crate) fn list_entry(method: &'a AuthMethod) -> Self {
+    pub(crate) fn for_list_response(method: &'a AuthMethod) -> Self {
         Self {
             max_token_ttl: None,
             name: &method.name,
@@ -129,7 +129,7 @@ pub(crate) struct LoginInput {
 
 pub(crate) async fn read_auth_method(body: Body) -> Result<AuthMethodInput, ApiError> {
     let value = read_acl_body(body, "AuthMethod").await?;
-    with_decode_context("AuthMethod", || {
+    prefix_decode_errors("AuthMethod", || {
         let object = JsonObject::from_value(&value, "structs.ACLAuthMethod")?
             .reject_unknown_fields(AUTH_METHOD_KEYS)?;
         let config = object.get_map("Config", "map[string]interface {}")?.cloned();
@@ -149,7 +149,7 @@ pub(crate) async fn read_auth_method(body: Body) -> Result<AuthMethodInput, ApiE
 
 pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, ApiError> {
     let value = read_acl_body(body, "BindingRule").await?;
-    with_decode_context("BindingRule", || {
+    prefix_decode_errors("BindingRule", || {
         let object = JsonObject::from_value(&value, "structs.ACLBindingRule")?
             .reject_unknown_fields(BINDING_RULE_KEYS)?;
         Ok(BindingRuleInput {
@@ -163,7 +163,7 @@ pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, Ap
     })
 }
 
-pub(crate) async fn read_login(body: Body) -> Result<LoginInput, ApiError> {
+pub(crate) async fn read_login_input(body: Body) -> Result<LoginInput, ApiError> {
     let value = read_body_or_null(body).await?;
     let object = JsonObject::from_value(&value, "structs.ACLLoginParams")?
         .reject_unknown_fields(LOGIN_KEYS)?;

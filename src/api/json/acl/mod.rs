@@ -11,7 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::replication::public_description;
+use lictor_state::acl::replication::strip_replication_suffix;
 use lictor_state::acl::stored::{
     AclIdentities, AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT_ID,
 };
@@ -152,7 +152,7 @@ impl<'a> TokenJson<'a> {
                 SecretVisibility::Hidden => HIDDEN_SECRET,
             },
             description: &token.description,
-            policies: policy_links(view, &token.policies),
+            policies: policy_ids_to_links(view, &token.policies),
             roles: token
                 .roles
                 .iter()
@@ -203,13 +203,13 @@ impl<'a> PolicyJson<'a> {
         Self {
             rules: Some(&policy.text),
             datacenters: datacenters.map(PolicyDatacentersJson::Listed),
-            ..Self::list_entry(policy)
+            ..Self::for_list_response(policy)
         }
     }
 
     /// Builds the form used in list responses, which omits the rules.
-    pub(crate) fn list_entry(policy: &'a AclPolicy) -> Self {
-        let description = public_description(&policy.description);
+    pub(crate) fn for_list_response(policy: &'a AclPolicy) -> Self {
+        let description = strip_replication_suffix(&policy.description);
         let parts = (&policy.name, description, &policy.text, &policy.datacenters);
         Self {
             id: policy.id.as_str(),
@@ -245,12 +245,12 @@ pub(crate) struct RoleJson<'a> {
 
 impl<'a> RoleJson<'a> {
     pub(crate) fn new(view: &View, role: &'a AclRole) -> Self {
-        let description = public_description(&role.description);
+        let description = strip_replication_suffix(&role.description);
         Self {
             id: role.id.as_str(),
             name: &role.name,
             description,
-            policies: policy_links(view, &role.policies),
+            policies: policy_ids_to_links(view, &role.policies),
             identities: IdentitiesJson::new(&role.identities),
             hash: content_hash(&(&role.name, description, &role.policies, &role.identities)),
             create_index: role.create_revision,
@@ -273,8 +273,8 @@ impl PolicyTemplateJson {
     pub(crate) fn new(template: PolicyTemplate) -> Self {
         Self {
             template_name: template.name(),
-            schema: if template.needs_name() { NAME_VARIABLE_SCHEMA } else { "" },
-            template: format_rules(&template.rules("{{.Name}}")),
+            schema: if template.needs_name_argument() { NAME_VARIABLE_SCHEMA } else { "" },
+            template: format_rules(&template.generate_rules("{{.Name}}")),
         }
     }
 }
@@ -318,7 +318,7 @@ impl<'a> LegacyTokenJson<'a> {
     }
 }
 
-fn policy_links(view: &View, ids: &[UuidText]) -> Vec<AclLinkJson> {
+fn policy_ids_to_links(view: &View, ids: &[UuidText]) -> Vec<AclLinkJson> {
     let policies = ids.iter().filter_map(|id| view.acl_policy(id));
     let link =
         |policy: Arc<AclPolicy>| AclLinkJson { id: policy.id.clone(), name: policy.name.clone() };

@@ -35,15 +35,15 @@ impl ClaimRules {
         Ok(Self {
             issuer: settings.take_string("BoundIssuer")?,
             audiences: settings.take_string_list("BoundAudiences")?,
-            expiration_leeway: settings.take_leeway("ExpirationLeeway", LEEWAY_DEFAULT)?,
-            not_before_leeway: settings.take_leeway("NotBeforeLeeway", LEEWAY_DEFAULT)?,
-            clock_skew: settings.take_leeway("ClockSkewLeeway", CLOCK_SKEW_DEFAULT)?,
+            expiration_leeway: settings.take_leeway_duration("ExpirationLeeway", LEEWAY_DEFAULT)?,
+            not_before_leeway: settings.take_leeway_duration("NotBeforeLeeway", LEEWAY_DEFAULT)?,
+            clock_skew: settings.take_leeway_duration("ClockSkewLeeway", CLOCK_SKEW_DEFAULT)?,
         })
     }
 
     /// Validates the claims. `oidc_issuer` is the issuer found by OIDC discovery, if any. In that
     /// case `exp` is required, and `aud` is checked only if audiences are configured.
-    pub(in crate::login::jwt) fn validate(
+    pub(in crate::login::jwt) fn validate_claims(
         &self,
         claims: &Map<String, Value>,
         oidc_issuer: Option<&str>,
@@ -67,10 +67,10 @@ impl ClaimRules {
         if !self.audiences.is_empty() && !self.audiences.iter().any(is_in_audience) {
             return Err("aud claim does not match any bound audience");
         }
-        self.validate_times(claims, oidc_issuer.is_some(), now)
+        self.validate_time_claims(claims, oidc_issuer.is_some(), now)
     }
 
-    fn validate_times(
+    fn validate_time_claims(
         &self,
         claims: &Map<String, Value>,
         requires_expiry: bool,
@@ -130,7 +130,7 @@ impl ClaimMappings {
     }
 
     /// Builds an identity from the mapped claims.
-    pub(in crate::login::jwt) fn map_claims(
+    pub(in crate::login::jwt) fn claims_to_identity(
         &self,
         claims: &Map<String, Value>,
     ) -> Result<VerifiedIdentity, String> {

@@ -56,10 +56,10 @@ impl JwtVerifier {
         if let Some(unknown) =
             algorithms.iter().find(|name| !keys::ALGORITHMS.contains(&name.as_str()))
         {
-            return config_error(format!("Invalid supported algorithm: {unknown}"));
+            return fail_with_invalid_config(format!("Invalid supported algorithm: {unknown}"));
         }
         if !algorithms.is_empty() && algorithms.iter().all(|name| name == UNSUPPORTED_ALGORITHM) {
-            return config_error(format!("{UNSUPPORTED_ALGORITHM} is not supported"));
+            return fail_with_invalid_config(format!("{UNSUPPORTED_ALGORITHM} is not supported"));
         }
         let mut sources = Vec::new();
         for (source, url, ca_cert) in remote {
@@ -76,7 +76,7 @@ impl JwtVerifier {
                 sources.push(VerifierKeys::Remote(keys.ok_or_else(invalid)?));
             } else if !ca_cert.is_empty() {
                 let (url, ca_cert) = (source.url_key, source.ca_cert_key);
-                return config_error(format!(
+                return fail_with_invalid_config(format!(
                     "'{ca_cert}' should not be set unless '{url}' is set"
                 ));
             }
@@ -86,7 +86,7 @@ impl JwtVerifier {
         }
         let (Some(keys), true) = (sources.pop(), sources.is_empty()) else {
             let text = "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\"";
-            return config_error(text.to_owned());
+            return fail_with_invalid_config(text.to_owned());
         };
         Ok(Self { keys, algorithms, rules, mappings })
     }
@@ -100,7 +100,7 @@ impl JwtVerifier {
     }
 
     /// Returns whether the auth method maps a JWT claim to the identity field `name`.
-    pub(in crate::login) fn has_field(&self, name: &str) -> bool {
+    pub(in crate::login) fn provides_identity_field(&self, name: &str) -> bool {
         self.mappings.has_mapping_to(name)
     }
 
@@ -142,9 +142,9 @@ impl JwtVerifier {
             }
         };
         self.rules
-            .validate(&token.claims, issuer.as_deref(), now)
+            .validate_claims(&token.claims, issuer.as_deref(), now)
             .map_err(|reason| LoginError::Rejected(format!("error validating claims: {reason}")))?;
-        self.mappings.map_claims(&token.claims).map_err(LoginError::Rejected)
+        self.mappings.claims_to_identity(&token.claims).map_err(LoginError::Rejected)
     }
 }
 
@@ -184,7 +184,7 @@ pub(in crate::login) fn parse_jwt(text: &str) -> Result<UnverifiedJwt<'_>, &'sta
     })
 }
 
-fn config_error<T>(text: String) -> Result<T, LoginError> {
+fn fail_with_invalid_config<T>(text: String) -> Result<T, LoginError> {
     Err(LoginError::InvalidConfig(text))
 }
 

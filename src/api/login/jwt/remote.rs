@@ -70,7 +70,7 @@ impl RemoteKeyCache {
         if let Some(set) = cached.as_ref().filter(|set| now.since(set.fetched_at) < KEYS_AGE_MAX) {
             return Ok(Some(Arc::clone(set)));
         }
-        let set = match (self.join_or_start_fetch(now).await, cached) {
+        let set = match (self.reuse_or_start_key_fetch(now).await, cached) {
             (Ok(set), _) => set,
             // Fall back to stale keys, so that a provider outage does not lock users out.
             (Err(LoginError::Unreachable(_)), Some(cached))
@@ -86,7 +86,7 @@ impl RemoteKeyCache {
 
     /// Returns the future of the latest key fetch if that started recently, and starts a new fetch
     /// otherwise. This rate-limits requests to the provider.
-    fn join_or_start_fetch(&self, now: Now) -> KeyFetchFuture {
+    fn reuse_or_start_key_fetch(&self, now: Now) -> KeyFetchFuture {
         let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |(started, fetch): &&(Now, KeyFetchFuture)| {
             let has_failed = fetch.peek().is_some_and(Result::is_err);
@@ -98,7 +98,7 @@ impl RemoteKeyCache {
             None => {
                 let source = Arc::clone(&self.source);
                 let fetch = async move {
-                    let fetched = source.fetch(now).await.map(Arc::new);
+                    let fetched = source.fetch_key_set(now).await.map(Arc::new);
                     fetched.inspect_err(|error| {
                         tracing::warn!("cannot fetch keys for logins: {error}");
                     })
@@ -112,7 +112,7 @@ impl RemoteKeyCache {
 }
 
 impl KeySource {
-    async fn fetch(&self, now: Now) -> Result<JwtKeySet, LoginError> {
+    async fn fetch_key_set(&self, now: Now) -> Result<JwtKeySet, LoginError> {
         let url = self.url.trim_end_matches('/');
         if !self.is_discovery {
             let fetched = self.fetch_jwks(&self.url).await;

@@ -14,15 +14,15 @@ use crate::error::ApiError;
 /// # Errors
 /// Returns an error if the body exceeds [`HTTP_BODY_BYTES_MAX`] or is truncated, or if
 /// [`HTTP_BODY_TIMEOUT`] expires while waiting for data or for the memory budget.
-pub(crate) async fn read_json(body: Body) -> Result<Bytes, ApiError> {
+pub(crate) async fn read_json_body_bytes(body: Body) -> Result<Bytes, ApiError> {
     read_body_with_limits(&BODY_BUDGET, body, HTTP_BODY_BYTES_MAX, "").await
 }
 
 /// Reads the body of a transaction.
 ///
 /// # Errors
-/// See [`read_json`]; the size limit is `bytes_max`.
-pub(crate) async fn read_transaction(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+/// See [`read_json_body_bytes`]; the size limit is `bytes_max`.
+pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.txn_max_req_len`.";
     read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await
 }
@@ -30,7 +30,7 @@ pub(crate) async fn read_transaction(body: Body, bytes_max: usize) -> Result<Byt
 /// Reads a KV value into an allocation of its own, since the value will be stored.
 ///
 /// # Errors
-/// See [`read_json`]; the size limit is `bytes_max`.
+/// See [`read_json_body_bytes`]; the size limit is `bytes_max`.
 pub(crate) async fn read_kv_value(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the configuration's `limits.kv_max_value_size`.";
     let bytes = read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await?;

@@ -59,7 +59,7 @@ impl CacheControl {
     }
 
     /// Returns whether a response of this age can be served if the leader is unreachable.
-    pub(crate) fn allows_age_on_error(&self, age: Duration) -> bool {
+    pub(crate) fn allows_age_if_leader_unreachable(&self, age: Duration) -> bool {
         let age_max = self.age_max.unwrap_or(Duration::MAX);
         !self.stale_if_error.is_zero() && age <= age_max.saturating_add(self.stale_if_error)
     }

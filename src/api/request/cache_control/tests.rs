@@ -12,7 +12,7 @@ fn check(header: &str, expect: &Expect) {
         Some(control) => {
             let decision = |age| match Duration::from_secs(age) {
                 age if control.allows_age(age) => "hit",
-                age if control.allows_age_on_error(age) => "ask, else hit",
+                age if control.allows_age_if_leader_unreachable(age) => "ask, else hit",
                 _ => "ask",
             };
             format!("0 s: {}; 5 s: {}; 50 s: {}", decision(0), decision(5), decision(50))

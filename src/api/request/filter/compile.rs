@@ -64,7 +64,7 @@ pub(in crate::request::filter) fn compile(
     schema: FilterSchema,
 ) -> Result<FilterExpr<CompiledComparison>, FilterError> {
     let mut patterns = 0;
-    parsed.try_map(&mut |parsed| {
+    parsed.try_map_comparisons(&mut |parsed| {
         patterns += usize::from(parsed.operator.kind == OperatorKind::Matches);
         if FILTER_PATTERNS_MAX < patterns {
             return Err(FilterError::TooManyPatterns);
@@ -121,7 +121,7 @@ fn resolve_selector(
     for (index, name) in selector.0.iter().enumerate() {
         let (next, is_key) = match current {
             FieldKind::Object(fields) | FieldKind::ObjectList(fields) => {
-                (FilterField::find(fields, name).map(|field| field.kind), false)
+                (FilterField::find_by_name(fields, name).map(|field| field.kind), false)
             }
             FieldKind::ObjectMap(fields) => (Some(FieldKind::Object(fields)), true),
             FieldKind::StrMap => (Some(FieldKind::Str), true),

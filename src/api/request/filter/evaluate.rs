@@ -75,9 +75,9 @@ impl<'c> FilterEvaluator<'c> {
                 FilterPredicate::Matches(regex) => regex.is_match(found),
                 FilterPredicate::EqualsNumber(_)
                 | FilterPredicate::EqualsBool(_)
-                | FilterPredicate::Empty => return schema_mismatch("a string"),
+                | FilterPredicate::Empty => return fail_with_schema_mismatch("a string"),
             },
-            ([_, ..], _) => return schema_mismatch("a string"),
+            ([_, ..], _) => return fail_with_schema_mismatch("a string"),
         };
         Ok(self.apply_negation(outcome))
     }
@@ -91,7 +91,7 @@ impl<'c> FilterEvaluator<'c> {
                     ..
                 }),
             ) => Ok(self.apply_negation(found == Some(*number))),
-            _ => schema_mismatch("a number"),
+            _ => fail_with_schema_mismatch("a number"),
         }
     }
 
@@ -105,13 +105,13 @@ impl<'c> FilterEvaluator<'c> {
                 FilterPredicate::EqualsString(_)
                 | FilterPredicate::EqualsNumber(_)
                 | FilterPredicate::EqualsBool(_)
-                | FilterPredicate::Matches(_) => schema_mismatch("null"),
+                | FilterPredicate::Matches(_) => fail_with_schema_mismatch("null"),
             },
-            ([], EvaluationGoal::Equals(_)) => schema_mismatch("null"),
+            ([], EvaluationGoal::Equals(_)) => fail_with_schema_mismatch("null"),
         }
     }
 
-    fn begin_compound(self) -> CompoundEvaluator<'c> {
+    fn begin_list_map_or_struct(self) -> CompoundEvaluator<'c> {
         CompoundEvaluator { evaluator: self, found: false, outcome: None, count: 0 }
     }
 
@@ -133,7 +133,7 @@ impl<'c> FilterEvaluator<'c> {
     }
 }
 
-fn schema_mismatch<T>(found_type: &str) -> Result<T, SchemaMismatchError> {
+fn fail_with_schema_mismatch<T>(found_type: &str) -> Result<T, SchemaMismatchError> {
     Err(SchemaMismatchError(found_type.to_owned()))
 }
 
@@ -160,9 +160,9 @@ impl CompoundEvaluator<'_> {
                 FilterPredicate::EqualsString(_)
                 | FilterPredicate::EqualsNumber(_)
                 | FilterPredicate::EqualsBool(_)
-                | FilterPredicate::Matches(_) => schema_mismatch("a list or map"),
+                | FilterPredicate::Matches(_) => fail_with_schema_mismatch("a list or map"),
             },
-            EvaluationGoal::Equals(_) => schema_mismatch("a list or map"),
+            EvaluationGoal::Equals(_) => fail_with_schema_mismatch("a list or map"),
         }
     }
 }
@@ -248,7 +248,7 @@ impl SerializeStruct for CompoundEvaluator<'_> {
 
     fn end(self) -> Result<bool, SchemaMismatchError> {
         match self.evaluator.steps {
-            [] => schema_mismatch("an object"),
+            [] => fail_with_schema_mismatch("an object"),
             [step, ..] => Ok(self.outcome.unwrap_or(step.result_if_absent)),
         }
     }
@@ -267,7 +267,7 @@ macro_rules! numbers {
 macro_rules! unsupported_types {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, SchemaMismatchError> {
-            schema_mismatch(stringify!($method))
+            fail_with_schema_mismatch(stringify!($method))
         }
     )*};
 }
@@ -307,7 +307,7 @@ impl<'c> Serializer for FilterEvaluator<'c> {
                     ..
                 }),
             ) => Ok(self.apply_negation(found == *expected)),
-            _ => schema_mismatch("a boolean"),
+            _ => fail_with_schema_mismatch("a boolean"),
         }
     }
 
@@ -359,15 +359,15 @@ impl<'c> Serializer for FilterEvaluator<'c> {
         _: &'static str,
         _: &T,
     ) -> Result<bool, SchemaMismatchError> {
-        schema_mismatch("a variant")
+        fail_with_schema_mismatch("a variant")
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, SchemaMismatchError> {
-        Ok(self.begin_compound())
+        Ok(self.begin_list_map_or_struct())
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, SchemaMismatchError> {
-        Ok(self.begin_compound())
+        Ok(self.begin_list_map_or_struct())
     }
 
     fn serialize_struct(
@@ -375,6 +375,6 @@ impl<'c> Serializer for FilterEvaluator<'c> {
         _: &'static str,
         _: usize,
     ) -> Result<Self::SerializeStruct, SchemaMismatchError> {
-        Ok(self.begin_compound())
+        Ok(self.begin_list_map_or_struct())
     }
 }

@@ -45,17 +45,17 @@ impl<C> FilterExpr<C> {
     }
 
     /// Converts every comparison with `map`, preserving the structure.
-    pub(in crate::request::filter) fn try_map<D, E>(
+    pub(in crate::request::filter) fn try_map_comparisons<D, E>(
         self,
         map: &mut impl FnMut(C) -> Result<D, E>,
     ) -> Result<FilterExpr<D>, E> {
         let map_all = |operands: Vec<Self>, map: &mut _| {
-            operands.into_iter().map(|operand| operand.try_map(map)).collect::<Result<Vec<_>, E>>()
+            operands.into_iter().map(|operand| operand.try_map_comparisons(map)).collect::<Result<Vec<_>, E>>()
         };
         Ok(match self {
             Self::And(operands) => FilterExpr::And(map_all(operands, map)?),
             Self::Or(operands) => FilterExpr::Or(map_all(operands, map)?),
-            Self::Not(operand) => FilterExpr::Not(Box::new(operand.try_map(map)?)),
+            Self::Not(operand) => FilterExpr::Not(Box::new(operand.try_map_comparisons(map)?)),
             Self::Comparison(comparison) => FilterExpr::Comparison(map(comparison)?),
         })
     }
@@ -91,7 +91,7 @@ pub(in crate::request::filter) struct ParsedComparison {
 
 impl fmt::Display for ParsedComparison {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (selector, value) = (self.selector.to_source(), quote(&self.value));
+        let (selector, value) = (self.selector.to_filter_syntax(), quote(&self.value));
         match self.operator.kind {
             OperatorKind::Empty if self.operator.is_negated => {
                 write!(out, "{selector} is not empty")
@@ -117,7 +117,7 @@ pub(in crate::request::filter) struct FieldSelector(pub Vec<String>);
 
 impl FieldSelector {
     /// Formats the selector in filter syntax.
-    fn to_source(&self) -> String {
+    fn to_filter_syntax(&self) -> String {
         let step = |(index, name): (usize, &String)| match (index, is_identifier(name)) {
             (0, _) => name.clone(),
             (_, true) => format!(".{name}"),

@@ -9,7 +9,7 @@ pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
         rest = rest.get(c.len_utf8()..)?;
         match c {
             '\n' => return None,
-            '\\' => rest = unescape(rest, &mut bytes)?,
+            '\\' => rest = decode_escape_sequence(rest, &mut bytes)?,
             plain => bytes.extend_from_slice(plain.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
@@ -17,7 +17,7 @@ pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
 }
 
 /// Decodes the escape sequence after a backslash into `bytes`, and returns the remaining input.
-fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
+fn decode_escape_sequence<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
     let escape = text.chars().next()?;
     let rest = text.get(escape.len_utf8()..)?;
     let plain = match escape {

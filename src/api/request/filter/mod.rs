@@ -68,7 +68,7 @@ impl Filter {
     }
 
     /// Returns whether the filter can exclude any item.
-    pub(crate) fn is_active(&self) -> bool {
+    pub(crate) fn can_exclude_items(&self) -> bool {
         self.expression.is_some()
     }
 

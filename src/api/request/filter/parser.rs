@@ -68,7 +68,7 @@ impl FilterParser<'_> {
 
     fn parse_or(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
         let mut operands = vec![self.parse_and()?];
-        while self.eat_conjunction("or")? {
+        while self.eat_logical_operator("or")? {
             operands.push(self.parse_and()?);
         }
         Ok(join_operands(operands, FilterExpr::Or))
@@ -76,7 +76,7 @@ impl FilterParser<'_> {
 
     fn parse_and(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
         let mut operands = vec![self.parse_not()?];
-        while self.eat_conjunction("and")? {
+        while self.eat_logical_operator("and")? {
             operands.push(self.parse_not()?);
         }
         Ok(join_operands(operands, FilterExpr::And))
@@ -84,9 +84,9 @@ impl FilterParser<'_> {
 
     /// Consumes `word` and the whitespace around it, if present. Otherwise consumes nothing, since
     /// whitespace may also precede `)` or the end of input.
-    fn eat_conjunction(&mut self, word: &str) -> ParseResult<bool> {
+    fn eat_logical_operator(&mut self, word: &str) -> ParseResult<bool> {
         let start = self.offset;
-        if !(self.skip_whitespace() && self.eat(word)) {
+        if !(self.skip_whitespace() && self.eat_prefix(word)) {
             self.offset = start;
             return Ok(false);
         }
@@ -96,8 +96,8 @@ impl FilterParser<'_> {
 
     fn parse_not(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
         let start = self.offset;
-        if self.eat("not") && self.skip_whitespace() {
-            let inner = self.parse_nested(Self::parse_not);
+        if self.eat_prefix("not") && self.skip_whitespace() {
+            let inner = self.parse_with_depth_limit(Self::parse_not);
             match inner {
                 // A double negation cancels out.
                 Ok(FilterExpr::Not(operand)) => return Ok(*operand),
@@ -108,17 +108,17 @@ impl FilterParser<'_> {
             }
         }
         self.offset = start;
-        self.parse_group()
+        self.parse_parens_or_comparison()
     }
 
-    fn parse_group(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
-        if !self.eat("(") {
+    fn parse_parens_or_comparison(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        if !self.eat_prefix("(") {
             return self.parse_comparison().map(FilterExpr::Comparison);
         }
         self.skip_whitespace();
-        let inner = self.parse_nested(Self::parse_or)?;
+        let inner = self.parse_with_depth_limit(Self::parse_or)?;
         self.skip_whitespace();
-        if self.eat(")") {
+        if self.eat_prefix(")") {
             Ok(inner)
         } else {
             self.syntax_error(self.offset, "grouping", "Unmatched parentheses")
@@ -127,7 +127,7 @@ impl FilterParser<'_> {
 
     /// Runs `read` one nesting level deeper. The depth limit checked here bounds all recursion in
     /// the parser.
-    fn parse_nested<T>(
+    fn parse_with_depth_limit<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> ParseResult<T>,
     ) -> ParseResult<T> {
@@ -214,7 +214,7 @@ impl FilterParser<'_> {
         match (word, is_negated) {
             ("==", _) => {
                 self.skip_whitespace();
-                let is_found = self.eat(if is_negated { "!=" } else { "==" });
+                let is_found = self.eat_prefix(if is_negated { "!=" } else { "==" });
                 if is_found {
                     self.skip_whitespace();
                 }
@@ -227,9 +227,9 @@ impl FilterParser<'_> {
 
     /// Consumes a sequence of keywords, each preceded by whitespace.
     fn eat_keywords(&mut self, words: &[&str]) -> bool {
-        let is_match = words.iter().all(|word| self.skip_whitespace() && self.eat(word));
+        let is_match = words.iter().all(|word| self.skip_whitespace() && self.eat_prefix(word));
         if !is_match {
-            self.record_expected("an operator");
+            self.record_expected_token("an operator");
         }
         is_match
     }
@@ -246,14 +246,14 @@ impl FilterParser<'_> {
         let start = self.offset;
         let mut names = vec![self.parse_identifier()?];
         loop {
-            if self.eat(".") {
+            if self.eat_prefix(".") {
                 let name = self.parse_identifier();
                 if name.is_err() {
                     self.offset = start;
                 }
                 names.push(name?);
-            } else if self.eat("[") {
-                names.push(self.parse_index()?);
+            } else if self.eat_prefix("[") {
+                names.push(self.parse_bracketed_key()?);
             } else {
                 return Ok(FieldSelector(names));
             }
@@ -268,14 +268,14 @@ impl FilterParser<'_> {
     }
 
     /// Parses the quoted key and the closing bracket after `[`.
-    fn parse_index(&mut self) -> ParseResult<String> {
+    fn parse_bracketed_key(&mut self) -> ParseResult<String> {
         self.skip_whitespace();
         if !self.remaining().starts_with(['"', '`']) {
             return self.syntax_error(self.offset, "index", "Invalid index");
         }
         let name = self.parse_string()?;
         self.skip_whitespace();
-        if self.eat("]") {
+        if self.eat_prefix("]") {
             Ok(name)
         } else {
             self.syntax_error(self.offset, "index", "Unclosed index expression")
@@ -292,12 +292,12 @@ impl FilterParser<'_> {
 
     fn parse_number(&mut self) -> ParseResult<String> {
         let start = self.offset;
-        self.eat("-");
-        if !self.eat("0") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
+        self.eat_prefix("-");
+        if !self.eat_prefix("0") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
             return self.fail_expecting("a digit");
         }
         let integer_end = self.offset;
-        if self.eat(".") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
+        if self.eat_prefix(".") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
             self.offset = integer_end;
         }
         if !(self.remaining().is_empty()
@@ -338,7 +338,7 @@ impl FilterParser<'_> {
     }
 
     /// Consumes `word` if the remaining input starts with it.
-    fn eat(&mut self, word: &str) -> bool {
+    fn eat_prefix(&mut self, word: &str) -> bool {
         let is_match = self.remaining().starts_with(word);
         if is_match {
             self.offset += word.len();
@@ -357,13 +357,13 @@ impl FilterParser<'_> {
     }
 
     fn fail_expecting<T>(&mut self, expected: &'static str) -> ParseResult<T> {
-        self.record_expected(expected);
+        self.record_expected_token(expected);
         Err(ParseFailure::Mismatch)
     }
 
     /// Records what was expected at the current offset, unless parsing has already failed further
     /// on.
-    fn record_expected(&mut self, expected: &'static str) {
+    fn record_expected_token(&mut self, expected: &'static str) {
         if self.furthest.0 <= self.offset {
             self.furthest = (self.offset, expected);
         }

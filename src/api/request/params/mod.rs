@@ -41,16 +41,16 @@ impl QueryParams {
         self.pairs.iter().any(|(key, _)| key == name)
     }
 
-    pub(crate) fn first(&self, name: &str) -> Option<&str> {
-        self.all(name).next()
+    pub(crate) fn first_value(&self, name: &str) -> Option<&str> {
+        self.all_values(name).next()
     }
 
     /// Returns the parameter's first value, unless that value is empty.
     pub(crate) fn non_empty_value(&self, name: &str) -> Option<&str> {
-        self.first(name).filter(|value| !value.is_empty())
+        self.first_value(name).filter(|value| !value.is_empty())
     }
 
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn all_values(&self, name: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
@@ -95,7 +95,7 @@ pub(crate) fn decode_percent_bytes(text: &str, context: &str) -> Result<Vec<u8>,
 }
 
 /// Percent-decodes a string, leaving malformed escapes as they are and replacing invalid UTF-8.
-pub(crate) fn decode_lossy(text: &str) -> Cow<'_, str> {
+pub(crate) fn decode_percent_lossy(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn parse_number(text: &str) -> Result<u64, ApiError> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match text.parse() {
         Ok(number) if is_number => Ok(number),
-        Ok(_) | Err(_) => Err(ApiError::invalid_number(text)),
+        Ok(_) | Err(_) => Err(ApiError::invalid_number_error(text)),
     }
 }
 

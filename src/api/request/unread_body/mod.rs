@@ -33,7 +33,7 @@ struct ReclaimableBody {
 
 /// Wraps a request body so that it can be drained after the handler drops it. Returns no
 /// `UnreadBody` if the body is empty.
-pub(crate) fn make_reclaimable(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
+pub(crate) fn wrap_body_for_draining(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
     if body.is_end_stream() {
         return (body, None);
     }
@@ -50,7 +50,7 @@ pub(crate) async fn drain_unread_body(unread: UnreadBody, response: &mut Respons
     let drained = async {
         let Ok(body) = unread.body.await else { return false };
         let is_short = !expects_continue && body.size_hint().lower() <= DRAINED_BYTES_MAX;
-        body.is_end_stream() || is_short && discard_if_short(body).await
+        body.is_end_stream() || is_short && discard_body_if_short(body).await
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await != Ok(true) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -58,7 +58,7 @@ pub(crate) async fn drain_unread_body(unread: UnreadBody, response: &mut Respons
 }
 
 /// Discards the body, and returns whether it ended within `DRAINED_BYTES_MAX`.
-async fn discard_if_short(body: Body) -> bool {
+async fn discard_body_if_short(body: Body) -> bool {
     let mut chunks = body.into_data_stream();
     let mut bytes: u64 = 0;
     while let Some(chunk) = chunks.next().await {

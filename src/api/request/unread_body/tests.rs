@@ -5,7 +5,7 @@ use super::*;
 /// Checks whether the connection is kept alive after a handler reads `chunks_read` chunks of the
 /// body.
 async fn check(body: Body, chunks_read: usize, is_kept_alive: bool) {
-    let (body, unread) = make_reclaimable(&HeaderMap::new(), body);
+    let (body, unread) = wrap_body_for_draining(&HeaderMap::new(), body);
     let mut stream = body.into_data_stream();
     for _ in 0..chunks_read {
         stream.next().await.unwrap().unwrap();
@@ -46,7 +46,7 @@ async fn refused_request_gets_no_100_continue_and_closes() {
     let headers =
         HeaderMap::from_iter([(header::EXPECT, HeaderValue::from_static("100-continue"))]);
     let (body, unread) =
-        make_reclaimable(&headers, Body::from_stream(stream::poll_fn(panic_on_poll)));
+        wrap_body_for_draining(&headers, Body::from_stream(stream::poll_fn(panic_on_poll)));
     drop(body);
     let mut response = Response::new(Body::empty());
     drain_unread_body(unread.unwrap(), &mut response).await;

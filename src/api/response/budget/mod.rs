@@ -15,15 +15,15 @@ use lictor_base::model::limits::{
 use lictor_base::model::lock::lock;
 
 use crate::error::ApiError;
-use crate::response::guarded_body::attach_guard;
+use crate::response::guarded_body::hold_guard_until_sent;
 
 /// Counts a response's size against the memory budget for unread responses until it has been sent.
 /// Replaces the response with a 503 if the budget is exhausted.
 pub(crate) fn reserve_response_memory(client: IpAddr, response: Response) -> Response {
-    reserve_response_memory_in(&RESPONSE_BUDGET, client, response)
+    reserve_from_response_budget(&RESPONSE_BUDGET, client, response)
 }
 
-fn reserve_response_memory_in(
+fn reserve_from_response_budget(
     budget: &'static ResponseBudget,
     client: IpAddr,
     response: Response,
@@ -33,7 +33,7 @@ fn reserve_response_memory_in(
         return response;
     }
     match budget.reserve(client, bytes) {
-        Ok(reservation) => response.map(|body| attach_guard(body, reservation)),
+        Ok(reservation) => response.map(|body| hold_guard_until_sent(body, reservation)),
         Err(error) => error.into_response(),
     }
 }

@@ -25,14 +25,14 @@ fn new_budget() -> &'static ResponseBudget {
 }
 
 fn is_accepted(budget: &'static ResponseBudget, client: IpAddr, bytes: u64) -> bool {
-    reserve_response_memory_in(budget, client, response_of_size(bytes)).status() == StatusCode::OK
+    reserve_from_response_budget(budget, client, response_of_size(bytes)).status() == StatusCode::OK
 }
 
 #[tokio::test]
 async fn response_is_charged_until_read() {
     let budget = new_budget();
     let first =
-        reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX - 100_000));
+        reserve_from_response_budget(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX - 100_000));
     assert!(is_accepted(budget, CLIENT, 100_000), "and is dropped");
     assert!(!is_accepted(budget, CLIENT, 100_001));
     assert_eq!(
@@ -49,7 +49,7 @@ fn per_client_and_total_limits_apply() {
     let client = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
     let mut responses = Vec::new();
     for last in 1..=u8::try_from(HTTP_UNREAD_BYTES_MAX / CLIENT_BYTES_MAX).unwrap() {
-        responses.push(reserve_response_memory_in(
+        responses.push(reserve_from_response_budget(
             budget,
             client(last),
             response_of_size(CLIENT_BYTES_MAX),
@@ -66,19 +66,19 @@ fn per_client_and_total_limits_apply() {
 fn small_and_chunked_responses_are_exempt() {
     let budget = new_budget();
     let exempt_bytes = HTTP_UNREAD_EXEMPT_BYTES;
-    let _all = reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX));
+    let _all = reserve_from_response_budget(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX));
     assert!(is_accepted(budget, CLIENT, exempt_bytes));
     assert!(!is_accepted(budget, CLIENT, exempt_bytes + 1));
     let chunks = futures_util::stream::iter([Ok::<_, std::io::Error>(vec![0; 100_000])]);
     let chunks = Response::new(Body::from_stream(chunks));
-    assert_eq!(reserve_response_memory_in(budget, CLIENT, chunks).status(), StatusCode::OK);
+    assert_eq!(reserve_from_response_budget(budget, CLIENT, chunks).status(), StatusCode::OK);
 }
 
 #[test]
 fn oversized_response_is_charged_the_client_limit() {
     let budget = new_budget();
     let _largest =
-        reserve_response_memory_in(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX * 2));
+        reserve_from_response_budget(budget, CLIENT, response_of_size(CLIENT_BYTES_MAX * 2));
     assert_eq!(budget.lock().total, CLIENT_BYTES_MAX);
     assert!(!is_accepted(budget, CLIENT, 100_000));
 }
@@ -88,7 +88,7 @@ async fn response_is_charged_while_buffered_in_connection() {
     let budget = new_budget();
     let (mut client, server) = tokio::io::duplex(256);
     let serve = service_fn(move |_| async move {
-        Ok::<_, Infallible>(reserve_response_memory_in(budget, CLIENT, response_of_size(1_000_000)))
+        Ok::<_, Infallible>(reserve_from_response_budget(budget, CLIENT, response_of_size(1_000_000)))
     });
     let connection = http1::Builder::new().serve_connection(TokioIo::new(server), serve);
     let mut tasks = tokio::task::JoinSet::new();

@@ -18,7 +18,7 @@ pub(crate) struct ChunkedList;
 
 /// Streams a list as the same JSON that [`to_json_bytes`] would produce. `serialize` must encode an
 /// item as a one-element list.
-pub(crate) fn stream_list<T: Send + 'static>(
+pub(crate) fn stream_json_list<T: Send + 'static>(
     pretty: bool,
     items: Vec<T>,
     serialize: fn(bool, &T) -> Result<Vec<u8>, ApiError>,
@@ -53,8 +53,8 @@ pub(crate) fn stream_list<T: Send + 'static>(
     Body::from_stream(chunks)
 }
 
-/// Serializes an item as a one-element list, for [`stream_list`].
-pub(crate) fn serialize_item<T: Serialize>(pretty: bool, item: T) -> Result<Vec<u8>, ApiError> {
+/// Serializes an item as a one-element list, for [`stream_json_list`].
+pub(crate) fn serialize_as_one_element_list<T: Serialize>(pretty: bool, item: T) -> Result<Vec<u8>, ApiError> {
     to_json_bytes(pretty, &[item])
 }
 

@@ -35,9 +35,9 @@ pub(crate) fn client_accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Compresses a non-empty buffered response or a `ChunkedList`, and returns any other response
 /// unchanged.
-pub(crate) async fn compress(response: Response) -> Response {
+pub(crate) async fn compress_response(response: Response) -> Response {
     if response.extensions().get::<ChunkedList>().is_some() {
-        return compress_chunked(response);
+        return compress_streamed_response(response);
     }
     let is_complete = response.body().size_hint().exact().is_some_and(|bytes| 0 < bytes);
     if !is_complete || response.headers().contains_key(header::CONTENT_ENCODING) {
@@ -67,7 +67,7 @@ fn set_gzip_headers(headers: &mut HeaderMap) {
 }
 
 /// Compresses a streamed body lazily, one chunk at a time.
-fn compress_chunked(response: Response) -> Response {
+fn compress_streamed_response(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
     set_gzip_headers(&mut parts.headers);
     let encoder = GzEncoder::new(Vec::new(), Compression::fast());

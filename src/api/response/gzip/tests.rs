@@ -32,7 +32,7 @@ fn zero_weight_rejects_gzip() {
 
 /// Returns the `Content-Encoding` header and the body after compression.
 async fn compress_body(body: Body) -> (Option<HeaderValue>, Vec<u8>) {
-    let response = compress(Response::new(body)).await;
+    let response = compress_response(Response::new(body)).await;
     let coding = response.headers().get(header::CONTENT_ENCODING).cloned();
     let bytes = to_bytes(response.into_body(), usize::MAX).await.unwrap();
     (coding, bytes.to_vec())
@@ -55,10 +55,10 @@ async fn chunked_body_is_compressed_incrementally() {
     let texts: Vec<String> = (0..5000).map(|number: u32| number.to_string().repeat(20)).collect();
     let plain = serde_json::to_vec(&texts).unwrap();
     let body =
-        chunked::stream_list(false, texts, |pretty, text| chunked::serialize_item(pretty, text));
+        chunked::stream_json_list(false, texts, |pretty, text| chunked::serialize_as_one_element_list(pretty, text));
     let mut response = Response::new(body);
     response.extensions_mut().insert(ChunkedList);
-    let response = compress(response).await;
+    let response = compress_response(response).await;
     assert_eq!(response.headers()[header::CONTENT_ENCODING], "gzip");
     let compressed = to_bytes(response.into_body(), usize::MAX).await.unwrap();
     let mut decompressed = Vec::new();

@@ -105,7 +105,7 @@ impl EventFilter {
 
     /// Returns whether the event is only for agents that have a matching service.
     #[must_use]
-    pub fn requires_service(&self) -> bool {
+    pub fn has_service_filter(&self) -> bool {
         self.service.is_some()
     }
 
@@ -133,7 +133,7 @@ impl UserEvent {
             return Err(EventError::NoName);
         }
         let event = Self { id, name: name.to_owned(), payload, filter, lamport_time: 0 };
-        if EVENT_BYTES_MAX < event.gossip_bytes() {
+        if EVENT_BYTES_MAX < event.serf_message_size() {
             return Err(EventError::TooLarge);
         }
         Ok(event)
@@ -142,7 +142,7 @@ impl UserEvent {
     /// Returns the index for blocking queries: the XOR of the two halves of the UUID. It is never 0
     /// and is not monotonic.
     #[must_use]
-    pub fn index(&self) -> u64 {
+    pub fn blocking_query_index(&self) -> u64 {
         let bytes = self.id.to_be_bytes();
         let halves = bytes.as_chunks::<8>().0.iter().map(|half| u64::from_be_bytes(*half));
         halves.fold(0, |index, half| index ^ half).max(1)
@@ -150,7 +150,7 @@ impl UserEvent {
 
     /// Returns the size of the event as Serf counts it. The name appears twice, in Serf's message
     /// and in Consul's, and the framing adds [`FRAME_BYTES`].
-    fn gossip_bytes(&self) -> usize {
+    fn serf_message_size(&self) -> usize {
         let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
         let non_empty = filter.iter().filter(|text| !text.is_empty());
         let filters: usize = non_empty.map(|text| text.len() + FILTER_FRAME_BYTES).sum();

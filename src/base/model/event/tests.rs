@@ -18,9 +18,9 @@ fn event_size_limit_matches_consul() {
 fn index_is_xor_of_id_halves() {
     let mut event = event("e", 0).unwrap();
     event.id = 0xed26_b387_bb55_16ba_b840_e88f_027d_1671;
-    assert_eq!(event.index(), 6_153_706_033_872_634_059);
+    assert_eq!(event.blocking_query_index(), 6_153_706_033_872_634_059);
     event.id = 0x0000_0000_0000_0007_0000_0000_0000_0007;
-    assert_eq!(event.index(), 1, "never 0, which would make a blocking query spin");
+    assert_eq!(event.blocking_query_index(), 1, "never 0, which would make a blocking query spin");
 }
 
 fn check(filter: (&str, &str, &str), node: &str, service: (&str, &[&str]), expected: bool) {

@@ -127,7 +127,7 @@ impl HistoryEntry {
 
     /// Returns whether the entry records a check becoming critical.
     #[must_use]
-    pub fn is_failure(&self) -> bool {
+    pub fn is_check_turning_critical(&self) -> bool {
         self.state == HealthStatus::Critical.as_str()
     }
 }

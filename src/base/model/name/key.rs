@@ -24,7 +24,7 @@ pub struct KvPrefix(Arc<[u8]>);
 /// Normalizes a key path as Consul's CLI does, so that both address the same keys. Removes empty
 /// and `.` segments, and resolves `..`.
 #[must_use]
-pub fn clean_path(path: &str) -> String {
+pub fn normalize_key_path(path: &str) -> String {
     let mut segments = Vec::new();
     for segment in path.split('/') {
         match segment {

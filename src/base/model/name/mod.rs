@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::limits::{
     CHECK_ID_BYTES_MAX, NAME_BYTES_MAX, SERVICE_ID_BYTES_MAX, TAG_BYTES_MAX,
 };
-pub use crate::model::name::key::{KvKey, KvPrefix, clean_path};
+pub use crate::model::name::key::{KvKey, KvPrefix, normalize_key_path};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameError {

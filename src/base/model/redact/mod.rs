@@ -36,7 +36,7 @@ pub fn redact(text: &str) -> Cow<'_, str> {
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
-        let (name, after) = rest.split_at(prefix_len(rest, is_name_byte));
+        let (name, after) = rest.split_at(count_leading_matching_bytes(rest, is_name_byte));
         let before = at.checked_sub(1).and_then(|at| text.get(at)).copied();
         let secret = find_userinfo(after).or_else(|| find_secret_value(before, name, after));
         match secret.filter(|secret| !secret.is_empty()) {
@@ -86,24 +86,24 @@ fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Ra
     if !is_secret_name(name) {
         return None;
     }
-    let closing_quote = leading_quote(after).map_or(0, |(backslashes, _)| backslashes + 1);
+    let closing_quote = parse_leading_quote(after).map_or(0, |(backslashes, _)| backslashes + 1);
     let separator = take_while(after.get(closing_quote..)?, |byte| b" \t=:".contains(&byte));
     let start = closing_quote + separator.len();
     let value = after.get(start..)?;
-    let is_delimited = leading_quote(value).is_some() || value.starts_with(b"[");
+    let is_delimited = parse_leading_quote(value).is_some() || value.starts_with(b"[");
     let has_colon = separator.contains(&b':');
     // `key: not found` and `auth:8080` are not assignments.
-    let is_header = separator.starts_with(b": ") && closing_quote == 0 && is_header_name(name);
+    let is_header = separator.starts_with(b": ") && closing_quote == 0 && looks_like_http_header_name(name);
     let is_flag = name.starts_with(b"-") && separator == b" " && before == Some(b' ');
     if !(separator.contains(&b'=') || (has_colon && is_delimited) || is_header || is_flag) {
         return None;
     }
-    if let Some((backslashes, mark)) = leading_quote(value) {
+    if let Some((backslashes, mark)) = parse_leading_quote(value) {
         let start = start + backslashes + 1;
         return Some(start..start + quoted_content_length(after.get(start..)?, backslashes, mark));
     }
     if let Some(list) = value.strip_prefix(b"[") {
-        return Some(start + 1..start + 1 + prefix_len(list, |byte| byte != b']'));
+        return Some(start + 1..start + 1 + count_leading_matching_bytes(list, |byte| byte != b']'));
     }
     let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
     let is_whole_line = is_header
@@ -127,7 +127,7 @@ fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
 }
 
 /// Returns whether `name:` is more likely an HTTP header than part of an error message.
-fn is_header_name(name: &[u8]) -> bool {
+fn looks_like_http_header_name(name: &[u8]) -> bool {
     name.iter().any(|byte| b"-_".contains(byte))
         || equals_any_ignoring_case(
             name,
@@ -137,8 +137,8 @@ fn is_header_name(name: &[u8]) -> bool {
 
 /// If `text` starts with a possibly escaped quote, returns the number of backslashes and the quote
 /// character.
-fn leading_quote(text: &[u8]) -> Option<(usize, u8)> {
-    let backslashes = prefix_len(text, |byte| byte == b'\\');
+fn parse_leading_quote(text: &[u8]) -> Option<(usize, u8)> {
+    let backslashes = count_leading_matching_bytes(text, |byte| byte == b'\\');
     text.get(backslashes).filter(|mark| b"\"'".contains(mark)).map(|mark| (backslashes, *mark))
 }
 
@@ -186,12 +186,12 @@ fn is_word_terminator(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == b'"' || byte == b'`'
 }
 
-fn prefix_len(text: &[u8], predicate: impl Fn(u8) -> bool) -> usize {
+fn count_leading_matching_bytes(text: &[u8], predicate: impl Fn(u8) -> bool) -> usize {
     text.iter().position(|byte| !predicate(*byte)).unwrap_or(text.len())
 }
 
 fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
-    text.split_at(prefix_len(text, predicate)).0
+    text.split_at(count_leading_matching_bytes(text, predicate)).0
 }
 
 /// Maximum levels of percent-decoding. A parameter may contain a URL whose own parameters are

@@ -14,7 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::name::clean_path;
+use crate::model::name::normalize_key_path;
 use crate::model::session::SessionId;
 
 /// The JSON payload of the [`REMOTE_JOB_EVENT`] event.
@@ -64,7 +64,7 @@ pub enum RemoteJobUpdate {
 impl RemoteJobKeys {
     #[must_use]
     pub fn new(event: &RemoteJobEvent) -> Self {
-        Self { root: clean_path(&format!("{}/{}", event.prefix, event.session)) }
+        Self { root: normalize_key_path(&format!("{}/{}", event.prefix, event.session)) }
     }
 
     /// Returns the common prefix of the job's keys, with a trailing slash.
@@ -93,7 +93,7 @@ impl RemoteJobKeys {
     /// Parses a key into its node name and update. Returns `None` for the job definition and for
     /// unrelated keys.
     #[must_use]
-    pub fn parse<'k>(&self, key: &'k str) -> Option<(&'k str, RemoteJobUpdate)> {
+    pub fn parse_node_key<'k>(&self, key: &'k str) -> Option<(&'k str, RemoteJobUpdate)> {
         let (node, last) = key.strip_prefix(&self.root)?.strip_prefix('/')?.rsplit_once('/')?;
         if let Some(node) = node.strip_suffix("/out") {
             return Some((node, RemoteJobUpdate::Output(u32::from_str_radix(last, 16).ok()?)));

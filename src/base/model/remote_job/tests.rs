@@ -20,7 +20,7 @@ fn keys_match_consul() {
     ] {
         let key = keys.node_key("one", update);
         assert_eq!(key, format!("_rexec/{SESSION}/one/{end}"));
-        assert_eq!(keys.parse(&key), Some(("one", update)));
+        assert_eq!(keys.parse_node_key(&key), Some(("one", update)));
     }
 }
 
@@ -39,9 +39,9 @@ fn prefixes_are_normalized_like_consul() {
 fn unrelated_keys_are_ignored() {
     let keys = keys("_rexec");
     for key in ["job", "one/other", "one/out/xyz", "one", ""] {
-        assert_eq!(keys.parse(&format!("_rexec/{SESSION}/{key}")), None, "{key}");
+        assert_eq!(keys.parse_node_key(&format!("_rexec/{SESSION}/{key}")), None, "{key}");
     }
-    assert_eq!(keys.parse("_rexec/another/one/ack"), None);
+    assert_eq!(keys.parse_node_key("_rexec/another/one/ack"), None);
 }
 
 #[test]

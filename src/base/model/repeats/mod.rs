@@ -55,7 +55,7 @@ impl<K> Default for RepeatSuppressor<K> {
 impl<K: Ord + Clone> RepeatSuppressor<K> {
     /// Records an event, and returns whether the caller should log it now.
     #[must_use = "if this returns true, the event is counted as logged"]
-    pub fn record(&mut self, subject: &K, now: Now) -> bool {
+    pub fn record_and_should_log(&mut self, subject: &K, now: Now) -> bool {
         let key = Some(subject.clone());
         let has_capacity =
             self.bursts.len() < REPEATS_SUBJECTS_MAX || self.bursts.contains_key(&key);
@@ -76,7 +76,7 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
         false
     }
 
-    /// Returns when [`RepeatSuppressor::poll`] should be called next, if at all.
+    /// Returns when [`RepeatSuppressor::take_due_summaries`] should be called next, if at all.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Now> {
         self.due.first().map(|(due, _)| *due)
@@ -84,7 +84,7 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
 
     /// Returns the summaries that are due.
     #[must_use = "each summary is returned only once"]
-    pub fn poll(&mut self, now: Now) -> Vec<RepeatSummary<K>> {
+    pub fn take_due_summaries(&mut self, now: Now) -> Vec<RepeatSummary<K>> {
         let mut summaries = Vec::new();
         while let Some((due, _)) = self.due.first()
             && *due <= now

@@ -15,12 +15,12 @@ fn check(events: impl IntoIterator<Item = u64>, expected: &Expect) {
     let at = |second: u64| Now::default().after(Duration::from_secs(second));
     for second in 0..=3_600 {
         while repeats.next_deadline().is_some_and(|next| next <= at(second)) {
-            for summary in repeats.poll(at(second)) {
+            for summary in repeats.take_due_summaries(at(second)) {
                 write!(text, "+{}@{second} ", summary.count).unwrap();
             }
         }
         while events.next_if_eq(&second).is_some() {
-            if repeats.record(&"web", at(second)) {
+            if repeats.record_and_should_log(&"web", at(second)) {
                 write!(text, "={second} ").unwrap();
             }
         }
@@ -52,10 +52,10 @@ fn burst_is_summarized_after_quiet_period() {
 fn subjects_over_the_limit_share_one_entry() {
     let (mut repeats, now) = (RepeatSuppressor::default(), Now::default());
     let count = REPEATS_SUBJECTS_MAX * 3;
-    let logged = (0..count).filter(|subject| repeats.record(subject, now)).count();
+    let logged = (0..count).filter(|subject| repeats.record_and_should_log(subject, now)).count();
     assert_eq!(logged, REPEATS_SUBJECTS_MAX + REPEATS_LOGGED_MAX as usize);
     assert_eq!(repeats.bursts.len(), REPEATS_SUBJECTS_MAX + 1);
-    let summaries = repeats.poll(now.after(Duration::from_secs(60)));
+    let summaries = repeats.take_due_summaries(now.after(Duration::from_secs(60)));
     assert_eq!(summaries.len(), 1);
     assert_eq!((summaries[0].subject, summaries[0].count as usize), (None, count - logged));
     assert_eq!((repeats.next_deadline(), repeats.bursts.len()), (None, 0), "no state remains");

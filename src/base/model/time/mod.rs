@@ -107,7 +107,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
         let unit_len = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(unit_len);
         nanos = nanos
-            .checked_add(parse_component_nanos(text, number, unit)?)
+            .checked_add(parse_number_with_unit(text, number, unit)?)
             .filter(|sum| *sum <= u128::from(u64::MAX))
             .ok_or(DurationError::TooLong)?;
         rest = tail;
@@ -116,7 +116,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Converts one number and its unit to nanoseconds.
-fn parse_component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
+fn parse_number_with_unit(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
     let invalid_number = || DurationError::InvalidNumber(text.to_owned());
     let unit_nanos: u128 = match unit {
         "ns" => 1,
@@ -161,7 +161,7 @@ impl fmt::Display for GoDuration {
         }
         for (unit, unit_nanos) in [("ns", 1u128), ("µs", 1_000), ("ms", 1_000_000)] {
             if nanos < unit_nanos * 1_000 {
-                return write_decimal(out, nanos, unit_nanos, unit);
+                return write_duration_in_unit(out, nanos, unit_nanos, unit);
             }
         }
         let seconds = self.0.as_secs();
@@ -172,12 +172,12 @@ impl fmt::Display for GoDuration {
         if 0 < hours || 0 < minutes {
             write!(out, "{minutes}m")?;
         }
-        write_decimal(out, nanos % 60_000_000_000, 1_000_000_000, "s")
+        write_duration_in_unit(out, nanos % 60_000_000_000, 1_000_000_000, "s")
     }
 }
 
 /// Writes `nanos / unit_nanos` without trailing zeros.
-fn write_decimal(
+fn write_duration_in_unit(
     out: &mut fmt::Formatter<'_>,
     nanos: u128,
     unit_nanos: u128,

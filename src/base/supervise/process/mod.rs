@@ -2,7 +2,7 @@
 //! be suspended.
 //!
 //! The simulator runs many agents in one program, and suspends or kills each together with all of
-//! its tasks. Outside the simulator there is no [`SimProcess`], and [`in_current_process`] and
+//! its tasks. Outside the simulator there is no [`SimProcess`], and [`in_current_sim_process`] and
 //! [`spawn_blocking`] pass their work to Tokio unchanged.
 
 mod schedule;
@@ -62,7 +62,7 @@ impl SimProcess {
 
     /// Wraps `work` so that it runs as part of this process.
     pub fn run<'a, T>(&self, work: impl Future<Output = T> + Send + 'a) -> ProcessFuture<'a, T> {
-        let slot = lock(&self.state).schedule.new_slot();
+        let slot = lock(&self.state).schedule.next_wake_position();
         ProcessFuture { process: self.clone(), slot, work: Box::pin(work) }
     }
 
@@ -108,7 +108,7 @@ impl SimProcess {
 }
 
 /// Attaches `task` to the current simulated process, if there is one.
-pub fn in_current_process<F>(task: F) -> Either<ProcessFuture<'static, F::Output>, F>
+pub fn in_current_sim_process<F>(task: F) -> Either<ProcessFuture<'static, F::Output>, F>
 where
     F: Future + Send + 'static,
 {
@@ -154,7 +154,7 @@ impl<T> Future for ProcessFuture<'_, T> {
         let _guard = CurrentProcessGuard(CURRENT.replace(Some(self.process.clone())));
         let span = self.process.span.clone();
         let _entered = span.enter();
-        let waker = self.slot.waker(context.waker());
+        let waker = self.slot.ordered_waker(context.waker());
         self.work.as_mut().poll(&mut Context::from_waker(&waker))
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn resolve_endpoint(
     let pick = |flag: &Option<String>, name: &str| flag.clone().or_else(|| env(name));
     let address = pick(&flags.http_addr, "CONSUL_HTTP_ADDR");
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
-    let use_tls = env_bool(&env, "CONSUL_HTTP_SSL", false)?;
+    let use_tls = parse_bool_env_var(&env, "CONSUL_HTTP_SSL", false)?;
     let token = resolve_token(flags, &env)?;
     let auth = env("CONSUL_HTTP_AUTH").map(|text| {
         let (user, password) = text.split_once(':').unwrap_or((&text, ""));
@@ -114,7 +114,7 @@ pub(super) fn resolve_endpoint(
         base_url = format!("{base_url}/{prefix}");
     }
     let tls = ClientTlsOptions {
-        verify: env_bool(&env, "CONSUL_HTTP_SSL_VERIFY", true)?,
+        verify: parse_bool_env_var(&env, "CONSUL_HTTP_SSL_VERIFY", true)?,
         ca_file: pick(&flags.ca_file, "CONSUL_CACERT"),
         ca_path: pick(&flags.ca_path, "CONSUL_CAPATH"),
         client_cert: pick(&flags.client_cert, "CONSUL_CLIENT_CERT"),
@@ -163,7 +163,7 @@ fn resolve_token(
     Ok(Some(text.trim().to_owned()).filter(|token| !token.is_empty()))
 }
 
-fn env_bool(
+fn parse_bool_env_var(
     env: &dyn Fn(&str) -> Option<String>,
     name: &str,
     default: bool,

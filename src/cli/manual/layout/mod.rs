@@ -32,13 +32,13 @@ pub(super) fn render_markdown(page: &str, columns: usize) -> String {
             rendered.extend(render_table(&rows, columns));
         } else {
             let mut text = line.to_owned();
-            while let Some(line) = lines.next_if(|line| is_continuation(line)) {
+            while let Some(line) = lines.next_if(|line| is_continuation_line(line)) {
                 text.push(' ');
                 text.push_str(line.trim_start());
             }
             let indent = list_marker_len(&text);
             for (index, line) in
-                wrap(&strip_markup(&text), columns.saturating_sub(indent)).iter().enumerate()
+                wrap_words(&strip_markup(&text), columns.saturating_sub(indent)).iter().enumerate()
             {
                 let padding = if index == 0 { 0 } else { indent };
                 rendered.push(format!("{:padding$}{line}", ""));
@@ -49,7 +49,7 @@ pub(super) fn render_markdown(page: &str, columns: usize) -> String {
 }
 
 /// Returns whether a line continues the preceding paragraph or list item.
-fn is_continuation(line: &str) -> bool {
+fn is_continuation_line(line: &str) -> bool {
     let block_prefixes = ["|", "#", "```", "    "];
     !line.is_empty()
         && list_marker_len(line) == 0
@@ -86,11 +86,11 @@ fn parse_cells(line: &str) -> Vec<String> {
 
 /// Renders a table with two spaces between columns, wrapping cells that are too long.
 fn render_table(rows: &[Vec<String>], columns: usize) -> Vec<String> {
-    let widths = column_widths(rows, columns);
+    let widths = compute_column_widths(rows, columns);
     let mut lines = Vec::new();
     for (index, row) in rows.iter().enumerate() {
         let cells: Vec<Vec<String>> =
-            row.iter().zip(&widths).map(|(cell, width)| wrap(cell, *width)).collect();
+            row.iter().zip(&widths).map(|(cell, width)| wrap_words(cell, *width)).collect();
         let height = cells.iter().map(Vec::len).max().unwrap_or_default();
         for number in 0..height {
             let parts = cells.iter().map(|cell| cell.get(number).map_or("", String::as_str));
@@ -114,7 +114,7 @@ fn render_row<'a>(cells: impl Iterator<Item = &'a str>, widths: &[usize]) -> Str
 ///
 /// If the table does not fit, narrow columns keep their width and the others share the rest. No
 /// column is narrower than its longest word.
-fn column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
+fn compute_column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or_default();
     let longest = |column: usize, length: &dyn Fn(&str) -> usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -147,7 +147,7 @@ fn column_widths(rows: &[Vec<String>], columns: usize) -> Vec<usize> {
 }
 
 /// Wraps text at word boundaries.
-fn wrap(text: &str, columns: usize) -> Vec<String> {
+fn wrap_words(text: &str, columns: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         match lines.last_mut() {

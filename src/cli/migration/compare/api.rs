@@ -18,12 +18,12 @@ use crate::cli::error::CliError;
 use crate::cli::migration::compare::{
     AnswerFact, ClusterAnswers, ComparedCluster, SERVERS_EXEMPTION,
 };
-use crate::cli::migration::dump::{CatalogDump, pick_fields};
-use crate::cli::migration::{array_field, partial_access_error, str_field};
+use crate::cli::migration::dump::{CatalogDump, select_non_empty_fields};
+use crate::cli::migration::{array_field, incomplete_read_access_error, str_field};
 
 /// Collects nodes, service instances and check statuses. With `service_filter`, collects only that
 /// service's instances and checks.
-pub(super) fn collect_catalog(
+pub(super) fn collect_catalog_for_comparison(
     dump: &CatalogDump,
     service_filter: Option<&str>,
     answers: &mut ClusterAnswers,
@@ -36,7 +36,7 @@ pub(super) fn collect_catalog(
             // they differ between versions.
             meta.retain(|name, _| !name.starts_with("consul-"));
             meta.sort_keys();
-            let answer = answers.facts_mut(format!("node {key}"));
+            let answer = answers.get_or_insert_answer(format!("node {key}"));
             answer.exemption = node.is_server.then_some(SERVERS_EXEMPTION);
             *answer.add(format!(
                 "{} {}",
@@ -49,9 +49,9 @@ pub(super) fn collect_catalog(
             if service_filter.is_none_or(|service_filter| service_filter == name) {
                 let (id, fields) = (
                     str_field(service, "ID"),
-                    pick_fields(service, "Address Port Tags Meta Weights"),
+                    select_non_empty_fields(service, "Address Port Tags Meta Weights"),
                 );
-                let answer = answers.facts_mut(format!("service {name}"));
+                let answer = answers.get_or_insert_answer(format!("service {name}"));
                 *answer.add(format!("{id} on {key} {fields}")) =
                     fact((name == CONSUL_SERVICE).then_some(SERVERS_EXEMPTION));
             }
@@ -65,7 +65,7 @@ pub(super) fn collect_catalog(
                     .contains(&id)
                     .then_some("each cluster sees its own agents");
                 *answers
-                    .facts_mut(format!("check {id} on {key}"))
+                    .get_or_insert_answer(format!("check {id} on {key}"))
                     .add(str_field(check, "Status").to_owned()) = fact(exemption);
             }
         }
@@ -77,11 +77,11 @@ pub(super) fn collect_catalog(
 struct HashedKvPair {
     key: String,
     flags: u64,
-    #[serde(deserialize_with = "hash_value")]
+    #[serde(deserialize_with = "deserialize_value_as_hash")]
     value: String,
 }
 
-fn hash_value<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
+fn deserialize_value_as_hash<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
     Ok(short_hash(&Option::<String>::deserialize(source)?.unwrap_or_default()))
 }
 
@@ -91,7 +91,7 @@ fn short_hash(text: &str) -> String {
 
 /// Collects the hash and flags of every KV entry. The response is spooled to a file, so that only
 /// one value is in memory at a time.
-pub(super) fn collect_kv(
+pub(super) fn collect_kv_for_comparison(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
 ) -> Result<(), CliError> {
@@ -109,7 +109,7 @@ pub(super) fn collect_kv(
         })?;
     for HashedKvPair { key, flags, value } in pairs {
         let fact = answers
-            .facts_mut(format!("key {key}"))
+            .get_or_insert_answer(format!("key {key}"))
             .add(format!("value with hash {value}, flags {flags}"));
         fact.exemption =
             (key == IMPORT_LOCK_KEY).then_some("it is the lock of `lictor import -follow`");
@@ -119,7 +119,7 @@ pub(super) fn collect_kv(
 
 /// Collects the definition of each named or template prepared query, and the results of those that
 /// are not templates.
-pub(super) fn collect_queries(
+pub(super) fn collect_prepared_queries(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
 ) -> Result<(), CliError> {
@@ -130,13 +130,13 @@ pub(super) fn collect_queries(
         if name.is_empty() && !is_template {
             continue;
         }
-        let answer = answers.facts_mut(format!("query {name}"));
-        let criteria = pick_fields(
+        let answer = answers.get_or_insert_answer(format!("query {name}"));
+        let criteria = select_non_empty_fields(
             part("Service"),
             "Service Tags OnlyPassing IgnoreCheckIDs Near NodeMeta ServiceMeta",
         );
         answer
-            .add(format!("{criteria} {}", pick_fields(part("Template"), "Regexp RemoveEmptyTags")));
+            .add(format!("{criteria} {}", select_non_empty_fields(part("Template"), "Regexp RemoveEmptyTags")));
         if is_template {
             continue;
         }
@@ -156,7 +156,7 @@ pub(super) fn collect_queries(
 
 /// Collects tokens and roles with their grants, and the rules of policies. A cluster without ACLs
 /// yields no facts.
-pub(super) fn collect_acls(
+pub(super) fn collect_acls_for_comparison(
     cluster: &ComparedCluster,
     answers: &mut ClusterAnswers,
 ) -> Result<(), CliError> {
@@ -165,13 +165,13 @@ pub(super) fn collect_acls(
         // Old versions of Consul lack some of these paths.
         Ok(_) | Err(CliError::HttpStatus { code: 401 | 404, .. }) => Ok(Vec::new()),
         Err(CliError::HttpStatus { code: 403, .. }) => {
-            Err(partial_access_error(cluster.context, "token"))
+            Err(incomplete_read_access_error(cluster.context, "token"))
         }
         Err(error) => Err(error),
     };
     for token in list("/v1/acl/tokens")? {
         let expires_at = OffsetDateTime::parse(str_field(&token, "ExpirationTime"), &Rfc3339);
-        let answer = answers.facts_mut(format!("token {}", str_field(&token, "AccessorID")));
+        let answer = answers.get_or_insert_answer(format!("token {}", str_field(&token, "AccessorID")));
         answer.exemption = expires_at
             .is_ok_and(|expires_at| expires_at <= OffsetDateTime::now_utc())
             .then_some("it has expired");
@@ -182,7 +182,7 @@ pub(super) fn collect_acls(
         ));
     }
     for role in list("/v1/acl/roles")? {
-        answers.facts_mut(format!("role {}", str_field(&role, "Name"))).add(describe_grants(&role));
+        answers.get_or_insert_answer(format!("role {}", str_field(&role, "Name"))).add(describe_grants(&role));
     }
     // Skip the built-in policy, whose rules depend on the version.
     for listed in
@@ -195,9 +195,9 @@ pub(super) fn collect_acls(
         let rules = format!(
             "rules with hash {} {}",
             short_hash(str_field(&policy, "Rules")),
-            pick_fields(&policy, "Datacenters")
+            select_non_empty_fields(&policy, "Datacenters")
         );
-        answers.facts_mut(format!("policy {}", str_field(&policy, "Name"))).add(rules);
+        answers.get_or_insert_answer(format!("policy {}", str_field(&policy, "Name"))).add(rules);
     }
     Ok(())
 }

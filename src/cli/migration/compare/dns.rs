@@ -37,7 +37,7 @@ impl fmt::Display for ComparisonQuestion {
 
 /// Builds A, AAAA and SRV questions for every service, tag and node in either cluster that forms a
 /// valid host name.
-pub(super) fn build_questions(
+pub(super) fn build_dns_questions(
     dumps: [&CatalogDump; 2],
     service_filter: Option<&str>,
     domain: &str,
@@ -99,7 +99,7 @@ impl ClusterDns {
     ) -> Result<Self, CliError> {
         let address = match configured.filter(|text| !text.is_empty()) {
             Some(text) => server::resolve_address(text, server::DNS_PORT)?,
-            None => server::agent_dns_address(client)?,
+            None => server::discover_agent_dns_address(client)?,
         };
         // Fall back to the defaults if the token cannot read the agent's configuration.
         let agent: AgentSelf =
@@ -113,7 +113,7 @@ impl ClusterDns {
 
     /// Queries the SRV records of the service `consul` and their addresses. Returns `None` if the
     /// query fails or ACLs hide the service.
-    pub(super) fn query_servers(&mut self) -> Option<BTreeSet<String>> {
+    pub(super) fn query_consul_service_records(&mut self) -> Option<BTreeSet<String>> {
         let question = ComparisonQuestion {
             name: format!("{CONSUL_SERVICE}.service.{}", self.domain),
             qtype: RecordType::SRV,
@@ -126,7 +126,7 @@ impl ClusterDns {
             .then(|| records.map(|record| normalize_name(&record.data)).collect())
     }
 
-    pub(super) fn query_all(
+    pub(super) fn query_and_collect_answers(
         &mut self,
         questions: &[ComparisonQuestion],
         answers: &mut ClusterAnswers,
@@ -145,12 +145,12 @@ impl ClusterDns {
             let records_max =
                 if question.qtype == RecordType::SRV { RECORDS_MAX } else { self.addresses_max };
             let is_truncated = NEARLY_FULL_BYTES < bytes || records_max <= message.answers.len();
-            let answer = answers.facts_mut(question.to_string());
+            let answer = answers.get_or_insert_answer(question.to_string());
             let truncation_exemption = (is_truncated && !question.service.is_empty())
                 .then_some("the answer contains a random subset of the instances");
             answer.exemption =
                 question.is_about_servers.then_some(SERVERS_EXEMPTION).or(truncation_exemption);
-            collect_record_facts(question, &message, &instances, answer);
+            collect_comparable_records(question, &message, &instances, answer);
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ fn instances_by_endpoint(dump: &CatalogDump) -> BTreeMap<String, (String, String
     instances
 }
 
-fn collect_record_facts(
+fn collect_comparable_records(
     question: &ComparisonQuestion,
     message: &Message,
     instances: &BTreeMap<String, (String, String)>,

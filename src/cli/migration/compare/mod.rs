@@ -22,8 +22,8 @@ use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
 use crate::cli::migration::{
-    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_all, is_same_cluster,
-    old_cluster_flags, partial_access_error,
+    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all, is_same_cluster,
+    old_cluster_flags, incomplete_read_access_error,
 };
 use crate::cli::output::Output;
 use crate::cli::table::OutputFormat;
@@ -99,23 +99,23 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
         ComparedCluster::open(&old, flags.old_dns.as_deref(), OLD_CLUSTER_CONTEXT, output)?;
     let mut new =
         ComparedCluster::open(&flags.client, new_dns.as_deref(), NEW_CLUSTER_CONTEXT, output)?;
-    check_clusters_differ(&mut old, &mut new)?;
+    ensure_distinct_clusters(&mut old, &mut new)?;
     let service = flags.service.as_deref().map(str::to_lowercase);
     let mut compare = |question_filter: Option<&BTreeSet<String>>| {
         let (mut before, mut after) =
             (old.collect_answers(service.as_deref())?, new.collect_answers(service.as_deref())?);
         let mut questions =
-            dns::build_questions([&before.dump, &after.dump], service.as_deref(), &old.dns.domain);
+            dns::build_dns_questions([&before.dump, &after.dump], service.as_deref(), &old.dns.domain);
         questions.retain(|question| {
             question_filter
                 .is_none_or(|question_filter| question_filter.contains(&question.to_string()))
         });
-        old.dns.query_all(&questions, &mut before, old.context)?;
-        new.dns.query_all(&questions, &mut after, new.context)?;
+        old.dns.query_and_collect_answers(&questions, &mut before, old.context)?;
+        new.dns.query_and_collect_answers(&questions, &mut after, new.context)?;
         Ok::<_, CliError>(ComparisonReport::new(&before, &after, &questions))
     };
     let mut report = compare(None)?;
-    if let Some(name) = flags.service.as_ref().filter(|_| report.is_empty()) {
+    if let Some(name) = flags.service.as_ref().filter(|_| report.has_no_questions()) {
         return Err(CliError::Message(format!("neither cluster has a service `{name}`")));
     }
     if !report.differing_questions().is_empty() {
@@ -131,7 +131,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
 
 /// Rejects comparing a cluster with itself, which would report no differences regardless of what
 /// the other cluster contains.
-fn check_clusters_differ(
+fn ensure_distinct_clusters(
     old: &mut ComparedCluster,
     new: &mut ComparedCluster,
 ) -> Result<(), CliError> {
@@ -151,8 +151,8 @@ fn check_clusters_differ(
         || (old.fetch_healthy_servers()? != new.fetch_healthy_servers()?
             && old
                 .dns
-                .query_servers()
-                .is_some_and(|servers| Some(servers) == new.dns.query_servers()));
+                .query_consul_service_records()
+                .is_some_and(|servers| Some(servers) == new.dns.query_consul_service_records()));
     if has_same_dns {
         return Err(CliError::WithHint {
             message: format!(
@@ -174,28 +174,28 @@ impl ComparedCluster {
         output: &mut Output,
     ) -> Result<Self, CliError> {
         let client = AgentClient::new(flags, output)?;
-        client.block_on(ensure_token_reads_all(&client, context, &["node", "service"]))?;
+        client.block_on(ensure_token_can_read_all(&client, context, &["node", "service"]))?;
         Ok(Self { dns: ClusterDns::discover(&client, dns)?, client, context })
     }
 
     /// Collects answers from the HTTP API, for one service or, with `None`, for all data.
     fn collect_answers(&self, service: Option<&str>) -> Result<ClusterAnswers, CliError> {
         let mut dump = CatalogDump::new(&self.get_json(CatalogDump::PATH)?);
-        dump.mark_servers(&self.get_json("/v1/agent/members")?);
+        dump.mark_server_nodes(&self.get_json("/v1/agent/members")?);
         let mut answers = ClusterAnswers::default();
-        api::collect_catalog(&dump, service, &mut answers);
+        api::collect_catalog_for_comparison(&dump, service, &mut answers);
         if service.is_none() {
-            self.client.block_on(ensure_token_reads_all(
+            self.client.block_on(ensure_token_can_read_all(
                 &self.client,
                 self.context,
                 &["key", "query"],
             ))?;
-            api::collect_acls(self, &mut answers)?;
-            api::collect_kv(self, &mut answers)?;
-            api::collect_queries(self, &mut answers)?;
+            api::collect_acls_for_comparison(self, &mut answers)?;
+            api::collect_kv_for_comparison(self, &mut answers)?;
+            api::collect_prepared_queries(self, &mut answers)?;
         }
         if self.client.is_filtered() {
-            return Err(partial_access_error(self.context, "node, service, key and query"));
+            return Err(incomplete_read_access_error(self.context, "node, service, key and query"));
         }
         Ok(ClusterAnswers { dump, ..answers })
     }
@@ -215,7 +215,7 @@ impl ComparedCluster {
 }
 
 impl ClusterAnswers {
-    fn facts_mut(&mut self, question: String) -> &mut AnswerFacts {
+    fn get_or_insert_answer(&mut self, question: String) -> &mut AnswerFacts {
         self.by_question.entry(question).or_default()
     }
 }

@@ -78,8 +78,8 @@ impl ComparisonReport {
             };
             let difference = AnswerDifference {
                 question: question.clone(),
-                old: before.count_non_exempt(),
-                new: after.count_non_exempt(),
+                old: before.count_entries_required_to_match(),
+                new: after.count_entries_required_to_match(),
                 missing: fact_texts(&missing),
                 extra: fact_texts(&extra),
                 by_design: exemption.is_some(),
@@ -93,7 +93,7 @@ impl ComparisonReport {
                 dns_questions.iter().filter_map(|question| survey.by_question.get(question));
             // A node is in DNS regardless of its health, so node queries should never all be empty.
             dns_questions.iter().any(|it| it.contains(".node."))
-                && answers.all(|answer| answer.count_non_exempt() == 0)
+                && answers.all(|answer| answer.count_entries_required_to_match() == 0)
         };
         let empty_dns_cluster = match (has_empty_dns(old), has_empty_dns(new)) {
             (false, false) => None,
@@ -104,13 +104,13 @@ impl ComparisonReport {
         Self { questions: questions.len(), differences, empty_dns_cluster }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn has_no_questions(&self) -> bool {
         self.questions == 0
     }
 
     /// Returns the questions whose answers differ, excluding differences by design.
     pub(super) fn differing_questions(&self) -> BTreeSet<String> {
-        self.visible_differences(false).map(|difference| difference.question.clone()).collect()
+        self.differences_to_print(false).map(|difference| difference.question.clone()).collect()
     }
 
     /// Replaces each unexpected difference with its result from the `second` comparison, dropping
@@ -124,11 +124,11 @@ impl ComparisonReport {
 
     pub(super) fn to_lines(&self, show_all: bool) -> Vec<String> {
         let visible = self
-            .visible_differences(show_all)
+            .differences_to_print(show_all)
             .filter(|it| show_all || self.empty_dns_cluster.is_none() || !it.is_dns);
         let mut lines: Vec<String> =
             visible.map(AnswerDifference::to_line).chain(self.empty_dns_hint()).collect();
-        let (questions, different) = (self.questions, self.visible_differences(false).count());
+        let (questions, different) = (self.questions, self.differences_to_print(false).count());
         let by_design = self.differences.len() - different;
         let hint = if show_all || by_design == 0 { "" } else { " (-all shows them)" };
         lines.push(format!(
@@ -138,17 +138,17 @@ impl ComparisonReport {
     }
 
     pub(super) fn to_json(&self, show_all: bool) -> Value {
-        let different = self.visible_differences(false).count();
+        let different = self.differences_to_print(false).count();
         json!({
             "Questions": self.questions,
             "Different": different,
             "DifferentByDesign": self.differences.len() - different,
             "Cause": self.empty_dns_hint(),
-            "Differences": self.visible_differences(show_all).collect::<Vec<_>>(),
+            "Differences": self.differences_to_print(show_all).collect::<Vec<_>>(),
         })
     }
 
-    fn visible_differences(&self, show_all: bool) -> impl Iterator<Item = &AnswerDifference> {
+    fn differences_to_print(&self, show_all: bool) -> impl Iterator<Item = &AnswerDifference> {
         self.differences.values().filter(move |difference| show_all || !difference.by_design)
     }
 
@@ -164,7 +164,7 @@ impl AnswerFacts {
         self.by_text.iter().filter(|(text, _)| !other.by_text.contains_key(*text)).collect()
     }
 
-    fn count_non_exempt(&self) -> usize {
+    fn count_entries_required_to_match(&self) -> usize {
         self.by_text.values().filter(|fact| fact.exemption.is_none()).count()
     }
 }

@@ -23,8 +23,8 @@ use crate::cli::error::CliError;
 use crate::cli::migration::dump::CatalogDump;
 use crate::cli::migration::import::plan::{CopyPlan, plan_import_writes};
 use crate::cli::migration::{
-    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_reads_all,
-    ensure_token_reads_resources,
+    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, ensure_token_can_read_all,
+    ensure_token_can_read_resources,
 };
 use crate::cli::output::Output;
 use crate::cli::session::CliSession;
@@ -43,20 +43,20 @@ struct CatalogCopier<'a> {
 
 /// Copies the catalog until a signal arrives. After startup, failures of either cluster are
 /// retried.
-pub(super) async fn copy_continuously(
+pub(super) async fn copy_catalog_continuously(
     old: &AgentClient,
     new: &AgentClient,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    ensure_token_reads_all(old, OLD_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
-    ensure_token_reads_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    ensure_token_can_read_all(old, OLD_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    ensure_token_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
     let mut signals = SignalListener::install()?;
     let mut session = create_import_session(new).await?;
     let mut copier = CatalogCopier { old, new, output, index: 0, warnings: BTreeSet::new() };
     tokio::select! {
         // A signal interrupts the current round.
         biased;
-        _ = signals.recv_terminating() => {}
+        _ = signals.wait_for_terminating_signal() => {}
         never = copier.run(&mut session) => match never {},
     }
     // If the release fails, the session expires by itself.
@@ -70,7 +70,7 @@ pub(super) async fn remove_imported_nodes(
     new: &AgentClient,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    ensure_token_reads_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    ensure_token_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
     let session = create_import_session(new).await?;
     let removed = async {
         acquire_import_lock(new, &session, 0).await?;
@@ -96,7 +96,7 @@ impl<'a> CatalogCopier<'a> {
                 // it.
                 biased;
                 () = session.renew_until_expired() => {}
-                never = self.copy_loop(session) => match never {},
+                never = self.sync_catalog_forever(session) => match never {},
             }
             *session = loop {
                 if let Ok(next) = create_import_session(self.new).await {
@@ -110,7 +110,7 @@ impl<'a> CatalogCopier<'a> {
         }
     }
 
-    async fn copy_loop(&mut self, session: &CliSession<'_>) -> Infallible {
+    async fn sync_catalog_forever(&mut self, session: &CliSession<'_>) -> Infallible {
         loop {
             let (warnings, delay) = match self.sync_once(session).await {
                 Ok(warnings) => (warnings, SYNC_INTERVAL_MIN),
@@ -143,7 +143,7 @@ impl<'a> CatalogCopier<'a> {
         // deny rule for that name.
         for resources in missing.chunks(AUTHORIZE_BATCH_MAX) {
             if let Err(error) =
-                ensure_token_reads_resources(self.old, OLD_CLUSTER_CONTEXT, resources).await
+                ensure_token_can_read_resources(self.old, OLD_CLUSTER_CONTEXT, resources).await
             {
                 removals.clear();
                 warnings.push(format!("{error}; nothing is removed"));
@@ -220,7 +220,7 @@ async fn acquire_import_lock(
     session: &CliSession<'_>,
     index: u64,
 ) -> Result<u64, CliError> {
-    let highest = index.max(read_highest_index(new).await?);
+    let highest = index.max(read_highest_old_cluster_index(new).await?);
     let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1_000;
     let request =
         ApiRequest::put(NEW_CLUSTER_CONTEXT, lock_key_path(), highest.to_string().into_bytes());
@@ -246,7 +246,7 @@ async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Res
         let request = ApiRequest::put(
             NEW_CLUSTER_CONTEXT,
             lock_key_path(),
-            read_highest_index(new).await?.to_string().into_bytes(),
+            read_highest_old_cluster_index(new).await?.to_string().into_bytes(),
         );
         new.send(
             &request.with_param("release", Some(session.id.clone())).with_param("flags", flags),
@@ -258,7 +258,7 @@ async fn release_import_lock(new: &AgentClient, session: &CliSession<'_>) -> Res
     released.map(drop)
 }
 
-async fn read_highest_index(new: &AgentClient) -> Result<u64, CliError> {
+async fn read_highest_old_cluster_index(new: &AgentClient) -> Result<u64, CliError> {
     let value = new
         .send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, lock_key_path()).with_param("raw", None))
         .await?

@@ -39,17 +39,17 @@ pub(in crate::cli) struct Flags {
 pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let open = if flags.follow { AgentClient::new } else { AgentClient::new_without_timeout };
     let new = open(&flags.client, output)?;
-    check_is_lictor(&new)?;
+    ensure_target_is_lictor(&new)?;
     let Some(from) = flags.from.as_ref().filter(|_| !flags.remove) else {
         return new.block_on(follow::remove_imported_nodes(&new, output));
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
-    check_clusters_differ(&open(&old, output)?, &new)?;
+    ensure_distinct_clusters(&open(&old, output)?, &new)?;
     // Create a second client for the old cluster, without pooled connections, because `-follow`
     // runs the requests of both clients on the Tokio runtime of `new`.
     let old = open(&old, output)?;
     if flags.follow {
-        return new.block_on(follow::copy_continuously(&old, &new, output));
+        return new.block_on(follow::copy_catalog_continuously(&old, &new, output));
     }
     let mut reported_mib = None;
     let downloaded = old.download(&ApiRequest::get(OLD_CLUSTER_CONTEXT, "/v1/snapshot"), |bytes| {
@@ -59,7 +59,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
         }
     });
     output.show_progress("");
-    let snapshot = downloaded.map_err(add_snapshot_hint)?;
+    let snapshot = downloaded.map_err(explain_snapshot_download_error)?;
     if output.is_stderr_terminal() {
         output.print_diagnostic("Checking and restoring the snapshot");
     }
@@ -68,7 +68,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliE
 
 /// Verifies that the target agent is lictor. `CONSUL_HTTP_ADDR` or the default port may lead to
 /// Consul, whose state an import would replace.
-fn check_is_lictor(new: &AgentClient) -> Result<(), CliError> {
+fn ensure_target_is_lictor(new: &AgentClient) -> Result<(), CliError> {
     // Consul returns 404 for this path, while lictor rejects the missing `name` parameter with
     // another status.
     if new.block_on(new.send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, "/v1/dns/explain")))?.status
@@ -82,7 +82,7 @@ fn check_is_lictor(new: &AgentClient) -> Result<(), CliError> {
     })
 }
 
-fn check_clusters_differ(old: &AgentClient, new: &AgentClient) -> Result<(), CliError> {
+fn ensure_distinct_clusters(old: &AgentClient, new: &AgentClient) -> Result<(), CliError> {
     if !is_same_cluster(old, new) {
         return Ok(());
     }
@@ -92,7 +92,7 @@ fn check_clusters_differ(old: &AgentClient, new: &AgentClient) -> Result<(), Cli
     })
 }
 
-fn add_snapshot_hint(error: CliError) -> CliError {
+fn explain_snapshot_download_error(error: CliError) -> CliError {
     let hint = match &error {
         CliError::HttpStatus { code: 403, .. } => {
             "nothing was changed. A snapshot contains the secrets of all tokens, so it requires a \

@@ -67,7 +67,7 @@ impl CoordinateTracker {
 
     /// Inspects an outgoing datagram. Only every second probe measures the round-trip time: for its
     /// ping, this records the send time, and for its ack, appends this agent's coordinate.
-    pub(in crate::gossip) fn on_send(
+    pub(in crate::gossip) fn inspect_outgoing_datagram(
         &mut self,
         to: SocketAddr,
         datagram: &mut Vec<u8>,
@@ -89,7 +89,7 @@ impl CoordinateTracker {
 
     /// Inspects an incoming datagram for a round-trip sample. Returns `true` if a coordinate was
     /// updated.
-    pub(in crate::gossip) fn on_receive(&mut self, datagram: &[u8], now: Duration) -> bool {
+    pub(in crate::gossip) fn inspect_incoming_datagram(&mut self, datagram: &[u8], now: Duration) -> bool {
         let Some(ProbeMessage::Ack(number)) = ProbeMessage::from_datagram(datagram) else {
             return false;
         };
@@ -114,7 +114,7 @@ impl CoordinateTracker {
     }
 
     /// Drops the measurements of agents that are no longer members.
-    pub(in crate::gossip) fn retain_members(&mut self, members: &[Member]) {
+    pub(in crate::gossip) fn forget_former_members(&mut self, members: &[Member]) {
         let names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
         self.vivaldi.retain_member_latencies(|agent| names.contains(agent));
         if let Some(peers) = &mut self.peers {

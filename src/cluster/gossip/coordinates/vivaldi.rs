@@ -49,11 +49,11 @@ impl Vivaldi {
         if ROUND_TRIP_MAX < round_trip || !is_plausible_coordinate(&other.values()) {
             return false;
         }
-        let secs = self.filter_latency(agent, round_trip.as_secs_f64()).max(ZERO_THRESHOLD);
+        let secs = self.record_and_get_median_rtt(agent, round_trip.as_secs_f64()).max(ZERO_THRESHOLD);
         let mut local = self.local.values();
         self.update_position(&mut local, other, secs);
         local.adjustment = self.update_adjustment(&local, &other.values(), secs);
-        self.apply_gravity(&mut local);
+        self.pull_towards_origin(&mut local);
         // Reset to the origin if a value is no longer finite, since it would never recover.
         self.local = Coordinate::new(&local).unwrap_or_else(|_| Coordinate::origin());
         true
@@ -69,9 +69,9 @@ impl Vivaldi {
 
     /// Records a sample and returns the median of the agent's recent latencies, which filters out
     /// spikes caused by a busy host.
-    fn filter_latency(&mut self, agent: &NodeName, secs: f64) -> f64 {
+    fn record_and_get_median_rtt(&mut self, agent: &NodeName, secs: f64) -> f64 {
         let latencies = self.latencies.entry(agent.clone()).or_default();
-        push_bounded(latencies, secs, LATENCIES_MAX);
+        push_evicting_oldest(latencies, secs, LATENCIES_MAX);
         let mut sorted: Vec<f64> = latencies.iter().copied().collect();
         sorted.sort_by(f64::total_cmp);
         sorted.get(sorted.len() / 2).copied().unwrap_or(secs)
@@ -99,7 +99,7 @@ impl Vivaldi {
         other: &CoordinateValues,
         secs: f64,
     ) -> f64 {
-        push_bounded(
+        push_evicting_oldest(
             &mut self.adjustment_samples,
             secs - local.distance(other),
             ADJUSTMENT_WINDOW.into(),
@@ -108,7 +108,7 @@ impl Vivaldi {
     }
 
     /// Pulls the local coordinate towards the origin, so that the pool as a whole does not drift.
-    fn apply_gravity(&mut self, local: &mut CoordinateValues) {
+    fn pull_towards_origin(&mut self, local: &mut CoordinateValues) {
         let origin = Coordinate::origin();
         let distance =
             Coordinate::new(local).map_or(0.0, |local| local.estimate_rtt(&origin).as_secs_f64());
@@ -157,7 +157,7 @@ fn magnitude(vector: &CoordinateVector) -> f64 {
     vector.iter().map(|component| component * component).sum::<f64>().sqrt()
 }
 
-fn push_bounded(values: &mut VecDeque<f64>, value: f64, count_max: usize) {
+fn push_evicting_oldest(values: &mut VecDeque<f64>, value: f64, count_max: usize) {
     if count_max <= values.len() {
         values.pop_front();
     }

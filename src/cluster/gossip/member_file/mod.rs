@@ -64,7 +64,7 @@ impl MemberFileWriter {
 
     /// Rewrites the file in the background. Does nothing if a write is in progress; the next call
     /// catches up.
-    pub(in crate::gossip) fn write(&mut self, members: Vec<SavedMember>) {
+    pub(in crate::gossip) fn write_in_background(&mut self, members: Vec<SavedMember>) {
         while self.writing.try_join_next().is_some() {}
         if !self.writing.is_empty() || self.written == members {
             return;
@@ -89,7 +89,7 @@ impl MemberFileWriter {
     ) {
         while self.writing.join_next().await.is_some() {}
         let should_clear = has_left && !self.file.rejoins_after_leave;
-        self.write(if should_clear { Vec::new() } else { members });
+        self.write_in_background(if should_clear { Vec::new() } else { members });
         while self.writing.join_next().await.is_some() {}
     }
 }

@@ -97,7 +97,7 @@ impl Membership {
             && self.local.departed_rival.as_ref() != Some(identity);
         if is_live_rival && (is_superseded || self.local.is_new) {
             let id = self.local_node_id().filter(|id| node_id_tag(tags) == Some(*id)).cloned();
-            self.withdraw_for_conflicting_agent(
+            self.withdraw_from_pool_on_conflict(
                 identity,
                 id.map_or(ConflictKind::Name, ConflictKind::Both),
             );
@@ -135,7 +135,7 @@ impl Membership {
         if let Some(id) =
             self.local_node_id().filter(|id| node_id_tag(Some(tags)) == Some(*id)).cloned()
         {
-            self.withdraw_for_conflicting_agent(identity, ConflictKind::NodeId(id));
+            self.withdraw_from_pool_on_conflict(identity, ConflictKind::NodeId(id));
         }
     }
 
@@ -144,7 +144,7 @@ impl Membership {
     }
 
     /// Withdraws from the pool until the conflicting agent is known to be gone.
-    fn withdraw_for_conflicting_agent(&mut self, rival: &MemberIdentity, kind: ConflictKind) {
+    fn withdraw_from_pool_on_conflict(&mut self, rival: &MemberIdentity, kind: ConflictKind) {
         if matches!(self.local.state, LocalMemberState::Yielding(_)) {
             return;
         }
@@ -204,7 +204,7 @@ impl Membership {
             && conflict.answered_at.is_none()
             && MOVED_AFTER <= waited;
         if has_moved || SILENCE_MAX <= now.since(conflict.reported_alive_at) {
-            return self.claim_identity(has_moved);
+            return self.take_over_name_or_id(has_moved);
         }
         let period = if conflict.is_confirmed { POLL_PERIOD } else { INITIAL_POLL_PERIOD };
         conflict.next_poll = now.after(period);
@@ -212,7 +212,7 @@ impl Membership {
             (conflict.rival.clone(), self.rng.choice(conflict.witnesses.clone()));
         self.outbox.schedule(TimerEvent::PollRival, period);
         if UNCONFIRMED_MAX <= waited {
-            self.confirm_conflict();
+            self.confirm_and_log_conflict();
         }
         let filter = MemberFilter::One(rival.name.clone());
         let mut start_exchange = |to, purpose| {
@@ -239,7 +239,7 @@ impl Membership {
             conflict.reported_alive_at = now;
             if is_direct {
                 conflict.answered_at = Some(now);
-                self.confirm_conflict();
+                self.confirm_and_log_conflict();
             }
             return;
         }
@@ -255,12 +255,12 @@ impl Membership {
             None => (conflict.started_at, GONE_AFTER),
         };
         if is_gone && grace <= now.since(since) {
-            self.claim_identity(true);
+            self.take_over_name_or_id(true);
         }
     }
 
     /// Marks the conflict as confirmed, and logs it once.
-    fn confirm_conflict(&mut self) {
+    fn confirm_and_log_conflict(&mut self) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if !std::mem::replace(&mut conflict.is_confirmed, true) {
             let (kind, other) = (conflict.kind.clone(), Claimant::from_identity(&conflict.rival));
@@ -280,7 +280,7 @@ impl Membership {
 
     /// Takes over the name or node ID of the conflicting agent and joins the pool. `is_certain` is
     /// set if that agent is known to be gone rather than just unresponsive.
-    fn claim_identity(&mut self, is_certain: bool) {
+    fn take_over_name_or_id(&mut self, is_certain: bool) {
         let state = std::mem::replace(&mut self.local.state, LocalMemberState::Active);
         let LocalMemberState::Yielding(NameConflict {
             kind, rival, witnesses, answered_at, ..
@@ -292,17 +292,17 @@ impl Membership {
         if self.local.is_new && answered_at.is_some() {
             self.local.displaced_owner = Some((kind, Claimant::from_identity(&rival)));
         }
-        self.renew_identity(rival.generation);
+        self.rejoin_with_higher_generation(rival.generation);
         self.local.departed_rival = is_certain.then_some(rival);
         for witness in witnesses.into_iter().take(WITNESSES_MAX) {
-            self.start_exchange(witness, MemberFilter::All, ExchangePurpose::Sync);
+            self.start_state_exchange(witness, MemberFilter::All, ExchangePurpose::Sync);
         }
     }
 
     /// Checks the sender of a state exchange for conflicts. If this agent took over the sender's
     /// name or node ID earlier, it withdraws from the pool again. If the sender is a new agent with
     /// this agent's name, logs a warning.
-    pub(super) fn check_sender_conflict(&mut self, other: &MemberIdentity) {
+    pub(super) fn detect_conflict_with_sender(&mut self, other: &MemberIdentity) {
         let (local, claimant) = (self.swim.identity(), Claimant::from_identity(other));
         let has_same_name = other.name == local.name && other.address != local.address;
         if !matches!(self.local.state, LocalMemberState::Active) {
@@ -310,12 +310,12 @@ impl Membership {
         }
         let displaced = self.local.displaced_owner.clone().filter(|(_, owner)| *owner == claimant);
         if let Some((kind, _)) = displaced {
-            self.withdraw_for_conflicting_agent(other, kind);
+            self.withdraw_from_pool_on_conflict(other, kind);
             let now = self.outbox.now;
             if let LocalMemberState::Yielding(conflict) = &mut self.local.state {
                 conflict.answered_at = Some(now);
             }
-            self.confirm_conflict();
+            self.confirm_and_log_conflict();
         } else if has_same_name && self.local.logged_claimant.as_ref() != Some(&claimant) {
             self.local.logged_claimant = Some(claimant.clone());
             self.report_conflict(ConflictKind::Name, claimant, false);
@@ -323,13 +323,13 @@ impl Membership {
     }
 
     /// Returns whether this agent is still checking if an agent with its name or node ID is alive.
-    pub(in crate::gossip) fn is_conflict_pending(&self) -> bool {
+    pub(in crate::gossip) fn is_verifying_identity_conflict(&self) -> bool {
         matches!(&self.local.state, LocalMemberState::Yielding(conflict) if !conflict.is_confirmed)
     }
 
     /// Returns whether to hide the other members from this client agent during a node ID conflict.
     /// If it found the servers, it would deregister the other agent's services from the catalog.
-    pub(super) fn should_hide_members(&self) -> bool {
+    pub(super) fn should_hide_members_during_conflict(&self) -> bool {
         let is_server = self.local.tags.values.get("role").is_some_and(|role| role == "consul");
         let LocalMemberState::Yielding(conflict) = &self.local.state else { return false };
         !is_server && conflict.kind != ConflictKind::Name
@@ -344,7 +344,7 @@ impl Membership {
     }
 
     /// Rejoins the pool with a new identity that supersedes all generations up to `generation`.
-    pub(super) fn renew_identity(&mut self, generation: u64) {
+    pub(super) fn rejoin_with_higher_generation(&mut self, generation: u64) {
         if !matches!(self.local.state, LocalMemberState::Active | LocalMemberState::DeclaredDead) {
             return;
         }
@@ -366,10 +366,10 @@ impl Membership {
         }
         let Some(to) = source.or_else(|| self.addresses_with_status(MemberStatus::Alive).pop())
         else {
-            return self.renew_identity(0);
+            return self.rejoin_with_higher_generation(0);
         };
         self.local.state = LocalMemberState::DeclaredDead;
-        self.start_exchange(
+        self.start_state_exchange(
             to,
             MemberFilter::One(self.swim.identity().name.clone()),
             ExchangePurpose::DeathInquiry,
@@ -381,7 +381,7 @@ impl Membership {
     /// withdrawn from the pool.
     pub(super) fn rejoin_if_declared_dead(&mut self) {
         if matches!(self.local.state, LocalMemberState::DeclaredDead) {
-            self.renew_identity(0);
+            self.rejoin_with_higher_generation(0);
         }
     }
 }

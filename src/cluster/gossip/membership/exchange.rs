@@ -12,7 +12,7 @@ use lictor_base::model::time::Now;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::local::LocalMemberState;
 use crate::gossip::membership::outbox::TimerEvent;
-use crate::gossip::membership::reconnect::{choose_reconnect_target, is_liveness_disputed};
+use crate::gossip::membership::reconnect::{choose_reconnect_target, disagrees_on_member_death};
 use crate::gossip::membership::rejoin::{PreviousMembers, SavedMember};
 use crate::gossip::membership::roster::MemberFingerprint;
 use crate::gossip::membership::{GossipAction, Membership};
@@ -55,13 +55,13 @@ pub(in crate::gossip) enum ExchangeOutcome {
 
 impl Membership {
     /// Returns the member records to send to another agent.
-    pub(in crate::gossip) fn select_records(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
+    pub(in crate::gossip) fn member_records_for_filter(&mut self, filter: &MemberFilter) -> Vec<MemberRecord> {
         let now = self.outbox.now;
         let local = self.local_record().into_iter();
         match filter {
             MemberFilter::One(name) if *name == self.swim.identity().name => local.collect(),
             MemberFilter::One(name) => local.chain(self.roster.record_by_name(name, now)).collect(),
-            MemberFilter::Changes(checksum) if *checksum == self.checksum() => local.collect(),
+            MemberFilter::Changes(checksum) if *checksum == self.member_list_checksum() => local.collect(),
             MemberFilter::All | MemberFilter::Changes(_) => {
                 local.chain(self.roster.records(now)).collect()
             }
@@ -70,33 +70,33 @@ impl Membership {
 
     /// Returns an order-independent checksum of the member list. Agents with identical lists
     /// compute the same value.
-    fn checksum(&self) -> u32 {
+    fn member_list_checksum(&self) -> u32 {
         let local = MemberFingerprint {
             identity: self.swim.identity(),
             status: self.local_status(),
             tags_version: self.local.tags.version,
         };
-        self.roster.fingerprints().chain([local]).fold(0, |sum, one| sum.wrapping_add(one.hash()))
+        self.roster.member_checksum_inputs().chain([local]).fold(0, |sum, one| sum.wrapping_add(one.hash()))
     }
 
     /// Returns the records to send in a join request. A new agent sends none until it has checked
     /// for identity conflicts.
     pub(in crate::gossip) fn records_for_join_request(&mut self) -> Vec<MemberRecord> {
-        if self.local.is_new { Vec::new() } else { self.select_records(&MemberFilter::All) }
+        if self.local.is_new { Vec::new() } else { self.member_records_for_filter(&MemberFilter::All) }
     }
 
     /// Merges another agent's records, and returns the records for the response.
-    pub(in crate::gossip) fn answer_exchange(
+    pub(in crate::gossip) fn respond_to_state_exchange(
         &mut self,
         sender: &MemberIdentity,
         records: Vec<MemberRecord>,
         filter: &MemberFilter,
         now: Now,
     ) -> Result<Vec<MemberRecord>, DatagramError> {
-        self.refute_implicit_suspicion(filter, &records);
+        self.raise_incarnation_on_liveness_check(filter, &records);
         self.merge_records(records, now)?;
-        self.check_sender_conflict(sender);
-        Ok(self.select_records(filter))
+        self.detect_conflict_with_sender(sender);
+        Ok(self.member_records_for_filter(filter))
     }
 
     /// Raises this agent's incarnation if it receives a liveness check that lists it as alive.
@@ -104,7 +104,7 @@ impl Membership {
     /// Older agents, which cannot gossip over TCP, suspect this agent without including the
     /// suspicion in the check, and would declare it dead although it responded. The higher
     /// incarnation in the response refutes that suspicion.
-    fn refute_implicit_suspicion(&mut self, filter: &MemberFilter, records: &[MemberRecord]) {
+    fn raise_incarnation_on_liveness_check(&mut self, filter: &MemberFilter, records: &[MemberRecord]) {
         let local = self.swim.identity().clone();
         let is_check = matches!(filter, MemberFilter::One(name) if *name == local.name);
         // A record without tags is a tag request, not a liveness check.
@@ -145,8 +145,8 @@ impl Membership {
         now: Now,
     ) -> Result<(), DatagramError> {
         self.outbox.now = now;
-        self.outbox.timers.compensate_for_pause(now);
-        self.refresh_roster();
+        self.outbox.timers.postpone_after_process_pause(now);
+        self.update_member_list_from_swim();
         self.enforce_member_limit(records.iter().map(|record| &record.identity.name))?;
         for record in &records {
             let tags = record.tags.as_ref();
@@ -171,9 +171,9 @@ impl Membership {
         let mut gone = Vec::new();
         let mut disputed = Vec::new();
         for record in records {
-            if is_liveness_disputed(&self.roster, &record) {
+            if disagrees_on_member_death(&self.roster, &record) {
                 disputed.push(record.identity.clone());
-            } else if self.is_swim_update(&record) {
+            } else if self.should_apply_record_to_swim(&record) {
                 updates.push(record.to_swim_member());
             }
             if record.reap_in_secs.is_some() && self.roster.get(&record.identity.name).is_none() {
@@ -196,8 +196,8 @@ impl Membership {
             }
         }
         self.outbox.needs_full_refresh = true;
-        self.process_swim_events(None);
-        self.notify_declared_dead(&disputed);
+        self.handle_swim_notifications(None);
+        self.notify_members_declared_dead(&disputed);
         for record in gone {
             self.roster.merge_removal_deadline(&record, now);
         }
@@ -205,7 +205,7 @@ impl Membership {
     }
 
     /// Returns whether `record` should be passed to foca as an update.
-    fn is_swim_update(&self, record: &MemberRecord) -> bool {
+    fn should_apply_record_to_swim(&self, record: &MemberRecord) -> bool {
         let Some(swim) =
             self.roster.get(&record.identity.name).and_then(|entry| entry.swim.as_ref())
         else {
@@ -230,7 +230,7 @@ impl Membership {
         match purpose {
             ExchangePurpose::Sync => {}
             ExchangePurpose::LivenessCheck(identity) => {
-                self.detector.record_check_outcome(
+                self.detector.apply_liveness_check_outcome(
                     identity,
                     outcome,
                     &mut self.swim,
@@ -241,16 +241,16 @@ impl Membership {
             ExchangePurpose::Rival(_) => self.handle_conflict_poll_outcome(true, outcome),
             ExchangePurpose::Witness => self.handle_conflict_poll_outcome(false, outcome),
         }
-        self.process_swim_events(None);
+        self.handle_swim_notifications(None);
     }
 
-    pub(super) fn start_exchange(
+    pub(super) fn start_state_exchange(
         &mut self,
         to: SocketAddr,
         filter: MemberFilter,
         purpose: ExchangePurpose,
     ) {
-        let records = if self.local.is_new { Vec::new() } else { self.select_records(&filter) };
+        let records = if self.local.is_new { Vec::new() } else { self.member_records_for_filter(&filter) };
         self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
     }
 
@@ -268,7 +268,7 @@ impl Membership {
     /// differ.
     pub(super) fn sync_with_random_member(&mut self) {
         if let Some(to) = self.rng.choice(self.addresses_with_status(MemberStatus::Alive)) {
-            let (filter, purpose) = (MemberFilter::Changes(self.checksum()), ExchangePurpose::Sync);
+            let (filter, purpose) = (MemberFilter::Changes(self.member_list_checksum()), ExchangePurpose::Sync);
             let records = self.local_record().into_iter().collect();
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         }
@@ -289,8 +289,8 @@ impl Membership {
         if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.backoff() {
             return;
         }
-        for address in self.previous.choose_targets(&self.roster, self.outbox.now, &mut self.rng) {
-            self.start_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
+        for address in self.previous.choose_rejoin_addresses(&self.roster, self.outbox.now, &mut self.rng) {
+            self.start_state_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
         }
         self.previous.schedule_retry(&mut self.outbox);
     }
@@ -300,15 +300,15 @@ impl Membership {
     pub(super) fn reconnect_to_failed_member(&mut self) {
         self.outbox.schedule(TimerEvent::Reconnect, self.timing.reconnect_period);
         let mut failed = self.addresses_with_status(MemberStatus::Failed);
-        failed.extend(self.previous.pending_addresses(&self.roster, self.outbox.now));
+        failed.extend(self.previous.addresses_not_seen_since_restart(&self.roster, self.outbox.now));
         let agents = self.swim.num_members() + 1;
         if let Some(address) = choose_reconnect_target(failed, agents, &mut self.rng) {
-            self.start_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
+            self.start_state_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
         }
     }
 
     /// Starts a liveness check of a member immediately, e.g. because a connection to it broke.
-    pub(in crate::gossip) fn probe(&mut self, name: &NodeName, now: Now) {
+    pub(in crate::gossip) fn check_member_liveness_now(&mut self, name: &NodeName, now: Now) {
         self.outbox.now = now;
         let entry = self.roster.get(name).filter(|entry| entry.is_active());
         if let Some(identity) = entry.and_then(|entry| Some(entry.swim.as_ref()?.id().clone())) {
@@ -324,7 +324,7 @@ impl Membership {
     }
 
     pub(super) fn retry_liveness_check(&mut self, name: &NodeName) {
-        if let Some(identity) = self.detector.identity_to_recheck(name, &self.swim) {
+        if let Some(identity) = self.detector.continue_or_end_liveness_check(name, &self.swim) {
             self.send_liveness_check(&identity);
         }
     }
@@ -333,24 +333,24 @@ impl Membership {
         // Copy foca's state of this member into the member list first, because foca emits no
         // notification for suspicions. The liveness check must include the suspicion, or the member
         // cannot refute it.
-        self.roster.refresh(
+        self.roster.update_from_swim_state(
             self.swim.iter_membership_state().filter(|it| it.id() == identity),
             self.outbox.now,
         );
         let purpose = ExchangePurpose::LivenessCheck(identity.clone());
-        self.start_exchange(identity.address, MemberFilter::One(identity.name.clone()), purpose);
+        self.start_state_exchange(identity.address, MemberFilter::One(identity.name.clone()), purpose);
     }
 
     pub(super) fn handle_suspicion_timeout(&mut self, suspected: &foca::Member<MemberIdentity>) {
         if self.detector.declare_dead_unless_refuted(suspected, &mut self.swim, &mut self.outbox) {
             // Notify the member, so that it can refute this if it is alive.
-            self.notify_declared_dead(std::slice::from_ref(suspected.id()));
+            self.notify_members_declared_dead(std::slice::from_ref(suspected.id()));
         }
     }
 
     /// Notifies members that they were declared dead, so that those that are alive can refute it.
     /// SWIM's regular probes detect the others.
-    fn notify_declared_dead(&mut self, members: &[MemberIdentity]) {
+    fn notify_members_declared_dead(&mut self, members: &[MemberIdentity]) {
         if matches!(self.local.state, LocalMemberState::Active) {
             self.send_member_down_updates(
                 members,
@@ -369,7 +369,7 @@ impl Membership {
     }
 
     /// Requests the tags of live members whose tags are still unknown.
-    pub(super) fn fetch_tags(&mut self) {
+    pub(super) fn fetch_missing_member_tags(&mut self) {
         self.is_tag_fetch_scheduled = false;
         let missing: Vec<_> = self.roster.live_members_without_tags().cloned().collect();
         if TAG_FETCHES_MAX < missing.len() {
@@ -379,7 +379,7 @@ impl Membership {
             self.schedule_tag_fetch(super::CATCH_UP_WAIT);
         } else if !missing.is_empty() {
             for MemberIdentity { name, address, .. } in missing {
-                self.start_exchange(address, MemberFilter::One(name), ExchangePurpose::Sync);
+                self.start_state_exchange(address, MemberFilter::One(name), ExchangePurpose::Sync);
             }
             self.schedule_tag_fetch(super::TAGS_WAIT);
         }

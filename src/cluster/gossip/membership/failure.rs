@@ -45,7 +45,7 @@ impl InboundActivity {
 
     /// Records a received datagram. After a long gap, this starts a new period of activity.
     fn record_datagram(&mut self, now: Now, suspicion_timeout: Duration) {
-        if self.is_silent(now, suspicion_timeout) {
+        if self.has_no_recent_datagrams(now, suspicion_timeout) {
             self.since = now;
         }
         self.last = now;
@@ -53,7 +53,7 @@ impl InboundActivity {
 
     /// Returns whether no datagram has arrived for longer than is normal in a healthy pool. The
     /// threshold is below the suspicion timeout.
-    fn is_silent(&self, now: Now, suspicion_timeout: Duration) -> bool {
+    fn has_no_recent_datagrams(&self, now: Now, suspicion_timeout: Duration) -> bool {
         suspicion_timeout.mul_f32(0.6) <= now.since(self.last)
     }
 }
@@ -81,7 +81,7 @@ impl FailureDetector {
 
     /// Returns the identity of the member whose liveness check must be repeated. If the member is
     /// down or has a new identity, ends the check and returns `None`.
-    pub(super) fn identity_to_recheck(
+    pub(super) fn continue_or_end_liveness_check(
         &mut self,
         name: &NodeName,
         swim: &Swim,
@@ -96,7 +96,7 @@ impl FailureDetector {
 
     /// Applies the result of one liveness check attempt, and schedules a retry unless the check has
     /// finished.
-    pub(super) fn record_check_outcome(
+    pub(super) fn apply_liveness_check_outcome(
         &mut self,
         identity: &MemberIdentity,
         outcome: ExchangeOutcome,
@@ -164,7 +164,7 @@ impl FailureDetector {
         }
         let (now, suspicion_timeout) = (outbox.now, self.suspicion_timeout);
         let connected_for = now.since(self.inbound.since);
-        if !self.inbound.is_silent(now, suspicion_timeout) && connected_for < suspicion_timeout {
+        if !self.inbound.has_no_recent_datagrams(now, suspicion_timeout) && connected_for < suspicion_timeout {
             // This agent has only recently regained connectivity, so count the suspicion timeout
             // from that point.
             let remaining = suspicion_timeout.saturating_sub(connected_for);
@@ -187,7 +187,7 @@ impl FailureDetector {
     ) {
         let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
-        let should_broadcast = !self.inbound.is_silent(outbox.now, self.suspicion_timeout);
+        let should_broadcast = !self.inbound.has_no_recent_datagrams(outbox.now, self.suspicion_timeout);
         // Fails only if the member cannot be encoded, and it has been encoded before.
         let _ = swim.apply_many([member].into_iter(), should_broadcast, outbox);
     }

@@ -74,7 +74,7 @@ pub(in crate::gossip) enum FallbackReply {
 
 impl TcpFallback {
     /// Returns the pending actions, with a TCP copy of each datagram that needs one.
-    pub(super) fn take_actions(
+    pub(super) fn take_actions_with_tcp_copies(
         &mut self,
         outbox: &mut SwimOutbox,
         probe_period: Duration,
@@ -95,7 +95,7 @@ impl TcpFallback {
     }
 
     /// Records a member's reply to a direct probe.
-    pub(super) fn record_ack(
+    pub(super) fn record_probe_ack(
         &mut self,
         transport: GossipTransport,
         member: SocketAddr,
@@ -128,7 +128,7 @@ impl TcpFallback {
 
     /// Returns the `members` to probe now for a blocked UDP port, least recently tested first.
     /// Schedules the next round of these probes unless `members` is empty.
-    pub(super) fn schedule_udp_probe_round(
+    pub(super) fn select_members_for_udp_test(
         &mut self,
         mut members: Vec<MemberIdentity>,
         outbox: &mut SwimOutbox,
@@ -148,7 +148,7 @@ impl TcpFallback {
     pub(super) fn send_udp_test_probe(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
         let Some(path) = self.paths.get_mut(&to) else { return };
         path.tested_at = Some(now);
-        if !path.is_blocked() {
+        if !path.is_udp_confirmed_blocked() {
             self.send_over_tcp(to, datagram.clone());
         }
         self.actions.push(GossipAction::Send { to, datagram });
@@ -156,13 +156,13 @@ impl TcpFallback {
 
     /// Drops the UDP reachability state of members that are no longer alive, and returns the live
     /// members that have replied only over TCP.
-    pub(super) fn refresh_tcp_only_members(
+    pub(super) fn prune_and_list_tcp_only_members(
         &mut self,
         roster: &MemberRoster,
     ) -> Vec<MemberIdentity> {
         let mut before = std::mem::take(&mut self.paths);
         let mut members = Vec::new();
-        for member in roster.with_status(MemberStatus::Alive) {
+        for member in roster.identities_with_status(MemberStatus::Alive) {
             let Some(path) = before.remove(&member.address) else { continue };
             if path.needs_tcp() {
                 members.push(member.clone());
@@ -179,7 +179,7 @@ impl TcpFallback {
 
     /// Returns the members that reply only over TCP, if they have changed since the last call.
     pub(super) fn blocked_members_if_changed(&mut self) -> Option<Vec<SocketAddr>> {
-        let blocked = self.paths.iter().filter(|(_, path)| path.is_blocked());
+        let blocked = self.paths.iter().filter(|(_, path)| path.is_udp_confirmed_blocked());
         let blocked: Vec<SocketAddr> = blocked.map(|(address, _)| *address).collect();
         if blocked == self.reported {
             return None;
@@ -190,7 +190,7 @@ impl TcpFallback {
 
     /// Records whether a member runs an older version that cannot receive gossip datagrams over
     /// TCP.
-    pub(super) fn set_tcp_gossip_unsupported(&mut self, member: SocketAddr, is_legacy: bool) {
+    pub(super) fn record_member_is_old_version(&mut self, member: SocketAddr, is_legacy: bool) {
         if let Some(path) = self.paths.get_mut(&member) {
             path.is_legacy = is_legacy;
         }
@@ -244,7 +244,7 @@ impl PathState {
         0 < self.tcp_acks
     }
 
-    fn is_blocked(&self) -> bool {
+    fn is_udp_confirmed_blocked(&self) -> bool {
         BLOCKED_ACKS_MIN <= self.tcp_acks
     }
 }

@@ -193,7 +193,7 @@ impl Membership {
         if !matches!(self.local.state, LocalMemberState::Active | LocalMemberState::DeclaredDead) {
             return Err(GossipError::Left);
         }
-        Ok(self.user_events.fire(event, &mut self.swim))
+        Ok(self.user_events.broadcast_local_event(event, &mut self.swim))
     }
 
     /// Announces that this agent is leaving. Once
@@ -206,7 +206,7 @@ impl Membership {
             // agent.
             return self.finish_leave(now);
         }
-        let alive = self.roster.with_status(MemberStatus::Alive).map(|member| member.name.clone());
+        let alive = self.roster.identities_with_status(MemberStatus::Alive).map(|member| member.name.clone());
         self.local.state = LocalMemberState::Leaving(LeaveState(alive.collect()));
         self.local.leaving_since = Some(now);
         self.is_list_dirty = true;
@@ -241,14 +241,14 @@ impl Membership {
 
     /// Returns whether the leave has been unacknowledged for longer than the probe timeout. A
     /// leaving agent sends no probes, so this is its only sign of a blocked UDP port.
-    pub(super) fn is_leave_overdue(&self) -> bool {
+    pub(super) fn is_leave_ack_overdue(&self) -> bool {
         let is_overdue = |since| self.timing.probe_timeout <= self.outbox.now.since(since);
         self.local.leaving_since.is_some_and(is_overdue)
     }
 
     /// Returns whether to ignore a foca timer. A leaving agent runs only periodic gossip, so that
     /// pending user events still propagate.
-    pub(super) fn should_skip_timer(&self, timer: &Timer<MemberIdentity>) -> bool {
+    pub(super) fn should_skip_timer_while_leaving(&self, timer: &Timer<MemberIdentity>) -> bool {
         self.local.is_leaving() && !matches!(timer, Timer::PeriodicGossip(_))
     }
 
@@ -296,7 +296,7 @@ impl Membership {
     }
 
     /// Encodes a datagram without updates, bypassing foca.
-    pub(super) fn encode_header_only(
+    pub(super) fn encode_datagram_without_updates(
         &mut self,
         dst: MemberIdentity,
         message: Message<MemberIdentity>,

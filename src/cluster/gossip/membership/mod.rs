@@ -169,7 +169,7 @@ impl Membership {
     }
 
     /// Processes a datagram that arrived over UDP. Returns an error if it is rejected.
-    pub(in crate::gossip) fn receive(
+    pub(in crate::gossip) fn receive_over_udp(
         &mut self,
         bytes: &[u8],
         now: Now,
@@ -217,12 +217,12 @@ impl Membership {
                 false
             }
             FallbackReply::Unsupported => {
-                self.fallback.record_ack(GossipTransport::Tcp, to, &mut self.outbox);
+                self.fallback.record_probe_ack(GossipTransport::Tcp, to, &mut self.outbox);
                 true
             }
             FallbackReply::Failed => return,
         };
-        self.fallback.set_tcp_gossip_unsupported(to, is_legacy);
+        self.fallback.record_member_is_old_version(to, is_legacy);
     }
 
     fn handle_datagram(
@@ -232,7 +232,7 @@ impl Membership {
         now: Now,
     ) -> Result<(), DatagramError> {
         self.outbox.now = now;
-        self.outbox.timers.compensate_for_pause(now);
+        self.outbox.timers.postpone_after_process_pause(now);
         let datagram = GossipDatagram::decode(bytes, self.outbox.datacenter_hash())?;
         let names = datagram.updates.iter().map(|record| &record.identity.name);
         self.enforce_member_limit(names.chain([&datagram.source.name]))?;
@@ -242,7 +242,7 @@ impl Membership {
         self.detect_name_conflict(&datagram.source, State::Alive, None);
         self.record_leave_ack(&datagram);
         if datagram.is_ack {
-            self.fallback.record_ack(transport, datagram.source.address, &mut self.outbox);
+            self.fallback.record_probe_ack(transport, datagram.source.address, &mut self.outbox);
         }
         if self.conflicting_agent().is_some() || self.local.is_leaving() {
             // Bypass foca, which would refute reports that this agent is suspect or down.
@@ -254,9 +254,9 @@ impl Membership {
             self.handle_broadcast(broadcast);
         }
         for event in datagram.events {
-            self.user_events.receive(event, &mut self.swim, &mut self.outbox);
+            self.user_events.deliver_and_rebroadcast_if_new(event, &mut self.swim, &mut self.outbox);
         }
-        self.process_swim_events(Some(datagram.source.address));
+        self.handle_swim_notifications(Some(datagram.source.address));
         Ok(handled?)
     }
 
@@ -264,10 +264,10 @@ impl Membership {
     /// is harmless.
     pub(in crate::gossip) fn tick(&mut self, now: Now) {
         self.outbox.now = now;
-        self.outbox.timers.compensate_for_pause(now);
+        self.outbox.timers.postpone_after_process_pause(now);
         while let Some(event) = self.outbox.timers.pop_expired(now) {
             self.handle_timer(event);
-            self.process_swim_events(None);
+            self.handle_swim_notifications(None);
         }
     }
 
@@ -281,14 +281,14 @@ impl Membership {
         if !std::mem::take(&mut self.is_list_dirty) {
             return None;
         }
-        let others = self.roster.members().filter(|_| !self.should_hide_members());
+        let others = self.roster.members().filter(|_| !self.should_hide_members_during_conflict());
         Some([self.local_member()].into_iter().chain(others).collect())
     }
 
     /// Returns the pending actions, with a TCP copy of each datagram that needs one.
     pub(in crate::gossip) fn take_actions(&mut self) -> Vec<GossipAction> {
-        let is_leave_overdue = self.is_leave_overdue();
-        self.fallback.take_actions(&mut self.outbox, self.timing.probe_period, is_leave_overdue)
+        let is_leave_overdue = self.is_leave_ack_overdue();
+        self.fallback.take_actions_with_tcp_copies(&mut self.outbox, self.timing.probe_period, is_leave_overdue)
     }
 
     /// Returns the members to contact after a restart.
@@ -298,7 +298,7 @@ impl Membership {
 
     fn handle_timer(&mut self, event: TimerEvent) {
         match event {
-            TimerEvent::Swim(timer) if self.should_skip_timer(&timer) => {}
+            TimerEvent::Swim(timer) if self.should_skip_timer_while_leaving(&timer) => {}
             TimerEvent::Swim(Timer::ChangeSuspectToDown { member_id, incarnation, .. }) => {
                 let suspected = foca::Member::new(member_id, incarnation, State::Suspect);
                 self.handle_suspicion_timeout(&suspected);
@@ -317,21 +317,21 @@ impl Membership {
             TimerEvent::Recheck(name) => self.retry_liveness_check(&name),
             TimerEvent::SuspicionTimeout(member) => self.handle_suspicion_timeout(&member),
             TimerEvent::TestUdp => self.probe_tcp_only_members(),
-            TimerEvent::FetchTags => self.fetch_tags(),
+            TimerEvent::FetchTags => self.fetch_missing_member_tags(),
             TimerEvent::PollRival => self.poll_conflicting_agent(),
             TimerEvent::AnnounceLeave => self.announce_leave(),
             TimerEvent::Rejoin => self.contact_saved_members(),
             TimerEvent::SaveMembers => self.save_members(),
-            TimerEvent::Reap => self.reap_members(),
+            TimerEvent::Reap => self.remove_expired_members(),
         }
     }
 
     /// Handles the notifications that foca emitted during the last call. `source` is the sender of
     /// the datagram that caused them, if any.
-    fn process_swim_events(&mut self, source: Option<SocketAddr>) {
+    fn handle_swim_notifications(&mut self, source: Option<SocketAddr>) {
         let is_defunct = std::mem::take(&mut self.outbox.is_defunct);
         match self.local.renew_above.take() {
-            Some(generation) => self.renew_identity(generation),
+            Some(generation) => self.rejoin_with_higher_generation(generation),
             None if is_defunct => self.ask_why_declared_dead(source),
             None => {}
         }
@@ -347,31 +347,31 @@ impl Membership {
         }
         let changed = std::mem::take(&mut self.outbox.changed);
         if std::mem::take(&mut self.outbox.needs_full_refresh) {
-            self.refresh_roster();
+            self.update_member_list_from_swim();
         } else if !changed.is_empty() {
-            self.refresh_roster_where(|identity| changed.contains(identity));
+            self.update_selected_members_from_swim(|identity| changed.contains(identity));
         }
     }
 
     /// Updates the member list (`MemberRoster`) from foca's SWIM state.
-    fn refresh_roster(&mut self) {
-        self.refresh_roster_where(|_| true);
+    fn update_member_list_from_swim(&mut self) {
+        self.update_selected_members_from_swim(|_| true);
     }
 
     /// Updates the member list from foca's SWIM state, but only for the selected members. A full
     /// refresh per join is too slow when hundreds of members join.
-    fn refresh_roster_where(&mut self, is_selected: impl Fn(&MemberIdentity) -> bool) {
+    fn update_selected_members_from_swim(&mut self, is_selected: impl Fn(&MemberIdentity) -> bool) {
         self.is_list_dirty = true;
         let local = &self.swim.identity().name;
         let members = self.swim.iter_membership_state().filter(|member| is_selected(member.id()));
         let members = members.filter(|member| member.id().name != *local);
-        for name in self.roster.refresh(members, self.outbox.now) {
+        for name in self.roster.update_from_swim_state(members, self.outbox.now) {
             self.check_for_duplicate_node_id(&name);
             if self.roster.get(&name).is_some_and(|entry| entry.tags.is_none()) {
                 self.schedule_tag_fetch(TAGS_WAIT);
             }
         }
-        self.save_throttle.schedule(self.swim.num_members(), &mut self.outbox);
+        self.save_throttle.schedule_member_file_write(self.swim.num_members(), &mut self.outbox);
         // Update the settings that depend on the pool size. This cannot fail: foca only rejects
         // changes to the timing.
         let _ = self.swim.set_config(swim_config(&self.timing, self.swim.num_members() + 1));
@@ -392,7 +392,7 @@ impl Membership {
     /// SWIM alone probes each member too rarely in a large pool to distinguish a blocked port from
     /// packet loss, or to notice that the port is open again.
     fn probe_tcp_only_members(&mut self) {
-        let members = self.fallback.refresh_tcp_only_members(&self.roster);
+        let members = self.fallback.prune_and_list_tcp_only_members(&self.roster);
         let was_blocked = self.fallback.has_reported_blocked_udp();
         if let Some(blocked) = self.fallback.blocked_members_if_changed() {
             if !was_blocked {
@@ -402,13 +402,13 @@ impl Membership {
             }
             self.outbox.actions.push(GossipAction::UdpBlocked(blocked));
         }
-        let members = self.fallback.schedule_udp_probe_round(members, &mut self.outbox);
+        let members = self.fallback.select_members_for_udp_test(members, &mut self.outbox);
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
         for member in members {
             let to = member.address;
-            if let Some(datagram) = self.encode_header_only(member, Message::Ping(TEST_PROBE)) {
+            if let Some(datagram) = self.encode_datagram_without_updates(member, Message::Ping(TEST_PROBE)) {
                 self.fallback.send_udp_test_probe(to, datagram, self.outbox.now);
             }
         }
@@ -420,9 +420,9 @@ impl Membership {
         self.outbox.actions.push(GossipAction::SaveMembers(members));
     }
 
-    fn reap_members(&mut self) {
+    fn remove_expired_members(&mut self) {
         self.outbox.schedule(TimerEvent::Reap, REAP_PERIOD);
-        self.fallback.refresh_tcp_only_members(&self.roster);
+        self.fallback.prune_and_list_tcp_only_members(&self.roster);
         for identity in self.roster.remove_expired(self.outbox.now) {
             self.is_list_dirty = true;
             let _ = self.swim.handle_timer(Timer::RemoveDown(identity), &mut self.outbox);
@@ -431,7 +431,7 @@ impl Membership {
 
     /// Returns the addresses of the members that have `status`, in unspecified order.
     fn addresses_with_status(&self, status: MemberStatus) -> Vec<SocketAddr> {
-        self.roster.with_status(status).map(|identity| identity.address).collect()
+        self.roster.identities_with_status(status).map(|identity| identity.address).collect()
     }
 }
 

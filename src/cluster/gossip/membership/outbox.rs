@@ -135,7 +135,7 @@ impl TimerQueue {
 
     /// Postpones all timers if the process was paused. Replies could not be received during the
     /// pause, so it must not count towards timeouts.
-    pub(super) fn compensate_for_pause(&mut self, now: Now) {
+    pub(super) fn postpone_after_process_pause(&mut self, now: Now) {
         let Some(late) = self.next_deadline().map(|deadline| now.since(deadline)) else { return };
         if late < PAUSE_MIN {
             return;

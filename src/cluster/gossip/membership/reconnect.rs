@@ -23,7 +23,7 @@ pub(super) fn choose_reconnect_target(
 
 /// Returns whether the local member list and a received record disagree on whether the same
 /// identity is dead.
-pub(super) fn is_liveness_disputed(roster: &MemberRoster, record: &MemberRecord) -> bool {
+pub(super) fn disagrees_on_member_death(roster: &MemberRoster, record: &MemberRecord) -> bool {
     let entry = roster.get(&record.identity.name);
     let Some(member) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };
     let (is_dead_here, is_dead_there) =

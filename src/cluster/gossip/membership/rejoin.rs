@@ -44,13 +44,13 @@ impl PreviousMembers {
     }
 
     /// Chooses the addresses for one attempt to rejoin.
-    pub(super) fn choose_targets(
+    pub(super) fn choose_rejoin_addresses(
         &mut self,
         roster: &MemberRoster,
         now: Now,
         rng: &mut fastrand::Rng,
     ) -> Vec<SocketAddr> {
-        rng.choose_multiple(self.pending_addresses(roster, now), REJOIN_FANOUT)
+        rng.choose_multiple(self.addresses_not_seen_since_restart(roster, now), REJOIN_FANOUT)
     }
 
     /// Schedules the next attempt, with exponential backoff.
@@ -61,7 +61,7 @@ impl PreviousMembers {
 
     /// Drops the saved members that are in the current member list, or all of them after
     /// `expires_at`. Returns the addresses of the rest.
-    pub(super) fn pending_addresses(&mut self, roster: &MemberRoster, now: Now) -> Vec<SocketAddr> {
+    pub(super) fn addresses_not_seen_since_restart(&mut self, roster: &MemberRoster, now: Now) -> Vec<SocketAddr> {
         let is_expired = self.expires_at <= now;
         self.members.retain(|name, _| !is_expired && roster.get(name).is_none());
         self.members.values().copied().collect()
@@ -70,7 +70,7 @@ impl PreviousMembers {
     /// Returns the members to contact after a restart. If there are too many, live members take
     /// priority.
     pub(super) fn members_to_save(&self, roster: &MemberRoster) -> Vec<SavedMember> {
-        let with_status = |status| roster.with_status(status);
+        let with_status = |status| roster.identities_with_status(status);
         let current = with_status(MemberStatus::Alive).chain(with_status(MemberStatus::Failed));
         let current = current.map(|identity| (&identity.name, &identity.address));
         let missing = self.members.iter().filter(|(name, _)| roster.get(name).is_none());
@@ -92,7 +92,7 @@ pub(super) struct SaveThrottle {
 
 impl SaveThrottle {
     /// Schedules a save for a pool with `members` other members, unless one is scheduled.
-    pub(super) fn schedule(&mut self, members: usize, outbox: &mut SwimOutbox) {
+    pub(super) fn schedule_member_file_write(&mut self, members: usize, outbox: &mut SwimOutbox) {
         if !self.is_scheduled {
             self.is_scheduled = true;
             let now = outbox.now;

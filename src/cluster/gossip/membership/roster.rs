@@ -107,7 +107,7 @@ impl MemberRoster {
 
     /// Copies foca's SWIM state into the member list. Returns the names of the members that are now
     /// alive or suspect, and were down or unknown before.
-    pub(super) fn refresh<'a>(
+    pub(super) fn update_from_swim_state<'a>(
         &mut self,
         members: impl Iterator<Item = &'a foca::Member<MemberIdentity>>,
         now: Now,
@@ -129,13 +129,13 @@ impl MemberRoster {
             if entry.is_active() && !was_active {
                 new.push(name.clone());
             }
-            self.schedule_reap(name, now);
+            self.schedule_removal_if_down(name, now);
         }
         new
     }
 
     /// Sets the removal deadline of a member that is down, unless it already has one.
-    fn schedule_reap(&mut self, name: &NodeName, now: Now) {
+    fn schedule_removal_if_down(&mut self, name: &NodeName, now: Now) {
         let Some(entry) = self.entries.get_mut(name) else { return };
         let retention = match entry.status() {
             Some(MemberStatus::Alive | MemberStatus::Leaving) => return,
@@ -166,7 +166,7 @@ impl MemberRoster {
             entry.reap_at = is_pruned.then(|| now.after(PRUNED_RETENTION));
             is_new = true;
         }
-        self.schedule_reap(&broadcast.name, now);
+        self.schedule_removal_if_down(&broadcast.name, now);
         is_new
     }
 
@@ -195,7 +195,7 @@ impl MemberRoster {
         self.entries.values().filter(|entry| !entry.is_pruned).filter_map(move |e| e.to_record(now))
     }
 
-    pub(super) fn fingerprints(&self) -> impl Iterator<Item = MemberFingerprint<'_>> {
+    pub(super) fn member_checksum_inputs(&self) -> impl Iterator<Item = MemberFingerprint<'_>> {
         self.entries.values().filter(|entry| !entry.is_pruned).filter_map(|entry| {
             let tags_version = entry.tags.as_ref().map_or(0, |tags| tags.version);
             let identity = entry.swim.as_ref()?.id();
@@ -207,7 +207,7 @@ impl MemberRoster {
         self.entries.get(name)?.to_record(now)
     }
 
-    pub(super) fn with_status(
+    pub(super) fn identities_with_status(
         &self,
         status: MemberStatus,
     ) -> impl Iterator<Item = &MemberIdentity> {

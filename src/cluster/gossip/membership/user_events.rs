@@ -54,7 +54,7 @@ impl EventHistory {
     }
 
     /// Broadcasts an event of this agent, and returns the Lamport time assigned to it.
-    pub(super) fn fire(&mut self, mut event: WireUserEvent, swim: &mut Swim) -> u64 {
+    pub(super) fn broadcast_local_event(&mut self, mut event: WireUserEvent, swim: &mut Swim) -> u64 {
         event.lamport_time = self.lamport_time();
         self.mark_seen(event.lamport_time, event.id);
         broadcast_event(&event, swim);
@@ -62,20 +62,20 @@ impl EventHistory {
     }
 
     /// Delivers and rebroadcasts an event from another agent, unless it is a duplicate.
-    pub(super) fn receive(
+    pub(super) fn deliver_and_rebroadcast_if_new(
         &mut self,
         event: WireUserEvent,
         swim: &mut Swim,
         outbox: &mut SwimOutbox,
     ) {
-        if self.accept_event(event.lamport_time, event.id) {
+        if self.record_event_if_new(event.lamport_time, event.id) {
             broadcast_event(&event, swim);
             outbox.actions.push(GossipAction::DeliverEvent(event));
         }
     }
 
     /// Records an event from another agent. Returns `true` if it is new.
-    fn accept_event(&mut self, time: u64, id: u128) -> bool {
+    fn record_event_if_new(&mut self, time: u64, id: u128) -> bool {
         self.joined_at.is_some()
             && self.seen_until < time
             && self.is_plausible_time(time)

@@ -14,7 +14,7 @@ fn large_pool(count: usize) -> GossipNetwork {
     let mut network = GossipNetwork::large(1, count);
     let local_records = |agent| {
         network
-            .with_membership(agent, |membership, _| membership.select_records(&MemberFilter::All))
+            .with_membership(agent, |membership, _| membership.member_records_for_filter(&MemberFilter::All))
     };
     let records: Vec<MemberRecord> = (0..count).flat_map(local_records).collect();
     for agent in 0..count {
@@ -46,7 +46,7 @@ fn time_to_propagate(
         network.run_for(step);
         pending.retain(|agent| {
             let records =
-                network.with_membership(*agent, |membership, _| membership.select_records(&filter));
+                network.with_membership(*agent, |membership, _| membership.member_records_for_filter(&filter));
             !records.iter().any(|record| {
                 record.identity.name == network.agents[member].name && is_updated(record)
             })

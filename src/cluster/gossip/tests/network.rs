@@ -346,8 +346,8 @@ impl GossipNetwork {
             NetworkEvent::Datagram { bytes, .. } => {
                 // Ignore errors: a restarted agent may reject datagrams addressed to its previous
                 // identity.
-                let _ = membership.receive(&bytes, now);
-                self.agents[agent].coordinate_tracker.on_receive(&bytes, now.since(Now::default()));
+                let _ = membership.receive_over_udp(&bytes, now);
+                self.agents[agent].coordinate_tracker.inspect_incoming_datagram(&bytes, now.since(Now::default()));
             }
             NetworkEvent::TcpDatagram { by, bytes, is_awaited, .. } => {
                 let reply = self.receive_over_tcp(by, agent, &bytes);
@@ -366,7 +366,7 @@ impl GossipNetwork {
             }
             NetworkEvent::ExchangeRequest { by, filter, records, purpose, .. } => {
                 let records =
-                    membership.answer_exchange(&requester.unwrap(), records, &filter, now).unwrap();
+                    membership.respond_to_state_exchange(&requester.unwrap(), records, &filter, now).unwrap();
                 self.sent_bytes += encoded_size(&records);
                 self.schedule(
                     self.jitter(),
@@ -445,7 +445,7 @@ impl GossipNetwork {
     }
 
     fn send_datagram(&mut self, by: usize, to: SocketAddr, mut bytes: Vec<u8>) {
-        self.agents[by].coordinate_tracker.on_send(to, &mut bytes, self.now.since(Now::default()));
+        self.agents[by].coordinate_tracker.inspect_outgoing_datagram(to, &mut bytes, self.now.since(Now::default()));
         assert!(bytes.len() <= 1_400, "a datagram of {} bytes", bytes.len());
         self.sent_bytes += HEADER_BYTES + bytes.len();
         let Some(to) = self.reachable_agent(by, to) else { return };

@@ -126,7 +126,7 @@ async fn agents_join_and_detect_failure() {
         expect_members(agent, &all_alive).await;
     }
     b.stop.cancel();
-    b.pool.stopped().await;
+    b.pool.wait_until_stopped().await;
     a.pool.probe(&NodeName::new("b").unwrap());
     let [a_alive, _, c_alive] = all_alive;
     for agent in [&a, &c] {
@@ -187,7 +187,7 @@ async fn restarted_agent_rejoins_unless_it_left() {
     let [a, b] = [start_agent("a", "dc1").await, start_b().await];
     b.pool.join(&[a.address]).await;
     b.stop.cancel();
-    b.pool.stopped().await;
+    b.pool.wait_until_stopped().await;
     assert_eq!(saved_count(), 1);
 
     let b = start_b().await;

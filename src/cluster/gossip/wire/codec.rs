@@ -65,7 +65,7 @@ impl Codec<MemberIdentity> for SwimCodec {
         header: &Header<MemberIdentity>,
         out: impl BufMut,
     ) -> Result<(), SwimCodecError> {
-        let (kind, probe, other) = message_to_parts(&header.message);
+        let (kind, probe, other) = message_to_wire_fields(&header.message);
         let fields = WireHeader {
             source: header.src.clone(),
             source_incarnation: header.src_incarnation,
@@ -79,7 +79,7 @@ impl Codec<MemberIdentity> for SwimCodec {
 
     fn decode_header(&mut self, bytes: impl Buf) -> Result<Header<MemberIdentity>, SwimCodecError> {
         let fields: WireHeader = decode_value(bytes)?;
-        let message = message_from_parts(fields.kind, fields.probe, fields.other)
+        let message = message_from_wire_fields(fields.kind, fields.probe, fields.other)
             .ok_or(SwimCodecError::UnknownType(fields.kind))?;
         Ok(Header {
             src: fields.source,
@@ -123,7 +123,7 @@ fn decode_value<T: DeserializeOwned>(bytes: impl Buf) -> Result<T, SwimCodecErro
 type MessageParts<'a> = (u8, Option<ProbeNumber>, Option<&'a MemberIdentity>);
 
 /// Maps a message to its wire fields. Message type numbers must never be reused.
-fn message_to_parts(message: &Message<MemberIdentity>) -> MessageParts<'_> {
+fn message_to_wire_fields(message: &Message<MemberIdentity>) -> MessageParts<'_> {
     match message {
         Message::Ping(probe) => (PING, Some(*probe), None),
         Message::Ack(probe) => (ACK, Some(*probe), None),
@@ -139,7 +139,7 @@ fn message_to_parts(message: &Message<MemberIdentity>) -> MessageParts<'_> {
     }
 }
 
-fn message_from_parts(
+fn message_from_wire_fields(
     kind: u8,
     probe: Option<ProbeNumber>,
     other: Option<MemberIdentity>,

@@ -98,13 +98,13 @@ impl<'a> GossipDatagram<'a> {
             coordinate: None,
             message,
         };
-        datagram.decode_items(rest);
+        datagram.decode_piggybacked_items(rest);
         Ok(datagram)
     }
 
     /// Decodes the length-prefixed broadcasts, user events and coordinate that follow the foca
     /// message. Items of unknown type are skipped.
-    fn decode_items(&mut self, mut bytes: &[u8]) {
+    fn decode_piggybacked_items(&mut self, mut bytes: &[u8]) {
         while let Ok(length) = bytes.try_get_u16() {
             let Some((item, rest)) = bytes.split_at_checked(usize::from(length)) else { break };
             if let Ok(item) = MemberBroadcast::decode(item) {

@@ -9,7 +9,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::reconcile::{register_health_check, serf_health_check};
+use crate::leader::reconcile::{register_health_check, build_serf_health_check};
 
 /// Returns the time of the last import from another cluster, and commands that write "not updated
 /// since" that time into the check output of each imported node. The nodes keep their health
@@ -29,7 +29,7 @@ pub fn mark_imported_nodes_stale(view: &View, now: Now) -> Option<(Now, Vec<Comm
         let (id, name) = (check.id.clone(), check.name.clone());
         Some(register_health_check(
             &check.node,
-            CheckRegistration { id, name, ..serf_health_check(check.status, &output).ok()? },
+            CheckRegistration { id, name, ..build_serf_health_check(check.status, &output).ok()? },
         ))
     });
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())

@@ -43,11 +43,11 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
 }
 
 fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    let Ok(alive) = serf_health_check(HealthStatus::Passing, "Agent alive and reachable") else {
+    let Ok(alive) = build_serf_health_check(HealthStatus::Passing, "Agent alive and reachable") else {
         return;
     };
     let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
-    let mut node_info = entry.is_none().then(|| node_attributes(member, id));
+    let mut node_info = entry.is_none().then(|| node_attributes_from_member(member, id));
     if let Some(entry) = entry
         && !id.is_empty()
         && !entry.node.id.is_empty()
@@ -57,7 +57,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // one node per name, so the catalog node is gone. Mark it as failed first, because the
         // catalog only reassigns the name of a node that is not alive.
         mark_node_failed(member, Some(entry), commands);
-        node_info = Some(node_attributes(member, id));
+        node_info = Some(node_attributes_from_member(member, id));
     }
     let service = build_consul_service(member);
     let before = entry.and_then(|entry| entry.services.get(CONSUL_SERVICE));
@@ -104,7 +104,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
 fn mark_node_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     // A node that is not in the catalog needs no failing check.
     let Some(entry) = entry else { return };
-    let Ok(failed) = serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
+    let Ok(failed) = build_serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
     else {
         return;
     };
@@ -129,7 +129,7 @@ fn deregister_node(node: &NodeName) -> Command {
 }
 
 /// Returns the node attributes that gossip provides. The node's agent registers the rest.
-fn node_attributes(member: &Member, id: &str) -> NodeAttributes {
+fn node_attributes_from_member(member: &Member, id: &str) -> NodeAttributes {
     NodeAttributes {
         id: id.to_owned(),
         address: Address::Ip(member.address),
@@ -179,7 +179,7 @@ fn build_consul_service(member: &Member) -> Option<Service> {
     })
 }
 
-fn serf_health_check(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
+fn build_serf_health_check(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
     Ok(CheckRegistration {
         id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),

@@ -15,7 +15,7 @@ use lictor_state::catalog::state::{NodeEntry, TableRevisions};
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{
-    CONSUL_SERVICE, deregister_node, has_matching_check, register_health_check, serf_health_check,
+    CONSUL_SERVICE, deregister_node, has_matching_check, register_health_check, build_serf_health_check,
 };
 
 /// Returns commands that deregister nodes whose agent is no longer a gossip member, because it was
@@ -43,8 +43,8 @@ pub fn reap_orphaned_nodes(
         if !had_agent || member_names.contains(&entry.node.name) {
             continue;
         }
-        match restore_grace_deadline(&view.tables(), entry).filter(|until| now < *until) {
-            Some(until) => mark_awaiting_agent(entry, until, &mut commands),
+        match restored_node_removal_time(&view.table_revisions(), entry).filter(|until| now < *until) {
+            Some(until) => mark_node_awaiting_agent(entry, until, &mut commands),
             None if POOL_CONVERGED_AFTER <= time_in_pool => {
                 commands.push(deregister_node(&entry.node.name));
             }
@@ -56,7 +56,7 @@ pub fn reap_orphaned_nodes(
 
 /// Returns the time until which a node restored from a snapshot stays in the catalog without an
 /// agent, or `None` if the node was registered after the last restore.
-fn restore_grace_deadline(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
+fn restored_node_removal_time(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
     is_restored
         .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
@@ -64,7 +64,7 @@ fn restore_grace_deadline(tables: &TableRevisions, entry: &NodeEntry) -> Option<
 
 /// Marks a restored node as waiting for its agent. Also removes its `consul` service, since it is
 /// not a server of this cluster.
-fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
+fn mark_node_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
     let name = &entry.node.name;
     if let Some(service) =
         entry.services.get(CONSUL_SERVICE).filter(|service| service.is_leader_managed())
@@ -77,7 +77,7 @@ fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command
     else {
         return;
     };
-    if let Ok(awaited) = serf_health_check(status, &format_awaiting_agent_output(until))
+    if let Ok(awaited) = build_serf_health_check(status, &format_awaiting_agent_output(until))
         && !has_matching_check(entry, &awaited)
     {
         commands.push(register_health_check(name, awaited));

@@ -75,7 +75,7 @@ fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
 /// Applies the commands, and asserts that none is rejected.
 fn apply_all(catalog: &mut Catalog, commands: &[Command]) {
     for command in commands {
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, _) = apply::apply(catalog, revision, Now(0), command);
         assert!(matches!(reply, Reply::Done(_)), "{command:?}: {reply:?}");
     }
@@ -292,7 +292,7 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
         Command::StagePart(StageRestorePart { restore: restore.clone(), number: 0, bytes }),
         Command::Restore(CommitRestore { restore, parts: 1, grace }),
     ] {
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, _) = apply::apply(&mut catalog, revision, now, &command);
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::replication::{
-    PrimaryAcls, ReplicatedAcl, add_replication_suffix, replicated_revision,
+    PrimaryAcls, ReplicatedAcl, add_replication_suffix, revision_from_replication_suffix,
 };
 use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
@@ -58,7 +58,7 @@ pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     // that the primary lost its data, and a deletion would permanently unlink the replica from
     // local tokens.
     let may_delete = |description: &str| {
-        replicated_revision(description).is_some_and(|revision| revision < primary.revision)
+        revision_from_replication_suffix(description).is_some_and(|revision| revision < primary.revision)
     };
     for role in view.acl_roles() {
         if !roles.contains(&role.id) && may_delete(&role.description) {
@@ -76,7 +76,7 @@ pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
 fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
     let holder = view.acl_policy_by_name(&original.name);
     let mut replica = AclPolicy {
-        name: replica_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
+        name: unique_replica_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
         description: add_replication_suffix(&original.description, original.modify_revision),
         ..original.clone()
     };
@@ -91,7 +91,7 @@ fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
 fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     let holder = view.acl_role_by_name(&original.name);
     let mut replica = AclRole {
-        name: replica_name(&original.name, &original.id, holder.map(|it| &it.id)),
+        name: unique_replica_name(&original.name, &original.id, holder.map(|it| &it.id)),
         description: add_replication_suffix(&original.description, original.modify_revision),
         ..original.clone()
     };
@@ -106,7 +106,7 @@ fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
 /// Returns the name for a replicated policy or role. `holder` is the ID of the local policy or role
 /// that already has `name`, if any. If that is not `id`, then `id` is appended to make the name
 /// unique.
-fn replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
+fn unique_replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
     if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
 }
 

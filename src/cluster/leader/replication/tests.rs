@@ -21,7 +21,7 @@ fn policy(number: u8, name: &str) -> AclPolicy {
 }
 
 fn apply_command(catalog: &mut Catalog, command: &Command) {
-    let revision = Revision(catalog.tables().applied.0 + 1);
+    let revision = Revision(catalog.table_revisions().applied.0 + 1);
     apply::apply(catalog, revision, Now(0), command);
 }
 

@@ -38,7 +38,7 @@ impl ClusterTag {
     }
 
     #[must_use]
-    pub fn value(self) -> Option<String> {
+    pub fn to_tag_value(self) -> Option<String> {
         match self {
             Self::Absent => None,
             Self::Empty => Some("none".to_owned()),
@@ -59,7 +59,7 @@ impl MissingCluster {
     /// Looks for clusters that are down but may return, which a server must wait for. `local` is
     /// the ID of this server's cluster, if it has one.
     #[must_use]
-    pub fn find(local: Option<u64>, members: &[Member]) -> Option<Self> {
+    pub fn find_among_members(local: Option<u64>, members: &[Member]) -> Option<Self> {
         let running = members.iter().filter(|it| it.is_server() && is_alive(it));
         let running: Vec<ClusterTag> = running.map(ClusterTag::from_member).collect();
         let mut missing = Self::default();
@@ -114,18 +114,18 @@ impl ClusterBinding {
     }
 
     #[must_use]
-    pub fn tag(&self) -> ClusterTag {
-        self.bound_cluster().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
+    pub fn cluster_gossip_tag(&self) -> ClusterTag {
+        self.current_cluster_identity().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
     }
 
-    /// Returns the time at which [`ClusterBinding::update`] must be called even if the members have
+    /// Returns the time at which [`ClusterBinding::update_from_members`] must be called even if the members have
     /// not changed.
     #[must_use]
-    pub fn next_update_deadline(&self) -> Option<Now> {
+    pub fn cluster_switch_deadline(&self) -> Option<Now> {
         self.contested_since.map(|since| since.after(POOL_MERGE_MAX))
     }
 
-    pub fn update(&mut self, members: &[Member], now: Now) {
+    pub fn update_from_members(&mut self, members: &[Member], now: Now) {
         let servers: Vec<TaggedServer> = members.iter().filter_map(parse_server_tags).collect();
         self.unseen.retain(|name| !members.iter().any(|member| member.name == *name));
         let contested_since = self.contested_since.take();
@@ -134,7 +134,7 @@ impl ClusterBinding {
             let alive = || servers.iter().filter(|it| it.status == MemberStatus::Alive);
             // `operator recover` gives a surviving server a new cluster ID.
             let recovered =
-                alive().filter(|it| has_server(cluster, it)).find_map(TaggedServer::cluster_id);
+                alive().filter(|it| contains_server_raft_id(cluster, it)).find_map(TaggedServer::cluster_id);
             if alive().any(|it| is_cluster_member(cluster, it)) {
                 next = Some(cluster.id);
             } else if recovered.is_some() {
@@ -175,7 +175,7 @@ impl ClusterBinding {
     pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
         let (local, others): (Vec<_>, Vec<_>) =
             members.iter().filter_map(parse_server_tags).partition(|it| {
-                self.bound_cluster().is_none_or(|cluster| is_cluster_member(cluster, it))
+                self.current_cluster_identity().is_none_or(|cluster| is_cluster_member(cluster, it))
             });
         let is_address_reused = |peer: &RaftPeer| {
             others
@@ -198,7 +198,7 @@ impl ClusterBinding {
     pub fn ignored_foreign_servers(&self, members: &[Member]) -> Vec<NodeName> {
         let alive: Vec<_> =
             members.iter().filter(|it| is_alive(it)).filter_map(parse_server_tags).collect();
-        match self.bound_cluster() {
+        match self.current_cluster_identity() {
             Some(cluster) if !alive.iter().any(|it| is_cluster_member(cluster, it)) => {
                 alive.into_iter().map(|it| it.peer.node).collect()
             }
@@ -206,7 +206,7 @@ impl ClusterBinding {
         }
     }
 
-    fn bound_cluster(&self) -> Option<&ClusterIdentity> {
+    fn current_cluster_identity(&self) -> Option<&ClusterIdentity> {
         self.identity.as_ref().filter(|identity| !identity.servers.is_empty())
     }
 }
@@ -237,12 +237,12 @@ fn most_advertised_cluster(members: &[Member]) -> Option<u64> {
 fn is_cluster_member(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
     match server.cluster {
         ClusterTag::Id(id) => id == cluster.id,
-        ClusterTag::Absent => has_server(cluster, server),
+        ClusterTag::Absent => contains_server_raft_id(cluster, server),
         ClusterTag::Empty => false,
     }
 }
 
-fn has_server(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
+fn contains_server_raft_id(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
     cluster.servers.values().any(|id| *id == server.peer.id)
 }
 

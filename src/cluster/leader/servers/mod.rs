@@ -36,7 +36,7 @@ pub struct AutopilotPlanner {
 impl AutopilotPlanner {
     /// Returns the next change to the set of servers, if any. Only the leader may apply it.
     #[must_use = "nothing changes until the change is proposed"]
-    pub fn next_change(
+    pub fn plan_next_membership_change(
         &mut self,
         now: Now,
         cluster: &ClusterStatus,
@@ -49,7 +49,7 @@ impl AutopilotPlanner {
         if !cluster.peers.iter().any(|peer| Some(peer.id) == cluster.leader) {
             return None;
         }
-        let health = cluster.health(local, members, settings);
+        let health = cluster.compute_server_health(local, members, settings);
         let healthy =
             cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
         update_first_seen_times(
@@ -80,7 +80,7 @@ impl AutopilotPlanner {
     }
 
     /// Records that a server refused to join this cluster. Returns `true` for its first refusal.
-    pub fn record_refusal(&mut self, now: Now, id: u64) -> bool {
+    pub fn record_join_refusal(&mut self, now: Now, id: u64) -> bool {
         self.refused_at.insert(id, now).is_none()
     }
 

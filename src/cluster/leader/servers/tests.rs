@@ -63,7 +63,7 @@ fn check_peer_changes(
     let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     let mut planner = AutopilotPlanner::default();
     let changes = seconds.iter().map(|second| {
-        planner.next_change(
+        planner.plan_next_membership_change(
             Now(second * 1_000),
             cluster,
             (&local, &dc),
@@ -126,7 +126,7 @@ fn refusing_server_is_retried_without_blocking_others() {
     let grown = cluster_status(&[1], &[3]);
     let mut planner = AutopilotPlanner::default();
     let sample = |second: u64, planner: &mut AutopilotPlanner| {
-        planner.next_change(
+        planner.plan_next_membership_change(
             Now(second * 1_000),
             &grown,
             (&local, &dc),
@@ -136,11 +136,11 @@ fn refusing_server_is_retried_without_blocking_others() {
     };
     let added = Some(PeerChange::Add(parse_server_tags(&members[1]).unwrap().peer));
     assert_eq!(sample(0, &mut planner), added);
-    assert!(planner.record_refusal(Now(0), 2));
+    assert!(planner.record_join_refusal(Now(0), 2));
     assert_eq!(sample(4, &mut planner), None);
     assert_eq!(sample(5, &mut planner), added);
     // A repeated refusal returns `false`.
-    assert!(!planner.record_refusal(Now(6_000), 2));
+    assert!(!planner.record_join_refusal(Now(6_000), 2));
     assert_eq!(sample(10, &mut planner), Some(PeerChange::Promote(3)));
 }
 
@@ -196,7 +196,7 @@ fn dead_server_cleanup_respects_min_quorum() {
         let (mut planner, cluster) =
             (AutopilotPlanner::default(), cluster_status(&[1, 2, 3, 4, 5], &[]));
         let mut poll =
-            |now| planner.next_change(Now(now), &cluster, (&local, &dc), &members, &settings);
+            |now| planner.plan_next_membership_change(Now(now), &cluster, (&local, &dc), &members, &settings);
         assert_eq!((poll(0), poll(100_000)), (None, expected), "{min_quorum}");
     }
 }
@@ -269,7 +269,7 @@ fn client_member(cluster: u64) -> Member {
 /// Updates the binding with `members` at `second`, and returns the Raft IDs of the servers that the
 /// client agent would call.
 fn called_server_ids(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
-    binding.update(members, Now(second * 1_000));
+    binding.update_from_members(members, Now(second * 1_000));
     binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
 }
 
@@ -319,7 +319,7 @@ fn client_agent_restarted_in_another_pool_rebinds() {
         [0; 0]
     );
     assert_eq!(called_server_ids(&mut binding, 60, &[foreign_server()]), [0; 0]);
-    assert_eq!(binding.next_update_deadline(), Some(Now(65_000)));
+    assert_eq!(binding.cluster_switch_deadline(), Some(Now(65_000)));
     assert_eq!(called_server_ids(&mut binding, 65, &[foreign_server()]), [9]);
 }
 
@@ -337,6 +337,6 @@ fn cluster_is_missing_only_if_it_may_return() {
         (Some(9), vec![foreign_server(), failed.clone(), client_member(1)], true),
         (Some(9), vec![foreign_server(), failed, old, client_member(9)], false),
     ] {
-        assert_eq!(MissingCluster::find(local, &members).is_some(), is_missing, "{members:?}");
+        assert_eq!(MissingCluster::find_among_members(local, &members).is_some(), is_missing, "{members:?}");
     }
 }

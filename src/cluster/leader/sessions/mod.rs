@@ -46,8 +46,8 @@ impl SessionTimers {
         view: &View,
         renewed: impl IntoIterator<Item = SessionId>,
     ) -> Vec<Command> {
-        if self.synced_revision != Some(view.tables().sessions) {
-            self.synced_revision = Some(view.tables().sessions);
+        if self.synced_revision != Some(view.table_revisions().sessions) {
+            self.synced_revision = Some(view.table_revisions().sessions);
             self.sync_with_view(now, view);
         }
         for id in renewed {

@@ -11,7 +11,7 @@ use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
 use super::SessionTimers;
 
 fn apply_command(catalog: &mut Catalog, command: &Command) {
-    let revision = Revision(catalog.tables().applied.0 + 1);
+    let revision = Revision(catalog.table_revisions().applied.0 + 1);
     let (reply, _) = apply::apply(catalog, revision, Now(0), command);
     assert_eq!(reply, Reply::Done(revision));
 }

@@ -25,10 +25,10 @@ impl TombstoneReaper {
     /// Samples the KV revision, and returns a command that removes expired tombstones, if there are
     /// any. Call this at least every [`SAMPLE_INTERVAL`].
     #[must_use = "nothing is deleted until the command is proposed"]
-    pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
+    pub fn plan_tombstone_removal(&mut self, now: Now, view: &View) -> Option<Command> {
         let latest = self.samples.back().map(|(at, _)| *at);
         if latest.is_none_or(|latest| SAMPLE_INTERVAL <= now.since(latest)) {
-            self.samples.push_back((now, view.tables().kv));
+            self.samples.push_back((now, view.table_revisions().kv));
         }
         while let Some((at, revision)) = self.samples.front().copied()
             && TOMBSTONE_TTL <= now.since(at)

@@ -8,7 +8,7 @@ use lictor_state::catalog::{Catalog, Command, View, apply};
 use super::{SAMPLES_MAX, TombstoneReaper};
 
 fn apply_command(catalog: &mut Catalog, command: &Command) {
-    let revision = Revision(catalog.tables().applied.0 + 1);
+    let revision = Revision(catalog.table_revisions().applied.0 + 1);
     apply::apply(catalog, revision, Now(0), command);
 }
 
@@ -35,7 +35,7 @@ fn check_reaping(
     let mut proposed = Vec::new();
     for now in (minutes.0 * 60..minutes.1 * 60).step_by(30) {
         let view = View::new(catalog.clone());
-        if let Some(command) = reaper.poll(Now(now * 1000), &view) {
+        if let Some(command) = reaper.plan_tombstone_removal(Now(now * 1000), &view) {
             let Command::ReapTombstones(ReapTombstones { revision }) = &command else { continue };
             proposed.push((now, revision.0));
             apply_command(catalog, &command);
@@ -76,8 +76,8 @@ fn frequent_polls_do_not_shorten_tombstone_ttl() {
     delete_key(&mut catalog, "a");
     for now in 0..15 * 60 {
         let view = View::new(catalog.clone());
-        assert_eq!(reaper.poll(Now(now * 1000), &view), None);
+        assert_eq!(reaper.plan_tombstone_removal(Now(now * 1000), &view), None);
         assert!(reaper.samples.len() <= SAMPLES_MAX);
     }
-    assert!(reaper.poll(Now(15 * 60 * 1000), &View::new(catalog)).is_some());
+    assert!(reaper.plan_tombstone_removal(Now(15 * 60 * 1000), &View::new(catalog)).is_some());
 }

@@ -62,7 +62,7 @@ impl DataDir {
         }
         create_private_dir(path)?;
         let lock = lock_data_dir(path)?;
-        check_format(path)?;
+        check_or_write_format_version(path)?;
         Ok(Self { path: path.into(), _lock: Arc::new(lock) })
     }
 
@@ -71,7 +71,7 @@ impl DataDir {
         &self.path
     }
 
-    pub(in crate::raft) fn mirror_path(&self) -> PathBuf {
+    pub(in crate::raft) fn catalog_database_path(&self) -> PathBuf {
         self.path.join("state")
     }
 
@@ -80,8 +80,8 @@ impl DataDir {
     ///
     /// # Errors
     /// Returns [`RaftNodeError::Io`] on I/O failure.
-    pub(in crate::raft) fn quarantine_mirror(&self) -> Result<(), RaftNodeError> {
-        let (path, quarantine) = (self.mirror_path(), self.path.join("state.damaged"));
+    pub(in crate::raft) fn quarantine_corrupt_catalog(&self) -> Result<(), RaftNodeError> {
+        let (path, quarantine) = (self.catalog_database_path(), self.path.join("state.damaged"));
         match fs::remove_dir_all(&quarantine) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 return Err(source.into());
@@ -112,7 +112,7 @@ impl DataDir {
         let db = LogDatabase::open(path).map_err(open_error)?;
         let mut meta = db.read_meta().map_err(corruption_error)?;
         let marks = watermark.marks().clone();
-        let extent = db.scan_extent(meta.purged, marks.last).map_err(corruption_error)?;
+        let extent = db.scan_and_verify_entries(meta.purged, marks.last).map_err(corruption_error)?;
         let is_new = meta == LogMeta::default() && extent == LogExtent::default();
         if is_new && marks.last.is_none() && marks.vote.is_none() {
             db.write_node_id(marks.node_id).map_err(open_error)?;
@@ -262,7 +262,7 @@ fn lock_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError>
     }
 }
 
-fn check_format(data_dir: &Path) -> Result<(), RaftNodeError> {
+fn check_or_write_format_version(data_dir: &Path) -> Result<(), RaftNodeError> {
     let path = data_dir.join("format");
     let mut text = String::new();
     match File::open(&path).and_then(|file| file.take(64).read_to_string(&mut text)) {

@@ -69,7 +69,7 @@ fn data_dir_is_private_to_its_owner() {
     let path = dir.path().join("new");
     let data_dir = DataDir::open(&path).unwrap();
     drop(data_dir.open_log().unwrap());
-    drop(CatalogMirror::open(&data_dir.mirror_path()).unwrap());
+    drop(CatalogMirror::open(&data_dir.catalog_database_path()).unwrap());
     let names = ["", "raft", "state", "LOCK", "format", "watermark"];
     for (name, mode) in names.into_iter().zip([0o700, 0o700, 0o700, 0o600, 0o600, 0o600]) {
         let found = fs::metadata(path.join(name)).unwrap().permissions().mode() & 0o777;

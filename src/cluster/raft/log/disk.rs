@@ -78,7 +78,7 @@ impl LogDatabase {
     }
 
     /// Scans the log, verifying that the entries after `purged` are intact and contiguous.
-    pub(in crate::raft) fn scan_extent(
+    pub(in crate::raft) fn scan_and_verify_entries(
         &self,
         purged: Option<LogId>,
         watermark: Option<LogId>,
@@ -120,7 +120,7 @@ impl LogDatabase {
     }
 
     /// Durably overwrites every membership entry in the log with `membership`.
-    pub(in crate::raft) fn replace_membership(&self, membership: &Membership) -> io::Result<()> {
+    pub(in crate::raft) fn overwrite_membership_entries(&self, membership: &Membership) -> io::Result<()> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
         for row in self.0.rows.iter() {
             let (index, bytes) = parse_log_row(row).map_err(io::Error::other)?;
@@ -185,7 +185,7 @@ impl SharedLogDatabase {
     }
 
     /// Replaces the database with the result of `operation`, holding the exclusive lock throughout.
-    fn replace(
+    fn replace_database(
         &self,
         operation: impl FnOnce(LogDatabase) -> io::Result<LogDatabase>,
     ) -> io::Result<()> {
@@ -238,7 +238,7 @@ impl LogBackend for DiskLogBackend {
 
     fn compact(&mut self, health: &DiskHealth) -> io::Result<()> {
         let needed = self.row_bytes;
-        self.db.replace(|LogDatabase(store)| {
+        self.db.replace_database(|LogDatabase(store)| {
             let garbage = store.bytes_on_disk()?.saturating_sub(needed);
             // Compact only if the deleted data is at least twice the size of the live rows, because
             // compaction rewrites all live rows.

@@ -82,7 +82,7 @@ impl LogStore {
         backend: impl LogBackend,
         health: Arc<DiskHealth>,
     ) -> io::Result<Self> {
-        let (log, writer) = Self::with_writer(db, (meta, extent), backend, health);
+        let (log, writer) = Self::on_disk_with_unstarted_writer(db, (meta, extent), backend, health);
         let (ended, end) = oneshot::channel();
         *lock(&log.writer_exit) = Some(end);
         let run = move || {
@@ -96,7 +96,7 @@ impl LogStore {
     }
 
     /// Creates a disk-backed log and its `LogWriter`, which the caller must run.
-    pub(in crate::raft) fn with_writer<J: LogBackend>(
+    pub(in crate::raft) fn on_disk_with_unstarted_writer<J: LogBackend>(
         db: SharedLogDatabase,
         (meta, extent): (LogMeta, LogExtent),
         backend: J,
@@ -124,7 +124,7 @@ impl LogStore {
 
     /// Reports a disk stall whenever a write by the log thread is overdue. Runs until it is
     /// dropped.
-    pub(in crate::raft) async fn monitor_stalls(self) {
+    pub(in crate::raft) async fn monitor_disk_stalls(self) {
         let current_operation = || self.shared.current_operation.load(Ordering::Acquire);
         loop {
             let operation = current_operation();
@@ -163,7 +163,7 @@ impl LogStore {
 
     /// Waits until all queued jobs are durable.
     pub(in crate::raft) async fn flush(&self) -> io::Result<()> {
-        self.submit(LogJob::Flush).await
+        self.submit_job_and_wait(LogJob::Flush).await
     }
 
     /// Returns the typical time to write and sync one batch of log changes.
@@ -180,7 +180,7 @@ impl LogStore {
     }
 
     /// Queues a job for the log thread and waits until it is durable.
-    async fn submit(&self, job: impl FnOnce(CompletionSender) -> LogJob) -> io::Result<()> {
+    async fn submit_job_and_wait(&self, job: impl FnOnce(CompletionSender) -> LogJob) -> io::Result<()> {
         let (done, completion) = oneshot::channel();
         {
             let mut state = self.shared.lock();
@@ -196,7 +196,7 @@ impl LogStore {
     /// Reads the entries in `range`, up to a total of `bytes_max`. The first entry is returned even
     /// if it is larger.
     async fn read_entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (missing, recent) = self.shared.lock().read_tail(range);
+        let (missing, recent) = self.shared.lock().read_cached_entries(range);
         let mut entries = if missing.is_empty() {
             Vec::new()
         } else {
@@ -272,7 +272,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.submit(|done| LogJob::Vote(vote, done)).await?;
+        self.submit_job_and_wait(|done| LogJob::Vote(vote, done)).await?;
         self.shared.lock().vote = Some(vote);
         Ok(())
     }
@@ -307,7 +307,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut state = self.shared.lock();
             for entry in entries {
                 let bytes = entry_size(&entry);
-                state.push(entry, bytes);
+                state.append_to_cache(entry, bytes);
             }
             drop(state);
             flushed.io_completed(Ok(()));
@@ -322,7 +322,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut state = self.shared.lock();
             for (entry, (_, bytes)) in entries.into_iter().zip(&rows) {
-                state.push(entry, bytes.len());
+                state.append_to_cache(entry, bytes.len());
             }
             enqueue(&mut state, LogJob::Append { rows, last, flushed, permit })?;
         }
@@ -339,12 +339,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             state.truncate(from, last);
         }
-        self.submit(|done| LogJob::Truncate(from, last, done)).await
+        self.submit_job_and_wait(|done| LogJob::Truncate(from, last, done)).await
     }
 
     async fn purge(&mut self, purged: LogId) -> io::Result<()> {
         self.shared.lock().purge(purged);
-        self.submit(|done| LogJob::Purge(purged, done)).await
+        self.submit_job_and_wait(|done| LogJob::Purge(purged, done)).await
     }
 }
 

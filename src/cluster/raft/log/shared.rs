@@ -121,7 +121,7 @@ impl SharedLogState {
     }
 
     /// Closes the queue, and returns all in-flight and queued jobs.
-    pub(in crate::raft) fn close(&mut self) -> Vec<LogJob> {
+    pub(in crate::raft) fn close_and_take_jobs(&mut self) -> Vec<LogJob> {
         self.is_closed = true;
         let mut waiting = self.take_in_flight_jobs();
         waiting.extend(self.jobs.drain(..));
@@ -138,7 +138,7 @@ impl SharedLogState {
     }
 
     /// Appends an entry to the in-memory tail, which makes it readable.
-    pub(in crate::raft) fn push(&mut self, entry: Entry, bytes: usize) {
+    pub(in crate::raft) fn append_to_cache(&mut self, entry: Entry, bytes: usize) {
         if self.last == self.purged {
             self.first_index = entry.log_id.index;
         }
@@ -180,7 +180,7 @@ impl SharedLogState {
 
     /// Splits `range` into the indexes that must be read from disk and the subsequent entries that
     /// are in memory.
-    pub(in crate::raft) fn read_tail(&self, range: Range<u64>) -> (Range<u64>, Vec<Entry>) {
+    pub(in crate::raft) fn read_cached_entries(&self, range: Range<u64>) -> (Range<u64>, Vec<Entry>) {
         let purged_end = self.purged.map_or(0, |purged| purged.index + 1);
         let start = range.start.max(self.first_index).max(purged_end);
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));

@@ -173,13 +173,13 @@ fn rows_are_deleted_only_after_durable_purge() {
     let purged = command_entry(5).log_id;
     shared.lock().purge(purged);
     assert!(
-        !matches!(writer.next_maintenance(), Some((_, LogOperation::DeletePurged(_)))),
+        !matches!(writer.next_operation_when_idle(), Some((_, LogOperation::DeletePurged(_)))),
         "rows were deleted before the purge was durable"
     );
     writer
         .execute(LogOperation::Commit(CommitGroup { purged: Some(purged), ..Default::default() }))
         .unwrap();
-    assert!(matches!(writer.next_maintenance(), Some((_, LogOperation::DeletePurged(6)))));
+    assert!(matches!(writer.next_operation_when_idle(), Some((_, LogOperation::DeletePurged(6)))));
 }
 
 /// An entry that is not yet durable can only be read from memory.
@@ -188,9 +188,9 @@ fn only_durable_entries_are_evicted() {
     let shared = SharedLog::default();
     let mut state = shared.lock();
     state.tail_bytes_max = 100;
-    (0..4).for_each(|index| state.push(command_entry(index), 100));
+    (0..4).for_each(|index| state.append_to_cache(command_entry(index), 100));
     state.evict_durable_entries(Some(command_entry(1).log_id));
-    let (missing, read) = state.read_tail(0..4);
+    let (missing, read) = state.read_cached_entries(0..4);
     assert_eq!((missing, read.len()), (0..2, 2));
 }
 
@@ -284,7 +284,7 @@ async fn stalled_write_completes_when_disk_recovers() {
     };
     tokio::select! {
         () = hang => {}
-        () = log.clone().monitor_stalls() => panic!("the stall monitor exited"),
+        () = log.clone().monitor_disk_stalls() => panic!("the stall monitor exited"),
     }
     assert_eq!(health.ensure_writable(), Ok(()));
     writer.save_vote(&Vote::new(1, 1)).await.unwrap();

@@ -85,7 +85,7 @@ impl<J: LogBackend> LogWriter<J> {
     /// Executes operations until the log is closed.
     pub(in crate::raft) fn run(mut self) {
         let mut number = 0;
-        while let Some(operation) = self.next_operation() {
+        while let Some(operation) = self.wait_for_next_operation() {
             number += 1;
             self.shared.current_operation.store(number, Ordering::Release);
             let result = self.execute_if_disk_healthy(operation);
@@ -122,7 +122,7 @@ impl<J: LogBackend> LogWriter<J> {
 
     /// Waits for the next operation, preferring jobs to maintenance. Returns `None` once the log is
     /// closed.
-    fn next_operation(&self) -> Option<LogOperation> {
+    fn wait_for_next_operation(&self) -> Option<LogOperation> {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
         loop {
@@ -136,7 +136,7 @@ impl<J: LogBackend> LogWriter<J> {
             if state.is_closed {
                 return None;
             }
-            let Some((wait, operation)) = self.next_maintenance() else {
+            let Some((wait, operation)) = self.next_operation_when_idle() else {
                 state = shared.wake_writer.wait(state).unwrap_or_else(PoisonError::into_inner);
                 continue;
             };
@@ -149,7 +149,7 @@ impl<J: LogBackend> LogWriter<J> {
     }
 
     /// Returns the next maintenance operation, and how long to wait for new jobs before running it.
-    pub(in crate::raft) fn next_maintenance(&self) -> Option<(Duration, LogOperation)> {
+    pub(in crate::raft) fn next_operation_when_idle(&self) -> Option<(Duration, LogOperation)> {
         if self.health.has_failed() {
             return None;
         }
@@ -172,7 +172,7 @@ impl<J: LogBackend> LogWriter<J> {
 
     pub(in crate::raft::log) fn execute(&mut self, operation: LogOperation) -> io::Result<()> {
         match operation {
-            LogOperation::Commit(group) => self.write_group(&group),
+            LogOperation::Commit(group) => self.write_and_sync_batch(&group),
             LogOperation::Truncate(from, last) => self.truncate(from, last),
             LogOperation::DeletePurged(end) => {
                 self.backend.delete_purged(self.pending_deletes.start..end)?;
@@ -198,7 +198,7 @@ impl<J: LogBackend> LogWriter<J> {
         }
     }
 
-    fn write_group(&mut self, group: &CommitGroup) -> io::Result<()> {
+    fn write_and_sync_batch(&mut self, group: &CommitGroup) -> io::Result<()> {
         let started = Instant::now();
         self.backend.write(group)?;
         if !group.rows.is_empty() {
@@ -251,9 +251,9 @@ impl<J: LogBackend> Drop for LogWriter<J> {
         let jobs = {
             let mut state = self.shared.lock();
             if !state.is_closed {
-                self.health.record_failure("the log thread stopped".to_owned());
+                self.health.record_failure_requiring_restart("the log thread stopped".to_owned());
             }
-            state.close()
+            state.close_and_take_jobs()
         };
         for job in jobs {
             job.complete(Err(log_closed_error()));

@@ -86,7 +86,7 @@ impl PeerNetwork {
         (method, timeout): (RpcMethod, Duration),
         body: Q,
     ) -> Result<A, RpcError> {
-        let is_for_leader = method.lane() == RpcLane::Requests;
+        let is_for_leader = method.traffic_class() == RpcLane::Requests;
         let current_address =
             |addresses: &BTreeMap<u64, SocketAddr>| addresses.get(&to).copied().unwrap_or(address);
         let mut addresses = self.addresses.subscribe();

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::{TaskSupervisor, in_current_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
@@ -19,8 +19,8 @@ use crate::raft::error::RaftNodeError;
 use crate::raft::health::DiskRecovery;
 use crate::raft::node::command_queue::{CommandReceiver, submit_queued_commands};
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::failover::{campaign, election_delay, run_failover};
-use crate::raft::node::shedding::hand_off_during_disk_problems;
+use crate::raft::node::failover::{campaign, election_delay, fail_over_on_leader_disconnect};
+use crate::raft::node::shedding::redirect_load_on_disk_problems;
 use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
 use crate::raft::node::{RaftNode, RaftNodeInner};
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
@@ -47,17 +47,17 @@ impl RaftNode {
     /// Spawns the tasks that outlive restarts of openraft.
     pub(super) fn spawn_background_tasks(&self) {
         let mut tasks = lock(&self.inner.tasks);
-        tasks.spawn(in_current_process(supervise_consensus(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_process(run_failover(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_current_process(hand_off_during_disk_problems(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(supervise_consensus(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(redirect_load_on_disk_problems(Arc::downgrade(&self.inner))));
     }
 
     /// Stops the old openraft instance and starts a new one from disk, discarding in-memory state
     /// that a panic may have left inconsistent.
     async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
-        let path = lock(&inner.data_dir).as_ref().map(DataDir::mirror_path).unwrap_or_default();
+        let path = lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stopped = self.consensus().stop().await;
         stopped.map_err(|source| RaftNodeError::MirrorWrite { path, source })?;
         let Some(data_dir) = lock(&inner.data_dir).clone() else { return Ok(()) };
@@ -76,9 +76,9 @@ impl RaftNode {
     /// Longer timeouts are applied immediately, and shorter ones only after `SPEED_UP_DELAY`.
     /// `stable_since` holds the time since which the current timeouts have differed from the
     /// required ones.
-    async fn adjust_timing(&self, stable_since: &mut Option<Instant>) {
+    async fn adapt_timeouts_to_latency(&self, stable_since: &mut Option<Instant>) {
         let now = self.consensus().timing;
-        let needed = self.inner.monitor.cluster_timing(&self.consensus());
+        let needed = self.inner.monitor.slowest_required_timing(&self.consensus());
         let members = self.metrics().membership_config;
         let is_alone = members.voter_ids().all(|voter| voter == self.inner.id);
         if is_alone || now == needed {
@@ -86,18 +86,18 @@ impl RaftNode {
             return;
         }
         // Without a leader, speed up immediately, because long timeouts only delay the election.
-        let has_leader = self.inner.leader_contact().has_leader;
+        let has_leader = self.inner.leader_contact_status().has_leader;
         let stable_for = stable_since.get_or_insert_with(Instant::now).elapsed();
         if needed < now && has_leader && stable_for < SPEED_UP_DELAY {
             return;
         }
         *stable_since = None;
-        self.apply_timing(needed).await;
+        self.restart_with_new_timeouts(needed).await;
     }
 
-    async fn apply_timing(&self, timing: RaftTiming) {
+    async fn restart_with_new_timeouts(&self, timing: RaftTiming) {
         let inner = &self.inner;
-        if self.consensus().leadership().0 && inner.leader_contact().has_leader {
+        if self.consensus().is_leader_and_leader_id().0 && inner.leader_contact_status().has_leader {
             // Changing the timing restarts openraft. Let the followers restart first, so that one
             // of them can take over. If the transfer fails, an election follows.
             sleep(LEADER_TIMING_DELAY).await;
@@ -120,7 +120,7 @@ impl RaftNode {
             Ok(next) => {
                 inner.consensus.store(Arc::new(next));
                 let published_index = *running.published_index.borrow();
-                self.resume_after_restart(published_index).await;
+                self.resume_publishing_and_elections(published_index).await;
             }
             // `supervise_consensus` sees that openraft has stopped, and restarts it from disk.
             Err(error) => {
@@ -131,16 +131,16 @@ impl RaftNode {
 
     /// Resumes publishing and elections after openraft was restarted. `published_index` is the last
     /// entry in the catalog published before the restart.
-    async fn resume_after_restart(&self, published_index: u64) {
+    async fn resume_publishing_and_elections(&self, published_index: u64) {
         let running = self.consensus();
         // An error means that openraft has stopped again. Its next instance then starts publishing.
         if published_index == 0 || running.start_publishing().await.is_err() {
-            self.inner.contact.publish_when_caught_up(&self.consensus());
+            self.inner.contact.publish_catalog_when_caught_up(&self.consensus());
         }
         running.enable_elections(&self.inner.membership_lock);
         let node = self.clone();
-        lock(&self.inner.tasks).spawn(in_current_process(async move {
-            let (vote, last_contact) = (node.metrics().vote, node.inner.contact.last_contact());
+        lock(&self.inner.tasks).spawn(in_current_sim_process(async move {
+            let (vote, last_contact) = (node.metrics().vote, node.inner.contact.uptime_at_last_contact());
             // Before campaigning, give the other servers time to restart and a leader time to make
             // contact.
             let delay = election_delay(&node.consensus(), node.inner.id);
@@ -157,9 +157,9 @@ async fn poll_peer_statuses(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(inner) = inner.upgrade() else { return };
         let node = RaftNode { inner };
-        node.inner.monitor.poll(&node.inner.consensus).await;
-        node.adjust_timing(&mut stable_since).await;
-        let has_leader = node.inner.leader_contact().has_leader;
+        node.inner.monitor.poll_all_peers(&node.inner.consensus).await;
+        node.adapt_timeouts_to_latency(&mut stable_since).await;
+        let has_leader = node.inner.leader_contact_status().has_leader;
         drop(node);
         // Poll faster without a leader, because the election may need a timing change to succeed.
         sleep(if has_leader { REPORT_INTERVAL } else { REPORT_INTERVAL / 4 }).await;
@@ -183,7 +183,7 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         drop(consensus);
         let was_full = health.required_recovery() == Some(DiskRecovery::FreeSpace);
         if was_full {
-            health.wait_for_space().await;
+            health.wait_for_free_space().await;
         }
         drop(health);
         let Some(inner) = inner.upgrade() else { return };
@@ -199,7 +199,7 @@ async fn supervise_consensus(inner: Weak<RaftNodeInner>) {
         }
         crashes.retain(|crash| now.saturating_duration_since(*crash) < CRASH_WINDOW);
         if !node.inner.can_restart() || CRASHES_MAX < crashes.len() {
-            node.inner.health.require_restart();
+            node.inner.health.mark_failure_as_needing_restart();
             node.inner.terminated.cancel();
             return;
         }
@@ -243,17 +243,17 @@ pub(super) fn spawn_consensus_tasks(
     let mut tasks = JoinSet::new();
     let (consensus, mirror_writer, mut task) =
         (raft.clone(), Arc::clone(mirror_writer), TaskSupervisor::new("state", ended));
-    tasks.spawn(in_current_process(async move {
+    tasks.spawn(in_current_sim_process(async move {
         while task.should_restart_after(Arc::clone(&mirror_writer).run(consensus.clone())).await {}
     }));
     let (consensus, mut task) = (raft.clone(), TaskSupervisor::new("proposals", ended));
-    tasks.spawn(in_current_process(async move {
+    tasks.spawn(in_current_sim_process(async move {
         while task.should_restart_after(submit_queued_commands(&consensus, &mut commands)).await {}
     }));
-    tasks.spawn(in_current_process(pause_elections_while_removed(raft.clone(), is_removed)));
+    tasks.spawn(in_current_sim_process(pause_elections_while_removed(raft.clone(), is_removed)));
     let (consensus, ended, mut task) =
         (raft.clone(), ended.clone(), TaskSupervisor::new("consensus", ended));
-    tasks.spawn(in_current_process(async move {
+    tasks.spawn(in_current_sim_process(async move {
         tokio::select! {
             // Shut down openraft after a disk failure, so that a leader that cannot write does not
             // prevent the election of a new one.

@@ -90,7 +90,7 @@ impl ClusterBootstrapper {
             }
             let is_initiator =
                 servers.first().is_some_and(|server| server.id == self.network.local_id);
-            if !is_initiator || *phase != BootstrapPhase::Idle || self.is_member(consensus) {
+            if !is_initiator || *phase != BootstrapPhase::Idle || self.belongs_to_a_cluster(consensus) {
                 return Ok(());
             }
             *phase = BootstrapPhase::CollectingPromises;
@@ -129,7 +129,7 @@ impl ClusterBootstrapper {
     }
 
     /// Returns whether this server already belongs to a cluster.
-    fn is_member(&self, consensus: &ArcSwap<Consensus>) -> bool {
+    fn belongs_to_a_cluster(&self, consensus: &ArcSwap<Consensus>) -> bool {
         self.network.cluster.id().is_some() || consensus.load().log.last_log_id().is_some()
     }
 
@@ -156,11 +156,11 @@ impl ClusterBootstrapper {
                 }
                 Ok(())
             }
-            BootstrapMessage::Promise { .. } if self.is_member(consensus) => {
+            BootstrapMessage::Promise { .. } if self.belongs_to_a_cluster(consensus) => {
                 Err(refused_error(format!("{name} already belongs to a cluster")))
             }
             BootstrapMessage::Promise { founder: address } => {
-                self.transition_to(
+                self.enter_bootstrap_phase(
                     initiator,
                     initiator,
                     BootstrapPhase::Promised { initiator, address },
@@ -172,12 +172,12 @@ impl ClusterBootstrapper {
 
     /// Checks that a call from server `from` comes from this server's cluster. A server without a
     /// cluster joins `remote_cluster`.
-    pub(super) async fn verify_cluster(
+    pub(super) async fn verify_or_join_cluster(
         &self,
         remote_cluster: u64,
         from: u64,
     ) -> Result<(), RpcError> {
-        let local = self.join(remote_cluster).await?;
+        let local = self.join_cluster_if_none(remote_cluster).await?;
         if local != remote_cluster {
             let name = &self.local_node.name;
             if self.record_foreign_cluster(remote_cluster) {
@@ -204,12 +204,12 @@ impl ClusterBootstrapper {
 
     /// Durably joins `cluster` unless this server already has one, and returns the ID of the
     /// cluster that it belongs to.
-    async fn join(&self, cluster: u64) -> Result<u64, RpcError> {
+    async fn join_cluster_if_none(&self, cluster: u64) -> Result<u64, RpcError> {
         let local = &self.network.cluster;
         if let Some(local) = local.id() {
             return Ok(local);
         }
-        self.transition_to(cluster, 0, BootstrapPhase::Joined(cluster)).await?;
+        self.enter_bootstrap_phase(cluster, 0, BootstrapPhase::Joined(cluster)).await?;
         local.get_or_persist(cluster).await.map_err(refused_error)
     }
 
@@ -218,7 +218,7 @@ impl ClusterBootstrapper {
     ///
     /// `rank` is the Raft ID of the requesting initiator, or 0 when joining an existing cluster. If
     /// two initiators compete, the lower value wins and the other initiator is asked to yield.
-    async fn transition_to(
+    async fn enter_bootstrap_phase(
         &self,
         cluster: u64,
         rank: u64,

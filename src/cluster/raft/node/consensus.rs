@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::in_current_process;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_state::publish::ViewPublisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -79,8 +79,8 @@ impl Consensus {
         let stopped = CancellationToken::new();
         let mut tasks =
             spawn_consensus_tasks(&raft, &mirror_writer, commands, is_removed, &stopped);
-        tasks.spawn(in_current_process(log.clone().monitor_stalls()));
-        tasks.spawn(in_current_process(run_log_purger(
+        tasks.spawn(in_current_sim_process(log.clone().monitor_disk_stalls()));
+        tasks.spawn(in_current_sim_process(run_log_purger(
             raft.clone(),
             Arc::clone(&mirror_writer),
             transfers,
@@ -128,7 +128,7 @@ impl Consensus {
             .await;
         flushed.map_err(consensus_error)?;
         let (log, mirror_writer) = (self.log.clone(), Arc::clone(&self.mirror_writer));
-        let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_replica());
+        let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_applied_state());
         let storage = RaftStorage { id, cluster, data_dir: None, log, state, mirror_writer };
         Self::start(storage, network, publisher, timing).await
     }
@@ -142,11 +142,11 @@ impl Consensus {
 
     /// Spawns a task that is aborted when this openraft instance stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        lock(&self.tasks).spawn(in_current_process(task));
+        lock(&self.tasks).spawn(in_current_sim_process(task));
     }
 
     /// Returns whether this server is the leader, and the leader's Raft ID according to openraft.
-    pub(super) fn leadership(&self) -> (bool, Option<u64>) {
+    pub(super) fn is_leader_and_leader_id(&self) -> (bool, Option<u64>) {
         let metrics = self.metrics_rx.borrow_watched();
         (metrics.state == ServerState::Leader, metrics.current_leader)
     }

@@ -46,7 +46,7 @@ impl ContactTracker {
     }
 
     /// Records a message from the leader that arrived at `at`.
-    pub(super) fn record_contact(&self, at: Instant, vote: &Vote, committed: Option<LogId>) {
+    pub(super) fn record_leader_contact(&self, at: Instant, vote: &Vote, committed: Option<LogId>) {
         let ms = at.saturating_duration_since(self.started).as_millis();
         self.last_contact_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
         // A new leader does not know the true commit index until it has committed an entry of its
@@ -61,7 +61,7 @@ impl ContactTracker {
 
     /// Returns the time since the last message from a leader, or since startup if there was none.
     pub(super) fn time_since_contact(&self) -> Duration {
-        self.started.elapsed().saturating_sub(self.last_contact())
+        self.started.elapsed().saturating_sub(self.uptime_at_last_contact())
     }
 
     /// Records that a quorum acknowledged this server as leader at the time `now - ago`.
@@ -72,13 +72,13 @@ impl ContactTracker {
 
     /// Returns the time since the last leader contact or quorum acknowledgement, or since startup
     /// if there was neither.
-    pub(super) fn time_since_leader_or_quorum(&self) -> Duration {
+    pub(super) fn time_since_leadership_confirmed(&self) -> Duration {
         let acknowledged = Duration::from_millis(self.acknowledged_ms.load(Ordering::Relaxed));
-        self.uptime().saturating_sub(self.last_contact().max(acknowledged))
+        self.uptime().saturating_sub(self.uptime_at_last_contact().max(acknowledged))
     }
 
     /// Returns the time of the last message from a leader, relative to startup.
-    pub(super) fn last_contact(&self) -> Duration {
+    pub(super) fn uptime_at_last_contact(&self) -> Duration {
         Duration::from_millis(self.last_contact_ms.load(Ordering::Relaxed))
     }
 
@@ -97,16 +97,16 @@ impl ContactTracker {
     ///
     /// Publishing earlier could show readers older data than before a restart. If no leader
     /// appears, a server with stored state publishes it after `LEADERLESS_PUBLISH_DELAY`.
-    pub(super) fn schedule_publishing(&self, consensus: &Consensus, has_state: bool) {
+    pub(super) fn schedule_catalog_publication(&self, consensus: &Consensus, has_state: bool) {
         *lock(&self.publish_deadline) =
             has_state.then(|| Instant::now() + LEADERLESS_PUBLISH_DELAY);
-        self.publish_when_caught_up(consensus);
+        self.publish_catalog_when_caught_up(consensus);
     }
 
     /// Spawns a task on the current openraft instance that publishes the catalog once it has caught
     /// up with the leader, or at the deadline set by `schedule_publishing`. A restart of openraft
     /// does not extend that deadline, because DNS queries are waiting for the catalog.
-    pub(super) fn publish_when_caught_up(&self, consensus: &Consensus) {
+    pub(super) fn publish_catalog_when_caught_up(&self, consensus: &Consensus) {
         // `consensus` owns the task, so the task must not hold a reference to it.
         let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());
         let mut committed = self.committed.subscribe();
@@ -169,17 +169,17 @@ mod tests {
     async fn log_age_counts_from_last_confirmation() {
         let (contact, secs) = (ContactTracker::new(Instant::now()), Duration::from_secs);
         tokio::time::advance(secs(10)).await;
-        contact.record_contact(Instant::now(), &Vote::new_committed(2, 1), None);
+        contact.record_leader_contact(Instant::now(), &Vote::new_committed(2, 1), None);
         tokio::time::advance(secs(1)).await;
         // Simulate a new leader that no quorum has acknowledged yet.
         contact.record_quorum_ack(Duration::MAX);
-        assert_eq!(contact.time_since_leader_or_quorum(), secs(1));
+        assert_eq!(contact.time_since_leadership_confirmed(), secs(1));
         tokio::time::advance(secs(3_600)).await;
         contact.record_quorum_ack(secs(1));
         // The server has stepped down, and has had no contact with the new leader.
         tokio::time::advance(secs(1)).await;
         assert_eq!(
-            (contact.time_since_leader_or_quorum(), contact.time_since_contact()),
+            (contact.time_since_leadership_confirmed(), contact.time_since_contact()),
             (secs(2), secs(3_602))
         );
     }
@@ -189,10 +189,10 @@ mod tests {
         let contact = ContactTracker::new(Instant::now());
         let entry = |term, index| Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index });
         let vote = Vote::new_committed(2, 1);
-        contact.record_contact(Instant::now(), &vote, entry(1, 7));
+        contact.record_leader_contact(Instant::now(), &vote, entry(1, 7));
         assert_eq!(*contact.committed.borrow(), None);
-        contact.record_contact(Instant::now(), &vote, entry(2, 9));
-        contact.record_contact(Instant::now(), &vote, entry(2, 11));
+        contact.record_leader_contact(Instant::now(), &vote, entry(2, 9));
+        contact.record_leader_contact(Instant::now(), &vote, entry(2, 11));
         assert_eq!(*contact.committed.borrow(), Some(9), "the first commit index is kept");
     }
 }

@@ -30,7 +30,7 @@ async fn core_panic_is_detected() {
     node.test_hooks().panic_in_core().await;
     assert_eq!(node.wait_for_fatal_error().await, "panicked");
     assert!(node.propose(&Principal::Agent, kv_set("a", "1")).await.is_err());
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     node.shutdown().await.unwrap();
 }
 
@@ -52,7 +52,7 @@ async fn reads_continue_after_disk_failure() {
     assert!(node.propose(&Principal::Agent, kv_set("a", "1")).await.is_err());
     node.inner.terminated.cancelled().await;
     assert!(node.wait_for_fatal_error().now_or_never().is_none());
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     node.shutdown().await.unwrap();
 }
 
@@ -72,11 +72,11 @@ async fn consensus_restarts_when_space_is_freed() {
         node.propose(&Principal::Agent, kv_set("lost", "x")).await.unwrap_err().to_string();
     let expected = "no storage space; reads continue, writes resume as soon as there is space";
     assert!(message.ends_with(expected), "{message}");
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(reader.load().keys().count(), 4);
+    assert_eq!(reader.load().kv_keys().count(), 4);
     assert!(node.wait_for_fatal_error().now_or_never().is_none());
     node.shutdown().await.unwrap();
 }
@@ -97,7 +97,7 @@ async fn poisoned_database_is_reopened() {
     while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(reader.load().keys().count(), 4);
+    assert_eq!(reader.load().kv_keys().count(), 4);
     node.shutdown().await.unwrap();
 }
 
@@ -114,15 +114,15 @@ async fn persistent_consensus_restarts_after_panic() {
             node.test_hooks().panic_in_core().await;
         }
         // During the restart, reads continue and writes wait.
-        assert_eq!(reader.load().keys().count(), 3 + round);
+        assert_eq!(reader.load().kv_keys().count(), 3 + round);
         let key = format!("after{round}");
         while node.propose(&Principal::Agent, kv_set(&key, "1")).await.is_err() {}
         assert!(started.elapsed() < std::time::Duration::from_secs(5), "{:?}", started.elapsed());
-        assert_eq!(reader.load().keys().count(), 4 + round);
+        assert_eq!(reader.load().kv_keys().count(), 4 + round);
     }
     assert!(node.wait_for_fatal_error().now_or_never().is_none());
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
-    assert_eq!(reader.load().keys().count(), 6);
+    assert_eq!(reader.load().kv_keys().count(), 6);
     node.shutdown().await.unwrap();
 }

@@ -16,26 +16,26 @@ use crate::raft::node::monitor::request_status_report;
 use crate::raft::types::Vote;
 
 /// Attempts a failover each time the connection to the leader is lost.
-pub(super) async fn run_failover(inner: Weak<RaftNodeInner>) {
+pub(super) async fn fail_over_on_leader_disconnect(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(lost) = inner.upgrade().map(|inner| Arc::clone(&inner.lost_leader)) else {
             return;
         };
         lost.notified().await;
         let Some(inner) = inner.upgrade() else { return };
-        fail_over_if_unreachable(&inner.consensus, &inner.contact, &inner.network).await;
+        campaign_if_leader_unreachable(&inner.consensus, &inner.contact, &inner.network).await;
     }
 }
 
 /// Probes the leader, and starts an election if it does not respond.
-async fn fail_over_if_unreachable(
+async fn campaign_if_leader_unreachable(
     consensus: &ArcSwap<Consensus>,
     contact: &ContactTracker,
     network: &PeerNetwork,
 ) {
     let Some((leader, node)) = consensus.load().remote_leader(network.local_id) else { return };
     let timing = consensus.load().timing;
-    let (vote, last_contact) = (consensus.load().metrics().vote, contact.last_contact());
+    let (vote, last_contact) = (consensus.load().metrics().vote, contact.uptime_at_last_contact());
     if request_status_report(network, (leader, node.address), timing.heartbeat_interval())
         .await
         .is_ok()
@@ -61,7 +61,7 @@ pub(super) async fn campaign(
 ) {
     let timing = consensus.timing;
     let deadline = Instant::now() + timing.election_timeout_max();
-    while Instant::now() < deadline && contact.last_contact() == last_contact {
+    while Instant::now() < deadline && contact.uptime_at_last_contact() == last_contact {
         // A changed vote means that an election is under way, which a second one would only
         // disrupt.
         if consensus.metrics_rx.borrow_watched().vote != vote

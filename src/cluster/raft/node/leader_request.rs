@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::session::SessionId;
-use lictor_state::cluster::{AttemptOutcome, ProposeError, RpcError, RpcMethod, retry_until_final};
+use lictor_state::cluster::{AttemptOutcome, ProposeError, RpcError, RpcMethod, retry_write_while_safe};
 use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -107,7 +107,7 @@ impl LeaderRequest for RenewSessionRequest {
         // renewed.
         let outcome = BarrierRequest { is_linearizable: false }.execute(node).await?;
         if let LeaderResponse::Done { .. } = outcome {
-            node.inner.renewals.record(self.session);
+            node.inner.renewals.record_renewal(self.session);
         }
         Ok(outcome)
     }
@@ -124,10 +124,10 @@ impl RaftNode {
         let (shedding, health) = (&self.inner.shedding, &self.inner.health);
         let (index, result) = tokio::select! {
             biased;
-            done = retry_until_final(attempt, |_| self.wait_for_leader(deadline)) => done?,
-            error = shedding.wait_for_disk_timeout(health) => return Err(to_unconfirmed_error::<O>(error)),
+            done = retry_write_while_safe(attempt, |_| self.wait_for_leader(deadline)) => done?,
+            error = shedding.wait_for_disk_stall_error(health) => return Err(to_unconfirmed_error::<O>(error)),
         };
-        if self.wait_until_published(index).await {
+        if self.wait_until_entry_visible(index).await {
             return Ok(result);
         }
         self.inner.health.ensure_writable().map_err(to_unconfirmed_error::<O>)?;
@@ -151,17 +151,17 @@ impl RaftNode {
         }
         // If this server is the only voter, no other server can commit entries, so its published
         // catalog is current even after its disk has failed.
-        if self.is_unwritable_sole_voter() || (!is_linearizable && inner.holds_lease()) {
+        if self.is_sole_voter_with_unwritable_disk() || (!is_linearizable && inner.holds_lease()) {
             return Ok(());
         }
         match self.send_to_leader(&BarrierRequest { is_linearizable }).await {
             // The disk may have failed while the request was running.
-            Err(_) if self.is_unwritable_sole_voter() => Ok(()),
+            Err(_) if self.is_sole_voter_with_unwritable_disk() => Ok(()),
             confirmed => confirmed,
         }
     }
 
-    fn is_unwritable_sole_voter(&self) -> bool {
+    fn is_sole_voter_with_unwritable_disk(&self) -> bool {
         let inner = &self.inner;
         let is_sole = || {
             let consensus = inner.consensus.load();
@@ -182,7 +182,7 @@ impl RaftNode {
         }
         let leader = self.inner.consensus.load().remote_leader(self.inner.id);
         let attempt = match leader {
-            Some(leader) => self.forward(&leader, request).await,
+            Some(leader) => self.forward_to_leader(&leader, request).await,
             None => AttemptOutcome::from_server_result(request.execute(self).await),
         };
         match attempt {
@@ -213,7 +213,7 @@ impl RaftNode {
 
     /// Forwards `request` to the leader, and waits for the response for as long as that leader
     /// stays in contact.
-    async fn forward<O: LeaderRequest>(
+    async fn forward_to_leader<O: LeaderRequest>(
         &self,
         (leader, node): &(u64, PeerNode),
         request: &O,
@@ -238,14 +238,14 @@ impl RaftNode {
 
     /// Returns whether `leader` is still the leader and has recently contacted this server.
     fn is_in_contact_with(&self, leader: u64) -> bool {
-        let (_, current_leader) = self.inner.consensus.load().leadership();
+        let (_, current_leader) = self.inner.consensus.load().is_leader_and_leader_id();
         current_leader == Some(leader)
             && self.inner.contact.time_since_contact() < self.inner.leader_timeout
     }
 
     /// Waits until the published `View` contains the entry at `index`. Returns `false` on timeout
     /// or failure.
-    async fn wait_until_published(&self, index: u64) -> bool {
+    async fn wait_until_entry_visible(&self, index: u64) -> bool {
         if index <= *self.inner.consensus.load().published_index.borrow() {
             return true;
         }

@@ -35,7 +35,7 @@ impl RaftNodeInner {
         if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
             return false;
         }
-        if !has_published_current_term(metrics, *consensus.published_index.borrow()) {
+        if !is_current_term_entry_visible(metrics, *consensus.published_index.borrow()) {
             return false;
         }
         match VoterRole::from_metrics(metrics, self.id) {
@@ -53,10 +53,10 @@ impl RaftNodeInner {
     }
 
     /// Returns the leader and lease status that is attached to every read response.
-    pub(super) fn leader_contact(&self) -> LeaderContact {
+    pub(super) fn leader_contact_status(&self) -> LeaderContact {
         let consensus = self.consensus.load();
         let metrics = consensus.metrics_rx.borrow_watched();
-        let last_contact = self.last_contact(&metrics);
+        let last_contact = self.time_since_last_contact(&metrics);
         let is_running = self.is_running(&metrics);
         let contact_timeout = consensus.timing.election_timeout_max();
         let has_leader =
@@ -80,21 +80,21 @@ impl RaftNodeInner {
     /// leader has no quorum acknowledgement yet or a deposed leader has not heard from its
     /// successor.
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
-        let last_contact = self.last_contact(metrics);
+        let last_contact = self.time_since_last_contact(metrics);
         if self.health.has_failed() {
             return last_contact;
         }
-        let age = last_contact.min(self.contact.time_since_leader_or_quorum());
+        let age = last_contact.min(self.contact.time_since_leadership_confirmed());
         if self.shedding.is_active() {
             // Count the disk stall as staleness: heartbeats still arrive, but the other servers
             // commit entries that this one cannot store.
-            return age.max(self.health.stalls.longest_stall().unwrap_or_default());
+            return age.max(self.health.stalls.longest_current_stall().unwrap_or_default());
         }
         age
     }
 
     /// Returns the time since the last contact with the leader or, on the leader, with a quorum.
-    pub(super) fn last_contact(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
+    pub(super) fn time_since_last_contact(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         if let Some(since) = self.health.time_since_failure() {
             return since;
         }
@@ -109,7 +109,7 @@ impl RaftNodeInner {
 /// Returns whether the last applied entry is from the current term and has been published, which
 /// implies that all earlier terms are published too. A newly started leader may have applied more
 /// than it has published.
-fn has_published_current_term(metrics: &RaftMetrics<TypeConfig>, published_index: u64) -> bool {
+fn is_current_term_entry_visible(metrics: &RaftMetrics<TypeConfig>, published_index: u64) -> bool {
     let is_published =
         |id: LogId| id.leader_id.term == metrics.current_term && id.index <= published_index;
     metrics.last_applied.is_some_and(is_published)
@@ -151,12 +151,12 @@ mod tests {
     fn lease_requires_published_entry_of_current_term() {
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.current_term = 3;
-        assert!(!has_published_current_term(&metrics, 9));
+        assert!(!is_current_term_entry_visible(&metrics, 9));
         for (term, published_index, expected) in [(2, 5, false), (3, 4, false), (3, 5, true)] {
             metrics.last_applied =
                 Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index: 5 });
             assert_eq!(
-                has_published_current_term(&metrics, published_index),
+                is_current_term_entry_visible(&metrics, published_index),
                 expected,
                 "term {term}, published index {published_index}"
             );

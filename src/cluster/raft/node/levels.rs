@@ -30,7 +30,7 @@ impl PeerCommandLevels {
 
     /// Records which version of the command set server `id` supports, and forgets the servers that
     /// are not in `members`. A `level` of `None` (no response) keeps the previous value.
-    pub(super) fn record(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
+    pub(super) fn record_command_set_version(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
         let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
         let stored = levels.entry(id).or_default();
@@ -38,13 +38,13 @@ impl PeerCommandLevels {
     }
 
     /// Converts the command, if necessary, to an older form that all of `servers` can apply.
-    pub(super) fn downgrade_for_servers<'a>(
+    pub(super) fn downgrade_command_for_servers<'a>(
         &self,
         encoded: EncodedCommand,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
     ) -> Result<EncodedCommand, ProposeError> {
         let levels = lock(&self.0);
-        downgrade_to_lowest_level(
+        downgrade_for_oldest_server(
             encoded,
             servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())),
         )
@@ -53,7 +53,7 @@ impl PeerCommandLevels {
 
 /// Infers which version of the command set a 0.1.0 server supports, since it does not report that.
 /// Only builds that support dynamic zone commands have the `Diagnostics` RPC method.
-pub(super) async fn probe_command_level(
+pub(super) async fn probe_command_set_version(
     network: &PeerNetwork,
     server: (u64, SocketAddr),
 ) -> Option<CommandLevel> {
@@ -66,13 +66,13 @@ pub(super) async fn probe_command_level(
     }
 }
 
-fn downgrade_to_lowest_level<'a>(
+fn downgrade_for_oldest_server<'a>(
     encoded: EncodedCommand,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
 ) -> Result<EncodedCommand, ProposeError> {
     let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
     match levels.min() {
-        Some((level, name)) if level < encoded.command().level() => {
+        Some((level, name)) if level < encoded.command().required_command_level() => {
             let command = encoded
                 .command()
                 .downgrade_to_level(level)
@@ -121,7 +121,7 @@ mod tests {
     fn downgrade_update(level: Option<CommandLevel>) -> Result<Command, String> {
         let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
         let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];
-        let downgraded = downgrade_to_lowest_level(
+        let downgraded = downgrade_for_oldest_server(
             EncodedCommand::new(zone_update(b"\x01A\0"), Now(0)).unwrap(),
             servers.into_iter(),
         );

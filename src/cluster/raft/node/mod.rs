@@ -169,7 +169,7 @@ impl RaftNode {
     /// Returns the error that has stopped this server from applying the log, if any.
     #[must_use]
     pub fn storage_error(&self) -> Option<ProposeError> {
-        self.inner.health.write_error()
+        self.inner.health.write_rejection_error()
     }
 
     /// Returns whether the disk has enough free space to accept writes.
@@ -224,7 +224,7 @@ impl RaftNode {
     /// Subscribes to whether client agents should switch to another server. The value is `true`
     /// while this server's disk is stalled or has failed and another voter is healthy.
     #[must_use]
-    pub fn subscribe_client_redirect(&self) -> watch::Receiver<bool> {
+    pub fn subscribe_should_redirect_clients(&self) -> watch::Receiver<bool> {
         self.inner.shedding.subscribe()
     }
 
@@ -242,7 +242,7 @@ impl RaftNode {
     pub async fn shutdown(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
-        let path = lock(&inner.data_dir).as_ref().map(DataDir::mirror_path).unwrap_or_default();
+        let path = lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stop = Box::pin(async {
             let _guard = inner.restart_lock.lock().await;
             lock(&inner.tasks).abort_all();
@@ -252,7 +252,7 @@ impl RaftNode {
             drop(lock(&inner.data_dir).take());
             closed
         });
-        let bytes = || self.consensus().mirror_writer.latest_replica().catalog.estimated_bytes();
+        let bytes = || self.consensus().mirror_writer.latest_applied_state().catalog.estimated_bytes();
         let closed = with_disk_timeout(stop, bytes).await.flatten();
         closed.map_err(|source| RaftNodeError::MirrorWrite { path, source })
     }
@@ -263,12 +263,12 @@ impl RaftNode {
         RaftTestHooks(self)
     }
 
-    fn collect_status(&self) -> ClusterStatus {
+    fn collect_cluster_status(&self) -> ClusterStatus {
         let inner = &self.inner;
         let consensus = inner.consensus.load_full();
         let metrics = self.metrics();
         let is_running = inner.is_running(&metrics);
-        let contact = inner.leader_contact();
+        let contact = inner.leader_contact_status();
         let leader = metrics.current_leader.filter(|_| contact.has_leader);
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let peers = metrics.membership_config.nodes();
@@ -303,8 +303,8 @@ impl RaftNode {
 
     /// Builds the status report that this server sends to peers that poll it.
     fn local_status_report(&self) -> PeerReport {
-        let multiplier = self.inner.monitor.local_timing(&self.consensus()).multiplier();
-        let report = self.collect_status().local_report(self.inner.id);
+        let multiplier = self.inner.monitor.locally_required_timing(&self.consensus()).multiplier();
+        let report = self.collect_cluster_status().build_own_status_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         PeerReport { is_sound, pace: multiplier, ..report }
     }
@@ -370,16 +370,16 @@ impl Proposer for RaftNode {
         })
     }
 
-    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
+    fn change_raft_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
         Box::pin(async move { self.send_to_leader(&PeerChangeRequest(change)).await })
     }
 
     fn cluster_status(&self) -> ClusterStatus {
-        self.collect_status()
+        self.collect_cluster_status()
     }
 
     fn leader_contact(&self) -> LeaderContact {
-        self.inner.leader_contact()
+        self.inner.leader_contact_status()
     }
 }
 

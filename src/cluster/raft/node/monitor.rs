@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::raft::config::RaftTiming;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::levels::{PeerCommandLevels, outdated_server_error, probe_command_level};
+use crate::raft::node::levels::{PeerCommandLevels, outdated_server_error, probe_command_set_version};
 use crate::raft::node::timing::TimingEstimator;
 use crate::raft::types::EncodedCommand;
 
@@ -48,7 +48,7 @@ impl PeerMonitor {
     }
 
     /// Requests a status report from every other server, and caches the responses.
-    pub(super) async fn poll(&self, consensus: &ArcSwap<Consensus>) {
+    pub(super) async fn poll_all_peers(&self, consensus: &ArcSwap<Consensus>) {
         let metrics = consensus.load().metrics();
         let others =
             metrics.membership_config.nodes().filter(|(id, _)| **id != self.network.local_id);
@@ -72,18 +72,18 @@ impl PeerMonitor {
     }
 
     /// Returns the timing that this server's network and disk latency requires.
-    pub(super) fn local_timing(&self, consensus: &Consensus) -> RaftTiming {
-        self.timing.estimate(consensus)
+    pub(super) fn locally_required_timing(&self, consensus: &Consensus) -> RaftTiming {
+        self.timing.estimate_required_timing(consensus)
     }
 
     /// Returns the slowest timing that this server or any voter requires.
-    pub(super) fn cluster_timing(&self, consensus: &Consensus) -> RaftTiming {
+    pub(super) fn slowest_required_timing(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
         let reports = lock(&self.reports);
         let voters = reports.iter().map(|(report, _)| report);
         let voters = voters.filter(|report| members.voter_ids().any(|voter| voter == report.id));
         let others = voters.map(|report| RaftTiming::new(report.pace)).max();
-        let local = self.local_timing(consensus);
+        let local = self.locally_required_timing(consensus);
         others.map_or(local, |others| local.max(others))
     }
 
@@ -91,7 +91,7 @@ impl PeerMonitor {
     ///
     /// # Errors
     /// Returns [`ProposeError::Peers`], naming the oldest server, if there is no such form.
-    pub(super) async fn downgrade_for_peers(
+    pub(super) async fn downgrade_command_for_peers(
         &self,
         consensus: &ArcSwap<Consensus>,
         encoded: EncodedCommand,
@@ -99,7 +99,7 @@ impl PeerMonitor {
         if !encoded.is_supported() {
             return Err(outdated_server_error(&self.name));
         }
-        if encoded.command().level() == CommandLevel::BASE {
+        if encoded.command().required_command_level() == CommandLevel::BASE {
             return Ok(encoded);
         }
         let members = consensus.load().metrics().membership_config;
@@ -109,7 +109,7 @@ impl PeerMonitor {
         let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
         let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
-        self.levels.downgrade_for_servers(encoded, others())
+        self.levels.downgrade_command_for_servers(encoded, others())
     }
 
     /// Requests a server's status report, and records the round-trip time and the version of the
@@ -126,12 +126,12 @@ impl PeerMonitor {
         }
         let level = match report.as_ref().ok() {
             Some(PeerReport { level: None, .. }) => {
-                probe_command_level(&self.network, server).await
+                probe_command_set_version(&self.network, server).await
             }
             report => report.and_then(|report| report.level),
         };
         let members = consensus.load().metrics().membership_config;
-        self.levels.record(server.0, level, &members);
+        self.levels.record_command_set_version(server.0, level, &members);
         report
     }
 }

@@ -18,7 +18,7 @@ use crate::raft::health::restart_required_error;
 use crate::raft::node::RaftNode;
 use crate::raft::node::leader_request::{LeaderRequest, LeaderResponse};
 use crate::raft::node::monitor::request_status_report;
-use crate::raft::node::shedding::choose_successor;
+use crate::raft::node::shedding::choose_next_leader;
 use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
 /// A request to change the cluster membership or to transfer the leadership.
@@ -31,7 +31,7 @@ impl LeaderRequest for PeerChangeRequest {
     type Result = ();
 
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
-        if !node.inner.consensus.load().leadership().0 {
+        if !node.inner.consensus.load().is_leader_and_leader_id().0 {
             return Ok(LeaderResponse::NotLeader);
         }
         match &self.0 {
@@ -142,8 +142,8 @@ impl RaftNode {
 
     /// Transfers the leadership if this server is the leader and the other voters form a healthy
     /// quorum. Returns whether a transfer was attempted.
-    pub(super) async fn transfer_to_healthy_voter(&self, time_limit: Duration) -> bool {
-        let Some(successor) = choose_successor(&self.collect_status()) else { return false };
+    pub(super) async fn transfer_leadership_to_healthy_voter(&self, time_limit: Duration) -> bool {
+        let Some(successor) = choose_next_leader(&self.collect_cluster_status()) else { return false };
         tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
         // The transfer times out if openraft is blocked on the disk. Its heartbeats then stop too,
         // so the other servers hold an election.
@@ -156,7 +156,7 @@ impl RaftNode {
         to: Option<u64>,
     ) -> Result<LeaderResponse<()>, ProposeError> {
         let inner = &self.inner;
-        let cluster = self.collect_status();
+        let cluster = self.collect_cluster_status();
         let others = cluster.peers.iter().filter(|peer| peer.is_voter && peer.id != inner.id);
         // Prefer the voter with the longest log as the new leader.
         let last_log = |peer: &&RaftPeer| {
@@ -182,7 +182,7 @@ impl RaftNode {
         triggered.map_err(|error| restart_required_error(&error.to_string()))?;
         let mut metrics = consensus.metrics_rx.clone();
         let transferred =
-            async { while consensus.leadership().0 && metrics.changed().await.is_ok() {} };
+            async { while consensus.is_leader_and_leader_id().0 && metrics.changed().await.is_ok() {} };
         match timeout(
             LEADERSHIP_TRANSFER_TIMEOUT + consensus.timing.election_timeout_min(),
             transferred,

@@ -40,7 +40,7 @@ impl LeaderRequest for CommandRequest {
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
         node.reserve_capacity_and_commit(
-            &monitor.downgrade_for_peers(consensus, self.command.clone()).await?,
+            &monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?,
         )
         .await
     }
@@ -73,7 +73,7 @@ impl RaftNode {
         self.inner.health.ensure_writable()?;
         let encoded = EncodedCommand::new(command, (self.inner.clock)())?;
         let encoded =
-            self.inner.monitor.downgrade_for_peers(&self.inner.consensus, encoded).await?;
+            self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;
         self.send_to_leader(&CommandRequest { principal: principal.clone(), command: encoded })
             .await
     }
@@ -92,9 +92,9 @@ impl RaftNode {
         if let Command::Restore(_) = encoded.command() {
             // A restore needs disk space for a second copy of the uploaded backup, alongside the
             // catalog that it replaces.
-            let state = consensus.mirror_writer.latest_replica();
+            let state = consensus.mirror_writer.latest_applied_state();
             inner.health.ensure_free_space(
-                state.catalog.staged_restore().map_or(0, |staged| staged.size_bytes()),
+                state.catalog.restore_in_progress().map_or(0, |staged| staged.size_bytes()),
             )?;
         }
         // `COMMAND_BYTES_MAX` is below the semaphore's capacity, so a single command always fits.
@@ -162,7 +162,7 @@ impl RaftNode {
     pub(super) fn has_quorum(&self, consensus: &Consensus) -> bool {
         let metrics = consensus.metrics_rx.borrow_watched();
         metrics.state == ServerState::Leader
-            && self.inner.last_contact(&metrics) < self.inner.leader_timeout
+            && self.inner.time_since_last_contact(&metrics) < self.inner.leader_timeout
     }
 
     /// Builds the error for a command that openraft dropped without a result. The outcome is
@@ -172,7 +172,7 @@ impl RaftNode {
             Err(fatal) => self.fatal_to_propose_error(&fatal),
             Ok(()) if self.inner.is_stopping() => ProposeError::Stopping,
             Ok(()) => {
-                let storage_error = self.inner.health.write_error();
+                let storage_error = self.inner.health.write_rejection_error();
                 storage_error.unwrap_or_else(|| {
                     restart_required_error("Raft dropped a write without a result")
                 })
@@ -189,7 +189,7 @@ impl RaftNode {
         if self.inner.is_stopping() {
             return ProposeError::Stopping;
         }
-        match self.inner.health.write_error() {
+        match self.inner.health.write_rejection_error() {
             Some(storage_error) => storage_error,
             // openraft will restart, and the outcome of its last writes is unknown until then.
             None if self.inner.can_restart() => ProposeError::Unknown,

@@ -59,7 +59,7 @@ async fn write_next_key(node: &RaftNode, reader: &ViewReader) -> Revision {
 }
 
 fn keys(view: &View) -> Vec<String> {
-    view.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
+    view.kv_keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
 }
 
 /// Starts a node from a copy of a live data dir, which simulates a restart after `kill -9`.
@@ -90,7 +90,7 @@ async fn restore_and_revisions_survive_crashes() {
     let restored = restore(&node, part_count).await;
     assert_eq!(restored, Revision(5_001));
     assert_eq!(keys(&reader.load()), ["saved"]);
-    assert!(reader.load().staged_restore().is_none());
+    assert!(reader.load().restore_in_progress().is_none());
     assert_eq!(write_next_key(&node, &reader).await, Revision(5_002));
 
     // Revisions keep increasing across two crashes after the restore.

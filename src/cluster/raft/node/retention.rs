@@ -36,7 +36,7 @@ struct PurgeBounds {
 }
 
 impl PurgeBounds {
-    fn purge_index(self) -> u64 {
+    fn last_index_to_purge(self) -> u64 {
         let wanted = self.followers.unwrap_or(u64::MAX).min(self.tail.unwrap_or(0));
         wanted.max(self.limit.unwrap_or(0)).min(self.snapshot)
     }
@@ -57,7 +57,7 @@ pub(super) async fn run_log_purger(
             let metrics = raft.metrics().borrow_watched().clone();
             let Some(snapshot) = metrics.snapshot.map(|id| id.index) else { continue };
             let end =
-                compute_purge_bounds(&metrics, snapshot, &mirror_writer, &transfers).purge_index();
+                compute_purge_bounds(&metrics, snapshot, &mirror_writer, &transfers).last_index_to_purge();
             if metrics.purged.map(|id| id.index) < Some(end)
                 && raft.trigger().purge_log(end).await.is_err()
             {
@@ -78,7 +78,7 @@ fn compute_purge_bounds(
     if metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id) {
         return PurgeBounds { snapshot, limit: Some(snapshot), ..PurgeBounds::default() };
     }
-    let (tail, limit) = mirror_writer.purge_bounds();
+    let (tail, limit) = mirror_writer.log_retention_indexes();
     // Only the leader knows the replication progress of the other servers.
     let matched = metrics.replication.as_ref();
     let followers = matched.and_then(|matched| {
@@ -128,7 +128,7 @@ mod tests {
             // Entries after the snapshot are never purged.
             (bounds(30, Some(40), Some(90), Some(35)), 30),
         ] {
-            assert_eq!(bounds.purge_index(), end, "{bounds:?}");
+            assert_eq!(bounds.last_index_to_purge(), end, "{bounds:?}");
         }
     }
 

@@ -116,7 +116,7 @@ impl RaftNode {
         // Accept a message without a cluster ID: the sender may have lost its `cluster` file, and
         // will learn the ID from the leader.
         let Some(remote_cluster) = envelope.cluster else { return Ok(envelope.body) };
-        self.inner.bootstrapper.verify_cluster(remote_cluster, envelope.from).await?;
+        self.inner.bootstrapper.verify_or_join_cluster(remote_cluster, envelope.from).await?;
         Ok(envelope.body)
     }
 
@@ -150,7 +150,7 @@ impl RaftNode {
         let (vote, committed) = (request.vote, request.leader_commit);
         let response = append(request).await?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.inner.contact.record_contact(received, &vote, committed);
+            self.inner.contact.record_leader_contact(received, &vote, committed);
             self.inner.network.is_removed.send_if_modified(std::mem::take);
         }
         Ok(encode(&response))
@@ -167,10 +167,10 @@ impl RaftNode {
             // The sender is no longer the leader.
             return Ok(SnapshotResponse::new(local_vote));
         }
-        self.inner.contact.record_contact(Instant::now(), &message.vote, None);
+        self.inner.contact.record_leader_contact(Instant::now(), &message.vote, None);
         let (vote, last) = (message.vote, message.last);
         let membership = message.membership.clone();
-        let Some(received) = self.inner.snapshots.receive(&message)? else {
+        let Some(received) = self.inner.snapshots.receive_chunk(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));
         };
         // First try to commit the local log up to the snapshot's last entry, which has the same

@@ -12,7 +12,7 @@ use crate::raft::health::DiskHealth;
 use crate::raft::node::{RaftNode, RaftNodeInner};
 
 /// Tracks whether client agents should switch to another server, because this server's disk is
-/// stalled or has failed. See `RaftNode::subscribe_client_redirect`.
+/// stalled or has failed. See `RaftNode::subscribe_should_redirect_clients`.
 pub(super) struct LoadShedding {
     is_active: watch::Sender<bool>,
 }
@@ -30,7 +30,7 @@ impl LoadShedding {
         self.is_active.subscribe()
     }
 
-    fn set_active(&self, is_active: bool) {
+    fn set_redirecting_clients(&self, is_active: bool) {
         self.is_active.send_if_modified(|old| std::mem::replace(old, is_active) != is_active);
     }
 
@@ -40,13 +40,13 @@ impl LoadShedding {
     /// That is the case if the disk hangs, or if it is stalled and the client can use another
     /// server. The first check happens after [`REQUEST_POLL_INTERVAL`], so a request that needs no
     /// disk has time to finish.
-    pub(super) async fn wait_for_disk_timeout(&self, health: &DiskHealth) -> ProposeError {
+    pub(super) async fn wait_for_disk_stall_error(&self, health: &DiskHealth) -> ProposeError {
         loop {
             sleep(REQUEST_POLL_INTERVAL).await;
-            if health.stalls.longest_stall().is_none() {
+            if health.stalls.longest_current_stall().is_none() {
                 continue;
             }
-            if let Some(error) = health.write_error() {
+            if let Some(error) = health.write_rejection_error() {
                 return error;
             }
             if self.is_active() {
@@ -59,7 +59,7 @@ impl LoadShedding {
 
 /// Signals client agents to switch to another server, and transfers the leadership, whenever the
 /// disk is stalled or has failed. Runs until the node is dropped.
-pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
+pub(super) async fn redirect_load_on_disk_problems(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
         tokio::select! {
@@ -72,12 +72,12 @@ pub(super) async fn hand_off_during_disk_problems(inner: Weak<RaftNodeInner>) {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
             let is_impaired = health.is_failed_or_stalled();
             let is_shedding =
-                is_impaired && healthy_voters(&node.collect_status()).next().is_some();
-            node.inner.shedding.set_active(is_shedding);
+                is_impaired && healthy_voters(&node.collect_cluster_status()).next().is_some();
+            node.inner.shedding.set_redirecting_clients(is_shedding);
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.transfer_to_healthy_voter(TRANSFER_DELAY).await
+            if transfer_at <= Instant::now() && node.transfer_leadership_to_healthy_voter(TRANSFER_DELAY).await
             {
                 transfer_at = Instant::now() + TRANSFER_DELAY;
             }
@@ -95,7 +95,7 @@ fn healthy_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> 
 
 /// Returns the healthy voter with the longest log, if this server is the leader and the others form
 /// a quorum without it.
-pub(super) fn choose_successor(cluster: &ClusterStatus) -> Option<u64> {
+pub(super) fn choose_next_leader(cluster: &ClusterStatus) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
     let has_quorum = voters / 2 < healthy_voters(cluster).count();
     let best = healthy_voters(cluster).max_by_key(|report| report.last_log)?;

@@ -20,7 +20,7 @@ pub(super) struct SnapshotReceiver {
 impl SnapshotReceiver {
     /// Decodes a chunk, and returns the snapshot after the last one. An error discards the chunks
     /// received so far.
-    pub(super) fn receive(
+    pub(super) fn receive_chunk(
         &self,
         chunk: &SnapshotChunk,
     ) -> Result<Option<CatalogSnapshot>, RpcError> {

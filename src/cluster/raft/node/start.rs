@@ -107,7 +107,7 @@ pub(in crate::raft) fn open_storage(
     health: Arc<DiskHealth>,
     spawn_writer: impl FnOnce(OpenedLog, Arc<DiskHealth>) -> io::Result<LogStore>,
 ) -> Result<RaftStorage, RaftNodeError> {
-    let path = data_dir.mirror_path();
+    let path = data_dir.catalog_database_path();
     // Open both databases in parallel, because creating one takes dozens of syncs and an existing
     // one is read in full.
     let (log, mirror) = thread::scope(|scope| {
@@ -123,7 +123,7 @@ pub(in crate::raft) fn open_storage(
                 reason = format_error_sources(&error),
                 "the state is damaged and will be rebuilt from the log; the old one is in `state.damaged`"
             );
-            data_dir.quarantine_mirror()?;
+            data_dir.quarantine_corrupt_catalog()?;
             CatalogMirror::open(&path)?
         }
         opened => opened?,
@@ -203,17 +203,17 @@ pub(in crate::raft) async fn start_with_storage(
 /// Timeout-driven elections are enabled last, so that they cannot disrupt the initial election.
 pub(super) async fn initialize_and_enable_elections(node: &RaftNode) -> Result<(), RaftNodeError> {
     let running = node.consensus();
-    let result = initialize_and_publish(node, &running).await;
+    let result = initialize_and_publish_catalog(node, &running).await;
     running.enable_elections(&node.inner.membership_lock);
     result
 }
 
-async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<(), RaftNodeError> {
+async fn initialize_and_publish_catalog(node: &RaftNode, running: &Consensus) -> Result<(), RaftNodeError> {
     let RaftNodeInner { id, local_node, bootstrap, .. } = &*node.inner;
     let (raft, voters) = (&running.raft, &running.initial_voters);
     let is_new = voters.is_empty();
     if (is_new && !bootstrap) || voters.iter().any(|voter| voter != id) {
-        node.inner.contact.schedule_publishing(running, !is_new);
+        node.inner.contact.schedule_catalog_publication(running, !is_new);
         return Ok(());
     }
     // The bootstrapping server's Raft ID becomes the cluster ID. This also adds the ID to data dirs
@@ -238,8 +238,8 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
         // A sole voter always wins, so there is no need to wait for the election timeout.
         let _ = raft.trigger().elect(false).await;
     }
-    wait_until_applied(node, running).await;
-    update_local_address(node, running).await;
+    wait_until_log_applied(node, running).await;
+    update_own_membership_entry(node, running).await;
     match running.start_publishing().await {
         Ok(()) => Ok(()),
         // openraft stopped because the disk failed, but previously committed data can still be
@@ -247,7 +247,7 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
         Err(_) if node.inner.health.has_failed() => {
             node.inner
                 .publisher
-                .publish_and_wake_all(running.mirror_writer.latest_replica().view());
+                .publish_and_wake_all(running.mirror_writer.latest_applied_state().view());
             Ok(())
         }
         Err(error) => Err(consensus_error(error)),
@@ -255,7 +255,7 @@ async fn initialize_and_publish(node: &RaftNode, running: &Consensus) -> Result<
 }
 
 /// Waits until the whole log is applied, openraft stops or the disk fails.
-async fn wait_until_applied(node: &RaftNode, consensus: &Consensus) {
+async fn wait_until_log_applied(node: &RaftNode, consensus: &Consensus) {
     let mut metrics = consensus.metrics_rx.clone();
     loop {
         let is_done = {
@@ -277,7 +277,7 @@ async fn wait_until_applied(node: &RaftNode, consensus: &Consensus) {
 }
 
 /// Updates the membership of a single-server cluster if this server's name or address has changed.
-async fn update_local_address(node: &RaftNode, running: &Consensus) {
+async fn update_own_membership_entry(node: &RaftNode, running: &Consensus) {
     let RaftNodeInner { id, local_node, .. } = &*node.inner;
     let stored = node.metrics().membership_config.get_node(id).cloned();
     if stored.is_none_or(|stored| stored == *local_node) {

@@ -70,6 +70,6 @@ impl RaftTestHooks<'_> {
 
     /// Records a simulated disk failure.
     pub fn fail_disk(&self, reason: &str) {
-        self.0.inner.health.record_failure(reason.to_owned());
+        self.0.inner.health.record_failure_requiring_restart(reason.to_owned());
     }
 }

@@ -120,14 +120,14 @@ async fn only_leader_accepts_session_renewals() {
     let session = SessionId::parse("00000000-0000-0000-0000-000000000001").unwrap();
     let (node, _reader) = start_node(None).await;
     node.renew_session(&Principal::Agent, session).await.unwrap();
-    assert_eq!(node.renewals().take(), BTreeSet::from([session]));
+    assert_eq!(node.renewals().take_renewed_sessions(), BTreeSet::from([session]));
     node.shutdown().await.unwrap();
     assert_eq!(node.renew_session(&Principal::Agent, session).await, Err(ProposeError::Stopping));
     let (publisher, _reader) = view_channel();
     let alone =
         start(RaftOptions { bootstrap: false, ..test_options(None) }, publisher).await.unwrap();
     assert_eq!(alone.renew_session(&Principal::Agent, session).await, Err(ProposeError::NoLeader));
-    assert_eq!(alone.renewals().take(), BTreeSet::new());
+    assert_eq!(alone.renewals().take_renewed_sessions(), BTreeSet::new());
     alone.shutdown().await.unwrap();
 }
 
@@ -480,9 +480,9 @@ async fn hung_disk_rejects_writes_until_it_recovers() {
     let unconfirmed = ProposeError::Unconfirmed(rejected.to_string());
     assert_eq!(node.propose(&Principal::Agent, kv_set("lost", "x")).await, Err(unconfirmed));
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
-    assert!(!*node.subscribe_client_redirect().borrow(), "client agents have no other server");
+    assert!(!*node.subscribe_should_redirect_clients().borrow(), "client agents have no other server");
     tokio::time::resume();
     drop(release);
     let recovered = async {
@@ -520,7 +520,7 @@ async fn failed_disk_rejects_writes_but_serves_reads() {
     // Even if the disk recovers, writes are rejected until the agent restarts.
     is_broken.store(false, Ordering::Release);
     assert_eq!(node.propose(&Principal::Agent, kv_set("a", "1")).await, Err(rejected));
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     for consistency in
         [ReadConsistency::Stale, ReadConsistency::Lease, ReadConsistency::Linearizable]
     {
@@ -529,7 +529,7 @@ async fn failed_disk_rejects_writes_but_serves_reads() {
     assert_eq!((node.cluster_status().leader, node.cluster_status().is_leader), (None, false));
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     write_keys(&node, 3..6).await;
     node.shutdown().await.unwrap();
 }
@@ -553,11 +553,11 @@ async fn database_panic_fails_pending_writes() {
     .await;
     let error = result.expect("the write should fail without timing out").unwrap_err().to_string();
     assert!(error.contains("a journal that makes no sense"), "{error}");
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     node.shutdown().await.unwrap();
 }
 
@@ -569,7 +569,7 @@ async fn disk_failure_at_startup_still_serves_reads() {
     node.shutdown().await.unwrap();
     let (node, reader) =
         start_with_failing_disk(dir.path(), &Arc::new(AtomicBool::new(true))).await;
-    assert_eq!(reader.load().keys().count(), 3);
+    assert_eq!(reader.load().kv_keys().count(), 3);
     assert!(reader.load().is_ready());
     assert!(matches!(
         node.propose(&Principal::Agent, kv_set("a", "1")).await,

@@ -35,7 +35,7 @@ impl TimingEstimator {
         samples.truncate(ROUND_TRIP_SAMPLES);
     }
 
-    pub(super) fn estimate(&self, consensus: &Consensus) -> RaftTiming {
+    pub(super) fn estimate_required_timing(&self, consensus: &Consensus) -> RaftTiming {
         let voters = consensus.metrics().membership_config;
         let others = voters.voter_ids().filter(|voter| *voter != self.local_id);
         let round_trip = self.longest_round_trip(others);

@@ -54,7 +54,7 @@ fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
         peers_file::parse(&text, known, local_id).map_err(peers_file_error)
     })?;
     if remaining.nodes().count() == 1 {
-        ClusterIdStore::regenerate(data_dir.path())?;
+        ClusterIdStore::write_random_cluster_id(data_dir.path())?;
     }
     fs::remove_file(&path)?;
     sync_dir(&data_dir.path().join("raft"))?;
@@ -71,11 +71,11 @@ fn replace_membership(
     choose: impl FnOnce(&[KnownServer], u64) -> Result<Membership, RaftNodeError>,
 ) -> Result<Membership, RaftNodeError> {
     let OpenedLog { journal: log, node_id, .. } = data_dir.open_log()?;
-    let (mirror, mut state) = CatalogMirror::open(&data_dir.mirror_path())?;
+    let (mirror, mut state) = CatalogMirror::open(&data_dir.catalog_database_path())?;
     let logged = log.db.with_db(|disk| disk.last_membership().map_err(io::Error::other))?;
     let known = known_servers(&latest_membership(logged, &state), &state, data_dir.path(), node_id);
     let chosen = choose(&known, node_id)?;
-    log.db.with_db(|disk| disk.replace_membership(&chosen))?;
+    log.db.with_db(|disk| disk.overwrite_membership_entries(&chosen))?;
     let log_id = *state.position.membership.log_id();
     state.position.membership = StoredMembership::new(log_id, chosen.clone());
     let health = DiskHealth::new(Some(data_dir.path().to_owned()), FREE_BYTES_MIN);

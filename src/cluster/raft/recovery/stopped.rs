@@ -75,7 +75,7 @@ impl StoppedServer {
         let copy = TempDataDir::copy_from(data_dir)?;
         let home = DataDir::open(&copy.0)?;
         let OpenedLog { journal: log, meta, extent, node_id, .. } = home.open_log()?;
-        let (_, state) = CatalogMirror::open(&home.mirror_path())?;
+        let (_, state) = CatalogMirror::open(&home.catalog_database_path())?;
         let logged = log.db.with_db(|db| db.last_membership().map_err(io::Error::other))?;
         let membership = latest_membership(logged, &state);
         let voters: Vec<u64> = membership.voter_ids().collect();
@@ -158,7 +158,7 @@ impl StoppedServer {
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub fn write_single_peer_file(&self) -> io::Result<()> {
+    pub fn write_single_server_peers_file(&self) -> io::Result<()> {
         let address = self.local_peer().map(|peer| peer.address);
         let text = json!([{ "id": self.id.to_string(), "address": address, "non_voter": false }]);
         write_file_atomic(&self.data_dir.join("raft"), PEERS_FILE, &text.to_string())

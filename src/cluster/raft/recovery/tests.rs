@@ -178,7 +178,7 @@ async fn last_of_three_servers_recovers_with_all_data() {
     assert_eq!(file_checksums(dir.path()), content);
     let names = stopped.servers().iter().map(|server| server.node.to_string());
     assert_eq!(names.collect::<BTreeSet<_>>(), ["n1", "n2", "n3"].map(str::to_owned).into());
-    stopped.write_single_peer_file().unwrap();
+    stopped.write_single_server_peers_file().unwrap();
     drop(stopped);
 
     let (node, reader) = start_bootstrap_server(dir.path()).await.unwrap();

@@ -18,7 +18,7 @@ impl LogSizeIndex {
     pub(in crate::raft) const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
     /// Records newly applied entries that end at `index` and have a total size of `bytes`.
-    pub(in crate::raft) fn record(&mut self, index: u64, bytes: u64) {
+    pub(in crate::raft) fn record_applied_bytes(&mut self, index: u64, bytes: u64) {
         self.total_bytes = self.total_bytes.saturating_add(bytes);
         let mut newest = self.checkpoints.iter().rev().map(|(_, total)| *total);
         if let (Some(last), Some(before)) = (newest.next(), newest.next())
@@ -38,7 +38,7 @@ impl LogSizeIndex {
 
     /// Returns the highest sampled log index that is followed by at least `bytes` bytes of entries,
     /// if any.
-    pub(in crate::raft) fn index_before_tail(&self, bytes: u64) -> Option<u64> {
+    pub(in crate::raft) fn index_before_last_bytes(&self, bytes: u64) -> Option<u64> {
         let end = self.checkpoints.partition_point(|(_, total)| *total + bytes <= self.total_bytes);
         Some(self.checkpoints.get(end.checked_sub(1)?)?.0)
     }
@@ -54,15 +54,15 @@ mod tests {
     #[test]
     fn finds_index_before_tail_of_given_size() {
         let mut sizes = LogSizeIndex::default();
-        assert_eq!(sizes.index_before_tail(0), None);
+        assert_eq!(sizes.index_before_last_bytes(0), None);
         for index in 1..=1_000 {
-            sizes.record(index, 32 * 1024);
+            sizes.record_applied_bytes(index, 32 * 1024);
         }
         let mib = 1024 * 1024;
-        assert_eq!(sizes.index_before_tail(0), Some(1_000));
-        assert_eq!(sizes.index_before_tail(1_000 * mib), None);
+        assert_eq!(sizes.index_before_last_bytes(0), Some(1_000));
+        assert_eq!(sizes.index_before_last_bytes(1_000 * mib), None);
         // 32 entries make up 1 MiB, and the index of every second entry is sampled.
-        let found = sizes.index_before_tail(mib).unwrap();
+        let found = sizes.index_before_last_bytes(mib).unwrap();
         assert!((966..=968).contains(&found), "{found}");
         assert!(sizes.checkpoints.len() < 510, "{}", sizes.checkpoints.len());
     }
@@ -71,9 +71,9 @@ mod tests {
     fn checkpoints_beyond_limit_are_dropped() {
         let mut sizes = LogSizeIndex::default();
         for index in 1..=3_000 {
-            sizes.record(index, 1024 * 1024);
+            sizes.record_applied_bytes(index, 1024 * 1024);
         }
         assert_eq!(sizes.checkpoints.len(), 1_026);
-        assert!(sizes.index_before_tail(LogSizeIndex::BYTES_MAX).is_some());
+        assert!(sizes.index_before_last_bytes(LogSizeIndex::BYTES_MAX).is_some());
     }
 }

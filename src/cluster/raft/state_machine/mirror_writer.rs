@@ -100,7 +100,7 @@ impl MirrorWriter {
     }
 
     /// Returns the most recently applied state.
-    pub(in crate::raft) fn latest_replica(&self) -> Replica {
+    pub(in crate::raft) fn latest_applied_state(&self) -> Replica {
         lock(&self.pending).state.clone()
     }
 
@@ -112,7 +112,7 @@ impl MirrorWriter {
     }
 
     /// Queues the changes of a batch of applied entries for writing to disk.
-    pub(in crate::raft) fn record_applied(
+    pub(in crate::raft) fn queue_applied_changes(
         &self,
         state: Replica,
         changes: Changes,
@@ -120,18 +120,18 @@ impl MirrorWriter {
         bytes: usize,
     ) {
         let mut pending = lock(&self.pending);
-        pending.dirty.add(changes, &state, &self.health);
+        pending.dirty.mark_changed_rows(changes, &state, &self.health);
         let index = state.position.applied.map_or(0, |applied| applied.index);
         let size =
             u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(entries * ENTRY_OVERHEAD_BYTES);
-        pending.sizes.record(index, size);
+        pending.sizes.record_applied_bytes(index, size);
         pending.state = state;
         pending.entries += entries;
         pending.bytes += bytes;
         pending.entries_in_log += entries;
         pending.bytes_in_log += bytes;
         let is_over_threshold = FLUSH_ENTRIES <= pending.entries || FLUSH_BYTES <= pending.bytes;
-        let is_due = is_over_threshold || self.should_purge(&pending);
+        let is_due = is_over_threshold || self.should_purge_log(&pending);
         drop(pending);
         self.changed.notify_one();
         if is_due {
@@ -144,12 +144,12 @@ impl MirrorWriter {
     /// Entries after the first index are always retained, so that a restarting server can catch up.
     /// Entries up to the second index are purged even if a lagging server needs them. An index is
     /// `None` if the log is smaller than the corresponding size.
-    pub(in crate::raft) fn purge_bounds(&self) -> (Option<u64>, Option<u64>) {
+    pub(in crate::raft) fn log_retention_indexes(&self) -> (Option<u64>, Option<u64>) {
         let (tail_bytes, bytes_max) = self.retention_bytes;
         // If disk space is low, do not retain extra entries for a lagging server.
         let bytes_max = if self.health.has_free_space(bytes_max) { bytes_max } else { tail_bytes };
         let pending = lock(&self.pending);
-        (pending.sizes.index_before_tail(tail_bytes), pending.sizes.index_before_tail(bytes_max))
+        (pending.sizes.index_before_last_bytes(tail_bytes), pending.sizes.index_before_last_bytes(bytes_max))
     }
 
     pub(in crate::raft) fn health(&self) -> &Arc<DiskHealth> {
@@ -158,12 +158,12 @@ impl MirrorWriter {
 
     /// Writes the pending changes to the database without syncing it.
     async fn flush(self: &Arc<Self>) -> io::Result<()> {
-        self.with_mirror(Self::write_pending).await
+        self.run_on_catalog_database(Self::write_pending).await
     }
 
     /// Writes the pending changes to the database and syncs it.
     pub(in crate::raft) async fn flush_and_sync(self: &Arc<Self>) -> io::Result<()> {
-        self.with_mirror(|writer, mirror| {
+        self.run_on_catalog_database(|writer, mirror| {
             let mirror = writer.write_pending(mirror)?;
             mirror.sync()?;
             writer
@@ -180,7 +180,7 @@ impl MirrorWriter {
         state: Replica,
     ) -> io::Result<()> {
         let changes = Changes { is_full_reset: true, ..Changes::default() };
-        self.record_applied(state, changes, 0, 0);
+        self.queue_applied_changes(state, changes, 0, 0);
         self.flush_and_sync().await
     }
 
@@ -208,7 +208,7 @@ impl MirrorWriter {
                 // starve it.
                 biased;
                 () = tokio::time::sleep_until(due), if uncompacted_since.is_some() => {
-                    if self.with_mirror(Self::compact).await.is_err() {
+                    if self.run_on_catalog_database(Self::compact).await.is_err() {
                         return;
                     }
                     uncompacted_since = None;
@@ -231,13 +231,13 @@ impl MirrorWriter {
         }
     }
 
-    fn should_purge(&self, pending: &PendingChanges) -> bool {
+    fn should_purge_log(&self, pending: &PendingChanges) -> bool {
         self.purge_entries <= pending.entries_in_log || self.purge_bytes <= pending.bytes_in_log
     }
 
     fn reset_counters_if_purge_due(&self) -> bool {
         let mut pending = lock(&self.pending);
-        let should_purge = self.should_purge(&pending);
+        let should_purge = self.should_purge_log(&pending);
         if should_purge {
             pending.entries_in_log = 0;
             pending.bytes_in_log = 0;
@@ -247,7 +247,7 @@ impl MirrorWriter {
 
     /// Runs `operation` on a blocking thread, or does nothing if there is no database. If
     /// `operation` fails, the database stays closed.
-    async fn with_mirror<F>(self: &Arc<Self>, operation: F) -> io::Result<()>
+    async fn run_on_catalog_database<F>(self: &Arc<Self>, operation: F) -> io::Result<()>
     where
         F: FnOnce(&Self, CatalogMirror) -> io::Result<CatalogMirror> + Send + 'static,
     {
@@ -277,7 +277,7 @@ impl MirrorWriter {
             Ok(())
         };
         // Allow enough time to rewrite the whole catalog.
-        let bytes = || self.latest_replica().catalog.estimated_bytes();
+        let bytes = || self.latest_applied_state().catalog.estimated_bytes();
         let done = self.health.stalls.await_large_write(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
     }
@@ -292,7 +292,7 @@ impl MirrorWriter {
     }
 
     fn compact(&self, mirror: CatalogMirror) -> io::Result<CatalogMirror> {
-        mirror.compact_if_bloated(&self.latest_replica(), &self.health)
+        mirror.compact_if_bloated(&self.latest_applied_state(), &self.health)
     }
 }
 
@@ -347,7 +347,7 @@ mod tests {
         let (mirror, state) = CatalogMirror::open(&dir.path().join("state")).unwrap();
         let health = Arc::new(DiskHealth::new(None, 0));
         let writer = Arc::new(MirrorWriter::new(Some(mirror), state, Arc::clone(&health)));
-        writer.with_mirror(|_, _| panic!("a table that makes no sense")).await.unwrap_err();
+        writer.run_on_catalog_database(|_, _| panic!("a table that makes no sense")).await.unwrap_err();
         let reason = health.failure().unwrap();
         assert!(reason.contains("a table that makes no sense"), "{reason}");
         writer.close().await.unwrap();
@@ -363,7 +363,7 @@ mod tests {
             Arc::new(MirrorWriter::new(Some(mirror), state, Arc::new(DiskHealth::new(None, 0))));
         let (entered, has_entered) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let failing = writer.with_mirror(move |_, _| {
+        let failing = writer.run_on_catalog_database(move |_, _| {
             entered.send(()).unwrap();
             let _ = released.recv();
             panic!("a table that makes no sense")
@@ -390,7 +390,7 @@ mod tests {
         let writer = Arc::new(MirrorWriter::new(Some(mirror), state, Arc::clone(&health)));
         let (entered, has_entered) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let stuck = writer.with_mirror(move |_, mirror| {
+        let stuck = writer.run_on_catalog_database(move |_, mirror| {
             entered.send(()).unwrap();
             // Block until the test drops the sender.
             let _ = released.recv();

@@ -108,7 +108,7 @@ impl StateMachine {
                 }
                 self.state
                     .position
-                    .advance_index_base(revision, self.state.catalog.tables().applied);
+                    .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
                 batch.changes.merge(changes);
                 batch.bytes += encoded.bytes().len();
                 reply
@@ -118,7 +118,7 @@ impl StateMachine {
 
     /// Publishes the batch, sends its replies, and then passes the changes to `MirrorWriter`.
     /// Replies therefore never wait for the catalog to be written to disk.
-    fn finish_batch(&mut self, batch: ApplyBatch) {
+    fn publish_batch_and_reply(&mut self, batch: ApplyBatch) {
         let ApplyBatch { changes, replies, entries, bytes } = batch;
         let count = u32::try_from(entries).unwrap_or(u32::MAX);
         metrics::gauge!("consul.raft.commitNumLogs").set(f64::from(count));
@@ -129,7 +129,7 @@ impl StateMachine {
         for (responder, reply) in replies {
             responder.send(reply);
         }
-        self.mirror_writer.record_applied(self.state.clone(), changes, entries, bytes);
+        self.mirror_writer.queue_applied_changes(self.state.clone(), changes, entries, bytes);
     }
 }
 
@@ -152,7 +152,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if matches!(&entry.payload, EntryPayload::Normal(encoded) if !encoded.is_supported()) {
                 // Stop at an unsupported command. Skipping it would make this replica diverge
                 // permanently.
-                self.finish_batch(batch);
+                self.publish_batch_and_reply(batch);
                 let reason = format!(
                     "log entry {} was written by a newer version of lictor: upgrade this server",
                     entry.log_id.index
@@ -165,11 +165,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 batch.replies.push((responder, reply));
             }
             if BATCH_ENTRIES_MAX <= batch.entries {
-                self.finish_batch(std::mem::take(&mut batch));
+                self.publish_batch_and_reply(std::mem::take(&mut batch));
             }
         }
         if 0 < batch.entries {
-            self.finish_batch(batch);
+            self.publish_batch_and_reply(batch);
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ impl AppliedPosition {
     /// Raises `index_base` after a command produced the revision `actual` instead of `revision`, so
     /// that later revisions continue from there. This happens when a backup from a longer log is
     /// restored.
-    pub(in crate::raft) fn advance_index_base(&mut self, revision: Revision, actual: Revision) {
+    pub(in crate::raft) fn raise_revision_offset(&mut self, revision: Revision, actual: Revision) {
         self.index_base = self.index_base.saturating_add(actual.0.saturating_sub(revision.0));
     }
 
@@ -81,7 +81,7 @@ pub(in crate::raft) struct SnapshotDecoder {
 
 impl SnapshotDecoder {
     pub(in crate::raft) fn new() -> Self {
-        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::with_pending_restore() }
+        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::including_unfinished_restore() }
     }
 
     /// Decodes the next bytes of the snapshot, which may be split at any offset.

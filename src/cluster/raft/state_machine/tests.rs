@@ -105,9 +105,9 @@ fn low_disk_space_reduces_log_retention() {
         for index in 1..=3 {
             state.position.applied =
                 Some(LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index });
-            mirror_writer.record_applied(state.clone(), Changes::default(), 1, 100 * 1024 * 1024);
+            mirror_writer.queue_applied_changes(state.clone(), Changes::default(), 1, 100 * 1024 * 1024);
         }
-        mirror_writer.purge_bounds()
+        mirror_writer.log_retention_indexes()
     };
     assert_eq!(purge_bounds(Some(Path::new("/"))), (Some(2), Some(2)));
     // With enough disk space, all entries are retained for a lagging server.

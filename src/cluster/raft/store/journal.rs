@@ -31,7 +31,7 @@ pub(in crate::raft) struct JournalScan {
 /// batches.
 pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
     let Some(path) = newest_journal_path(database)? else { return Ok(JournalScan::default()) };
-    let JournalScan { last_seqno, end_offset } = scan(&path, u64::MAX)?;
+    let JournalScan { last_seqno, end_offset } = scan_intact_batches(&path, u64::MAX)?;
     let mut journal = File::open(&path)?;
     journal.seek(io::SeekFrom::Start(end_offset))?;
     // A zero byte after the last batch is unwritten space rather than a torn write.
@@ -53,19 +53,19 @@ pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
 pub(super) fn rewrite_journals(database: &Path, end_offset: u64) -> io::Result<()> {
     let mut journals = list_journals(database)?;
     if let Some(newest) = journals.pop() {
-        rewrite_file(&newest, end_offset)?;
+        replace_with_synced_copy(&newest, end_offset)?;
     }
     for sealed in journals {
-        rewrite_file(&sealed, fs::metadata(&sealed)?.len())?;
+        replace_with_synced_copy(&sealed, fs::metadata(&sealed)?.len())?;
     }
     sync_dir(database)
 }
 
 /// Replaces a file with a synced copy of its first `length` bytes. A new file is unaffected by the
 /// state in which a failed write left the old blocks.
-fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
+fn replace_with_synced_copy(path: &Path, length: u64) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    let copied = File::create(&temporary).and_then(|file| copy_prefix(path, length, file));
+    let copied = File::create(&temporary).and_then(|file| copy_first_bytes(path, length, file));
     let replaced = match copied {
         Ok(file) => {
             // Preserve the file's owner, since `operator recover` may run as root. For other users
@@ -78,7 +78,7 @@ fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
         // still start in order to serve reads.
         Err(error) if is_storage_full(&error) => {
             let _ = fs::remove_file(&temporary);
-            return copy_prefix(path, length, OpenOptions::new().write(true).open(path)?)?
+            return copy_first_bytes(path, length, OpenOptions::new().write(true).open(path)?)?
                 .sync_all();
         }
         Err(error) => Err(error),
@@ -88,7 +88,7 @@ fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
 
 /// Copies the first `length` bytes through user space, because `copy_file_range` may share the
 /// source's blocks instead of writing them.
-fn copy_prefix(source: &Path, length: u64, mut target: File) -> io::Result<File> {
+fn copy_first_bytes(source: &Path, length: u64, mut target: File) -> io::Result<File> {
     let mut source = File::open(source)?.take(length);
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
     loop {
@@ -102,7 +102,7 @@ fn copy_prefix(source: &Path, length: u64, mut target: File) -> io::Result<File>
 
 /// Scans a journal up to the first batch that is torn or has a sequence number of at least
 /// `seqno_limit`.
-pub(in crate::raft) fn scan(path: &Path, seqno_limit: u64) -> io::Result<JournalScan> {
+pub(in crate::raft) fn scan_intact_batches(path: &Path, seqno_limit: u64) -> io::Result<JournalScan> {
     let mut journal = BufReader::new(File::open(path)?);
     let mut result = JournalScan::default();
     loop {

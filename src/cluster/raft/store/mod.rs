@@ -56,8 +56,8 @@ impl FjallStore {
     pub(in crate::raft) fn open(options: StoreOptions) -> Result<Self, fjall::Error> {
         dir_swap::recover_interrupted_swap(&options.path)?;
         if !options.path.exists() {
-            Self::create_replacement(&options, |_new| Ok(()))?;
-            dir_swap::commit_replacement(&options.path)?;
+            Self::create_replacement_database(&options, |_new| Ok(()))?;
+            dir_swap::swap_in_replacement_dir(&options.path)?;
         }
         let JournalScan { last_seqno: last, end_offset: end } =
             journal::truncate_torn_write(&options.path)?;
@@ -85,12 +85,12 @@ impl FjallStore {
         fill: impl FnOnce(&Self, &Self) -> Result<(), fjall::Error>,
     ) -> Result<Self, fjall::Error> {
         let options = self.options.clone();
-        Self::create_replacement(&options, |new| fill(&self, new)).inspect_err(|_| {
+        Self::create_replacement_database(&options, |new| fill(&self, new)).inspect_err(|_| {
             // Remove the partial database to free its disk space.
-            let _ = dir_swap::prepare_replacement(&options.path);
+            let _ = dir_swap::prepare_replacement_path(&options.path);
         })?;
         drop(self);
-        dir_swap::commit_replacement(&options.path)?;
+        dir_swap::swap_in_replacement_dir(&options.path)?;
         Self::open_database(options)
     }
 
@@ -112,11 +112,11 @@ impl FjallStore {
 
     /// Creates a database in the replacement directory (`NAME.new`), then fills, syncs and closes
     /// it.
-    fn create_replacement(
+    fn create_replacement_database(
         options: &StoreOptions,
         fill: impl FnOnce(&Self) -> Result<(), fjall::Error>,
     ) -> Result<(), fjall::Error> {
-        let path = dir_swap::prepare_replacement(&options.path)?;
+        let path = dir_swap::prepare_replacement_path(&options.path)?;
         create_private_dir(&path).map_err(io::Error::other)?;
         let new = Self::open_database(StoreOptions { path: path.clone(), ..options.clone() })?;
         fill(&new)?;

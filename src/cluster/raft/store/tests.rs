@@ -195,7 +195,7 @@ fn fjall_journal_format_matches_parser() {
         let number = store.database.seqno();
         write();
         store.database.persist(PersistMode::Buffer).unwrap();
-        let scan = journal::scan(&path, u64::MAX).unwrap();
+        let scan = journal::scan_intact_batches(&path, u64::MAX).unwrap();
         assert_eq!(scan.last_seqno, Some(number), "{name}");
         let (bytes, end) = (fs::read(&path).unwrap(), usize::try_from(scan.end_offset).unwrap());
         assert!(bytes[end..].iter().take(4096).all(|byte| *byte == 0), "{name} has more records");

@@ -95,22 +95,22 @@ impl ExcerptStore {
 
     /// Marks every cache entry as older than any server response. Used when the cluster was
     /// replaced, because revisions of different clusters are not comparable.
-    pub(super) fn mark_all_unconfirmed(&mut self) {
+    pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(|cached| cached.revision = PROVISIONAL);
     }
 
     /// Returns whether the cache entry for `key` has yet to be confirmed by the current servers. An
     /// empty entry never counts, because servers also report the `PROVISIONAL` revision for a key
     /// that has never had any data.
-    pub(super) fn is_unconfirmed(&self, key: &ExcerptKey) -> bool {
+    pub(super) fn is_entry_outdated(&self, key: &ExcerptKey) -> bool {
         let cached = self.entries.get(key).filter(|cached| cached.revision == PROVISIONAL);
         cached.is_some_and(|cached| !cached.nodes.is_empty() || cached.grants.is_some())
     }
 
     /// Returns the revision of `key` to send in a subscription request. For an entry that the
     /// servers have not confirmed it is zero, which requests the complete data instead of a delta.
-    pub(super) fn confirmed_revision(&self, key: &ExcerptKey) -> Revision {
-        if self.is_unconfirmed(key) { Revision(0) } else { self.revision(key) }
+    pub(super) fn base_revision_for_request(&self, key: &ExcerptKey) -> Revision {
+        if self.is_entry_outdated(key) { Revision(0) } else { self.revision(key) }
     }
 
     /// Returns whether the cached data for any node in `excerpt` is newer than `catalog`, the
@@ -143,7 +143,7 @@ impl ExcerptStore {
 
     #[must_use]
     pub fn view(&self) -> View {
-        View::from_excerpts(self.catalog.clone(), self.names.clone())
+        View::from_client_cache(self.catalog.clone(), self.names.clone())
     }
 
     /// Sets `accessed_at` to `now` for the cache entries that were read since the last call.
@@ -151,7 +151,7 @@ impl ExcerptStore {
     /// Also advances the catalog's revision, which invalidates cached answers. Rebuilding an answer
     /// reads its cache entries again, so that entries that are still in use are not evicted as
     /// idle.
-    pub(super) fn record_accesses(&mut self, now: Now) {
+    pub(super) fn update_last_access_times(&mut self, now: Now) {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
         }
@@ -185,11 +185,11 @@ impl ExcerptStore {
         // Always increase the local revision, because cached answers stay valid until it changes.
         // The server's revision is not enough: its changes may arrive in two separate cache
         // entries.
-        let last = self.catalog.tables().applied;
+        let last = self.catalog.table_revisions().applied;
         let revision = reported.max(Revision(last.0 + 1));
         let mut changes = Changes::default();
         for name in touched {
-            let after = self.merge_node(name);
+            let after = self.merge_node_from_cache_entries(name);
             changes.merge(apply::update_cached_node(
                 &mut self.catalog,
                 revision,
@@ -198,7 +198,7 @@ impl ExcerptStore {
             ));
         }
         if touched.is_empty() {
-            apply::advance_revision(&mut self.catalog, revision);
+            apply::advance_cache_revision(&mut self.catalog, revision);
         }
         changes
     }
@@ -207,13 +207,13 @@ impl ExcerptStore {
     fn rebuild_token_permissions(&mut self, key: &ExcerptKey) -> Changes {
         let ExcerptKey::Token(secret) = key else { return Changes::default() };
         let grants = self.entries.get(key).and_then(|cached| cached.grants.as_ref());
-        let revision = self.catalog.tables().applied;
-        apply::put_cached_grants(&mut self.catalog, revision, *secret, grants)
+        let revision = self.catalog.table_revisions().applied;
+        apply::update_cached_token_grants(&mut self.catalog, revision, *secret, grants)
     }
 
     /// Merges a node's data from its own cache entry and from those of its services. Returns `None`
     /// if the node no longer exists.
-    fn merge_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
+    fn merge_node_from_cache_entries(&self, name: &NodeName) -> Option<NodeExcerpt> {
         let reported = || {
             let reported = self.entries.iter();
             reported
@@ -255,7 +255,7 @@ impl ExcerptStore {
             node: Arc::clone(&newest.node),
             checks: node_checks
                 .chain(service_checks)
-                .map(|check| with_check_details(check, node_excerpt))
+                .map(|check| restore_check_notes_and_output(check, node_excerpt))
                 .collect(),
             services: services.values().map(|(_, _, service)| Arc::clone(service)).collect(),
         })
@@ -264,7 +264,7 @@ impl ExcerptStore {
 
 /// Fills in a check's notes, output and definition from the cached data of its node. The cached
 /// data of a service omits these fields.
-fn with_check_details(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) -> Arc<Check> {
+fn restore_check_notes_and_output(check: &Arc<Check>, node_excerpt: Option<&NodeExcerpt>) -> Arc<Check> {
     let full = node_excerpt
         .and_then(|node_excerpt| node_excerpt.checks.iter().find(|full| full.id == check.id));
     let Some(full) = full else { return Arc::clone(check) };

@@ -21,8 +21,8 @@ fn node_key(name: &str) -> ExcerptKey {
 fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey) {
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);
-    if newest <= server.tables().applied && known != server.excerpt_revision(key) {
-        excerpts.apply_update(key, known, server.excerpt(key, known), Now(0)).unwrap();
+    if newest <= server.table_revisions().applied && known != server.revision_for_cache_key(key) {
+        excerpts.apply_update(key, known, server.collect_for_client_cache(key, known), Now(0)).unwrap();
     }
 }
 
@@ -35,7 +35,7 @@ fn excerpts_converge_to_server_catalog() {
         let mut excerpts = ExcerptStore::default();
         let subscribed = &keys[..rng.usize(1..=keys.len())];
         for step in 1..200 {
-            let revision = Revision(leader.tables().applied.0.max(1) + 1);
+            let revision = Revision(leader.table_revisions().applied.0.max(1) + 1);
             apply(&mut leader, revision, Now(step), &random_command(&mut rng));
             if rng.u8(0..8) == 0 {
                 follower = leader.clone();
@@ -50,8 +50,8 @@ fn excerpts_converge_to_server_catalog() {
                 sync_excerpt(&mut excerpts, &leader, key);
             }
             for key in subscribed {
-                let cached = excerpts.catalog.excerpt(key, Revision(0)).nodes;
-                let expected = leader.excerpt(key, Revision(0)).nodes;
+                let cached = excerpts.catalog.collect_for_client_cache(key, Revision(0)).nodes;
+                let expected = leader.collect_for_client_cache(key, Revision(0)).nodes;
                 assert_eq!(cached, expected, "seed {seed}, step {step}: {key:?}");
             }
         }

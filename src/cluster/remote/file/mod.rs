@@ -112,10 +112,10 @@ impl CacheFile {
 
     /// Writes and syncs a snapshot or a log entry. After an error, the next write must be a
     /// snapshot.
-    pub(super) fn write(&mut self, pending: &CacheWrite) -> io::Result<()> {
+    pub(super) fn write_snapshot_or_log_entry(&mut self, pending: &CacheWrite) -> io::Result<()> {
         let written = match pending {
             CacheWrite::Snapshot(snapshot) => self.write_snapshot(snapshot),
-            CacheWrite::Append(updates) => self.append(updates),
+            CacheWrite::Append(updates) => self.append_log_entry(updates),
         };
         if written.is_err() {
             (self.snapshot, self.log) = (None, None);
@@ -175,7 +175,7 @@ impl CacheFile {
         Ok(())
     }
 
-    fn append(&mut self, updates: &CacheLogEntry) -> io::Result<()> {
+    fn append_log_entry(&mut self, updates: &CacheLogEntry) -> io::Result<()> {
         let body = encode_message(updates);
         let count = u32::try_from(body.len()).map_err(io::Error::other)?;
         let entry = [&count.to_le_bytes(), &crc32fast::hash(&body).to_le_bytes(), &*body].concat();

@@ -32,10 +32,10 @@ fn create_cache_files() -> (TempDir, PathBuf) {
     let (mut file, snapshot, log) = CacheFile::open(path.clone());
     assert_eq!((snapshot, log), (CacheSnapshot::default(), Vec::new()));
     assert!(file.needs_snapshot(), "there is no snapshot to append to");
-    file.write(&CacheWrite::Snapshot(cache_snapshot(1))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(cache_snapshot(1))).unwrap();
     for revision in [2, 3] {
         assert!(!file.needs_snapshot());
-        file.write(&CacheWrite::Append(log_entry(revision))).unwrap();
+        file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(revision))).unwrap();
     }
     (dir, path)
 }
@@ -45,7 +45,7 @@ fn log_entries_are_read_after_snapshot() {
     let (_dir, path) = create_cache_files();
     let (mut file, snapshot, log) = CacheFile::open(path.clone());
     assert_eq!((snapshot, log), (cache_snapshot(1), vec![log_entry(2), log_entry(3)]));
-    file.write(&CacheWrite::Append(log_entry(4))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(4))).unwrap();
     assert_eq!(CacheFile::open(path).2, [log_entry(2), log_entry(3), log_entry(4)]);
 }
 
@@ -64,7 +64,7 @@ fn torn_log_entry_is_discarded() {
     // A new entry is appended after the last complete one.
     fs_err::write(&log_path, &full_log[..full_log.len() - 1]).unwrap();
     let (mut file, _, _) = CacheFile::open(path.clone());
-    file.write(&CacheWrite::Append(log_entry(4))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(4))).unwrap();
     assert_eq!(CacheFile::open(path).2, [log_entry(2), log_entry(4)]);
 }
 
@@ -72,7 +72,7 @@ fn torn_log_entry_is_discarded() {
 fn log_of_older_snapshot_is_ignored() {
     let (_dir, path) = create_cache_files();
     let (mut file, _, _) = CacheFile::open(path.clone());
-    file.write(&CacheWrite::Snapshot(cache_snapshot(5))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(cache_snapshot(5))).unwrap();
     let (_, snapshot, log) = CacheFile::open(path);
     assert_eq!((snapshot, log), (cache_snapshot(5), Vec::new()));
 }
@@ -87,17 +87,17 @@ fn snapshot_is_needed_once_log_outgrows_it() {
     };
     let mut writes = 0;
     while !file.needs_snapshot() {
-        file.write(&CacheWrite::Append(large.clone())).unwrap();
+        file.write_snapshot_or_log_entry(&CacheWrite::Append(large.clone())).unwrap();
         writes += 1;
     }
     assert_eq!(writes, 1, "the log is now longer than the snapshot");
     let excerpts = large.changes.into_iter().map(|change| (change.key, change.excerpt.unwrap()));
     let excerpts = excerpts.collect::<Vec<_>>();
-    file.write(&CacheWrite::Snapshot(CacheSnapshot { excerpts, ..CacheSnapshot::default() }))
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(CacheSnapshot { excerpts, ..CacheSnapshot::default() }))
         .unwrap();
     for revision in 0..100 {
         assert!(!file.needs_snapshot());
-        file.write(&CacheWrite::Append(log_entry(revision))).unwrap();
+        file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(revision))).unwrap();
     }
 }
 
@@ -105,15 +105,15 @@ fn snapshot_is_needed_once_log_outgrows_it() {
 fn write_error_forces_snapshot() {
     let (dir, path) = create_cache_files();
     let (mut file, _, _) = CacheFile::open(path.clone());
-    file.write(&CacheWrite::Snapshot(cache_snapshot(6))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(cache_snapshot(6))).unwrap();
     // Put a directory at the log's path, so that creating the log fails.
     fs_err::remove_file(path.with_extension("log")).unwrap();
     fs_err::create_dir(path.with_extension("log")).unwrap();
-    file.write(&CacheWrite::Append(log_entry(7))).unwrap_err();
+    file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(7))).unwrap_err();
     assert!(file.needs_snapshot());
     fs_err::remove_dir(path.with_extension("log")).unwrap();
-    file.write(&CacheWrite::Snapshot(cache_snapshot(7))).unwrap();
-    file.write(&CacheWrite::Append(log_entry(8))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Snapshot(cache_snapshot(7))).unwrap();
+    file.write_snapshot_or_log_entry(&CacheWrite::Append(log_entry(8))).unwrap();
     assert_eq!(CacheFile::open(path).2, [log_entry(8)]);
     drop(dir);
 }

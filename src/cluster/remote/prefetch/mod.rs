@@ -23,7 +23,7 @@ use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use tokio::time::Instant;
 
-pub(super) use self::page::{PrefetchPage, PrefetchRequest, build_page, last_change_revision};
+pub(super) use self::page::{PrefetchPage, PrefetchRequest, build_changed_services_page, last_change_revision};
 pub(super) use self::store::PrefetchStore;
 
 /// Determines which services a client agent prefetches.
@@ -118,7 +118,7 @@ impl Prefetcher {
 
     /// Sets which services are prefetched. Returns `None` if the ACL rules and the instance limit
     /// are unchanged, in which case a pending request stays valid.
-    pub(super) fn configure(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
+    pub(super) fn set_acl_rules_and_limits(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
             .is_some_and(|it| it.rules == scope.rules && it.instances_max == scope.instances_max)
@@ -127,10 +127,10 @@ impl Prefetcher {
         }
         self.due = Instant::now();
         if scope.instances_max == 0 {
-            return Some(self.suspend(PrefetchState::Off, Duration::ZERO));
+            return Some(self.pause_and_drop_services(PrefetchState::Off, Duration::ZERO));
         }
         self.state = PrefetchState::Loading;
-        Some(if self.store.set_rules(scope.rules) {
+        Some(if self.store.set_acl_rules(scope.rules) {
             PrefetchChange::Reset
         } else {
             PrefetchChange::None
@@ -151,7 +151,7 @@ impl Prefetcher {
             rules: scope.rules.clone(),
             instances_max: scope.instances_max,
             known: self.store.known,
-            after: self.store.cursor().cloned(),
+            after: self.store.next_page_cursor().cloned(),
         };
         // Let the server block only after all services have been prefetched. A server without
         // prefetch support would otherwise block instead of revealing that it lacks the support.
@@ -160,7 +160,7 @@ impl Prefetcher {
     }
 
     /// Applies the server's response to `request`.
-    pub(super) fn apply_page(
+    pub(super) fn apply_prefetch_response(
         &mut self,
         request: &PrefetchRequest,
         page: Option<PrefetchPage>,
@@ -171,19 +171,19 @@ impl Prefetcher {
         }
         let agent_count = scope.agent_count;
         let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
-        let Some(page) = page else { return self.suspend(PrefetchState::Unsupported, retry) };
+        let Some(page) = page else { return self.pause_and_drop_services(PrefetchState::Unsupported, retry) };
         if page.is_over_limit {
-            return self.suspend(PrefetchState::TooManyInstances, retry);
+            return self.pause_and_drop_services(PrefetchState::TooManyInstances, retry);
         }
         let has_changes = self.store.is_changed_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
-        if !self.store.apply_page(page.clone()) {
+        if !self.store.apply_changed_services(page.clone()) {
             tracing::debug!("the prefetched services differ from the catalog; fetching all again");
             return self.refetch_all_services();
         }
         if PREFETCH_BYTES_MAX < self.store.size_bytes() {
-            return self.suspend(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
+            return self.pause_and_drop_services(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
         }
         if page.next.is_none() {
             self.state = PrefetchState::Complete;
@@ -198,7 +198,7 @@ impl Prefetcher {
     /// Fetches all services again, starting with the next request. The stored services are kept
     /// until they are replaced.
     pub(super) fn refetch_all_services(&mut self) -> PrefetchChange {
-        if self.store.newest_revision() == Revision(0) {
+        if self.store.required_server_revision() == Revision(0) {
             return PrefetchChange::None;
         }
         self.store.reset_fetch_progress();
@@ -208,7 +208,7 @@ impl Prefetcher {
 
     /// Pauses prefetching for `retry`, and drops the prefetched services so that they cannot
     /// silently become stale.
-    fn suspend(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
+    fn pause_and_drop_services(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.warning_message() {
             tracing::warn!("{notice}");

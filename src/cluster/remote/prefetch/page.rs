@@ -40,8 +40,9 @@ pub(in crate::remote) struct PrefetchPage {
     /// The names of all visible services. Only set on the last page, and only if a service may have
     /// been removed.
     pub(super) all: Option<Vec<ServiceName>>,
-    /// The [`checksum`] of the visible services.
-    pub(super) checksum: u64,
+    /// The [`hash_service_revisions`] of the visible services.
+#[serde(rename = "checksum")]
+    pub(super) hash_service_revisions: u64,
 }
 
 /// The changes to one service. A large service is split across several pages.
@@ -74,23 +75,23 @@ impl ServiceDelta {
 /// Returns the revision of the last change to any node, service or check. It is at least 1, because
 /// in a request zero means that the agent has prefetched nothing.
 pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
-    let tables = view.tables();
+    let tables = view.table_revisions();
     tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
 }
 
 /// Hashes the service revisions. A mismatch shows that an agent's prefetched services come from
 /// another cluster, whose revisions are unrelated.
-pub(super) fn checksum(revisions: impl Iterator<Item = Revision>) -> u64 {
+pub(super) fn hash_service_revisions(revisions: impl Iterator<Item = Revision>) -> u64 {
     revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }
 
-pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
+pub(in crate::remote) fn build_changed_services_page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
     let mut page = PrefetchPage { revision: last_change_revision(view), ..PrefetchPage::default() };
-    let Some(visible) = visible_services(view, request) else {
+    let Some(visible) = readable_services_within_limit(view, request) else {
         return PrefetchPage { is_over_limit: true, ..page };
     };
-    let revision_of = |service: &ServiceEntry| service.revision.max(view.tables().restored);
-    page.checksum = checksum(visible.iter().map(|service| revision_of(service)));
+    let revision_of = |service: &ServiceEntry| service.revision.max(view.table_revisions().restored);
+    page.hash_service_revisions = hash_service_revisions(visible.iter().map(|service| revision_of(service)));
     let (known, after) = (request.known, request.after.as_ref());
     let mut bytes = 0;
     for service in visible.iter().filter(|service| known < revision_of(service)) {
@@ -100,7 +101,7 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
             _ => None,
         };
         let is_wanted =
-            |node: &NodeName| sent_until < Some(node) && view.has_node_changed(node, known);
+            |node: &NodeName| sent_until < Some(node) && view.has_node_changed_since(node, known);
         let (name, revision) = (service.name.clone(), revision_of(service));
         let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
         for excerpt in service.instances_by_node(is_wanted) {
@@ -121,7 +122,7 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
         change.all = Some(service.node_names().cloned().collect());
         page.services.push(change);
     }
-    let tables = view.tables();
+    let tables = view.table_revisions();
     if known == Revision(0) || known < tables.service_extinction.max(tables.restored) {
         page.all = Some(visible.iter().map(|service| service.name.clone()).collect());
     }
@@ -130,11 +131,11 @@ pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> P
 
 /// Returns the services that the request's rules can read, or `None` if their instances exceed
 /// `instances_max`.
-fn visible_services<'v>(
+fn readable_services_within_limit<'v>(
     view: &'v View,
     request: &PrefetchRequest,
 ) -> Option<Vec<&'v ServiceEntry>> {
-    let acl = request.rules.authorizer();
+    let acl = request.rules.to_authorizer();
     let mut instances_left = usize::try_from(request.instances_max).unwrap_or(usize::MAX);
     let visible = view.services().filter(|service| acl.can_read_service(&service.name));
     let within_limit = visible.map(|service| {

@@ -12,7 +12,7 @@ use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
 use crate::remote::message::decode_message;
-use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, checksum};
+use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, hash_service_revisions};
 
 /// All prefetched services. This struct is also their format in the cache file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ struct PrefetchedService {
 impl PrefetchStore {
     /// Sets the ACL rules and returns whether they changed. If so, the next request fetches all
     /// services again.
-    pub(super) fn set_rules(&mut self, rules: CatalogRules) -> bool {
+    pub(super) fn set_acl_rules(&mut self, rules: CatalogRules) -> bool {
         let is_changed = self.rules.as_ref() != Some(&rules);
         if is_changed {
             self.rules = Some(rules);
@@ -62,13 +62,13 @@ impl PrefetchStore {
         was_used
     }
 
-    pub(super) fn cursor(&self) -> Option<&PrefetchCursor> {
+    pub(super) fn next_page_cursor(&self) -> Option<&PrefetchCursor> {
         self.pass.as_ref().map(|(_, cursor)| cursor)
     }
 
     /// Returns the minimum revision that a server's catalog must have in order to update the stored
     /// services.
-    pub(in crate::remote) fn newest_revision(&self) -> Revision {
+    pub(in crate::remote) fn required_server_revision(&self) -> Revision {
         self.pass.as_ref().map_or(self.known, |(pass_revision, _)| *pass_revision)
     }
 
@@ -81,7 +81,7 @@ impl PrefetchStore {
     }
 
     /// Applies the next page. Returns `false` if the result does not match the server's checksum.
-    pub(in crate::remote) fn apply_page(&mut self, page: PrefetchPage) -> bool {
+    pub(in crate::remote) fn apply_changed_services(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
         let pass_revision =
             self.pass.take().map_or(page.revision, |(pass_revision, _)| pass_revision);
@@ -96,7 +96,7 @@ impl PrefetchStore {
             Some(cursor) => self.pass = Some((pass_revision, cursor)),
             None => self.known = pass_revision,
         }
-        !is_only_page || checksum(self.services.values().map(|it| it.revision)) == page.checksum
+        !is_only_page || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.hash_service_revisions
     }
 
     /// Returns a revision up to which the stored data of a service includes every change, or `None`

@@ -84,7 +84,7 @@ impl ServerRoute {
     }
 
     /// Calls a server, records whether it was reachable, and fails over on any error.
-    pub(super) async fn call(
+    pub(super) async fn call_and_track_reachability(
         &self,
         transport: &dyn RpcTransport,
         server: SocketAddr,
@@ -156,7 +156,7 @@ impl ServerRoute {
     /// # Errors
     /// Returns an error after `time_limit`, or sooner if `fail_fast` is set and all servers are
     /// unreachable.
-    pub(super) async fn retry<T, F: Future<Output = Result<T, String>>>(
+    pub(super) async fn retry_with_backoff<T, F: Future<Output = Result<T, String>>>(
         &self,
         (time_limit, fail_fast): (Duration, bool),
         attempt: impl Fn() -> F,
@@ -183,7 +183,7 @@ impl ServerRoute {
     }
 
     /// Reshuffles the servers, so that recently started ones get their share of the load.
-    pub fn rebalance(&self) {
+    pub fn reshuffle_servers(&self) {
         self.update_state(|state| state.rng.shuffle(&mut state.servers));
     }
 

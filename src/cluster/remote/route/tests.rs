@@ -34,7 +34,7 @@ fn failed_server_is_used_again_after_rebalance() {
     let first = route.current().unwrap();
     route.fail_over(first);
     let chosen = std::iter::repeat_with(|| {
-        route.rebalance();
+        route.reshuffle_servers();
         route.current().unwrap()
     });
     assert!(chosen.take(100).any(|server| server == first));
@@ -77,9 +77,9 @@ impl FakeServers {
     /// Sends a request, and returns whether it succeeded and the elapsed milliseconds.
     async fn timed_request(&self, route: &ServerRoute) -> (bool, u128) {
         let started = Instant::now();
-        let result = route.retry((REQUEST_TIMEOUT, true), || async {
+        let result = route.retry_with_backoff((REQUEST_TIMEOUT, true), || async {
             let (server, limit) = (route.wait_for_server().await, Duration::from_secs(3));
-            let result = route.call(self, server, RpcMethod::Subscribe, Bytes::new(), limit).await;
+            let result = route.call_and_track_reachability(self, server, RpcMethod::Subscribe, Bytes::new(), limit).await;
             result.map_err(|error| error.to_string())
         });
         let is_answered = result.await.is_ok();

@@ -95,7 +95,7 @@ impl FakeCluster {
         let command: Command = serde_json::from_value(command).unwrap();
         let mut catalog = self.catalog.lock().unwrap();
         // Start at revision 2, because the first entry of a real Raft log is the list of servers.
-        let revision = Revision(catalog.tables().applied.0.max(1) + 1);
+        let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
         let (reply, changes) = apply(&mut catalog, revision, Now(0), &command);
         assert_eq!(reply, Reply::Done(revision));
         for server in self.servers.values() {
@@ -213,7 +213,7 @@ impl TestClientAgent {
         let view = self.cache.reader().load_full();
         let mut output = String::new();
         for entry in view.services() {
-            let covered = if view.covers_service(entry.name.folded()) { "" } else { " (in part)" };
+            let covered = if view.can_answer_for_service(entry.name.folded()) { "" } else { " (in part)" };
             write!(output, "{}{covered}:", entry.name).unwrap();
             for ((node, _), instance) in &entry.instances {
                 write!(output, " {node} {}", instance.status()).unwrap();
@@ -322,10 +322,10 @@ async fn cache_ages_but_survives_outage() {
     let agent = cluster.start_agent(None, Now(0));
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     wait_for_updates().await;
-    assert_eq!(agent.cache.age(), Duration::ZERO);
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     cluster.set_servers_up(false);
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(agent.cache.age().as_secs(), 60);
+    assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 60);
     let unknown = agent.cache.subscribe(&service_key("db")).await.unwrap_err();
     expect!["no server answers: no answer from 10.0.0.2:8300: it is gone"]
         .assert_eq(&unknown.to_string());
@@ -335,7 +335,7 @@ async fn cache_ages_but_survives_outage() {
     "#]]);
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.cache.age(), Duration::ZERO);
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     agent.assert_services(expect![[r#"
         web: n1 passing n2 passing
     "#]]);
@@ -343,7 +343,7 @@ async fn cache_ages_but_survives_outage() {
     sleep(Duration::from_secs(10)).await;
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.cache.age(), Duration::ZERO, "the age resets even though nothing changed");
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO, "the age resets even though nothing changed");
     agent.stop().await;
 }
 
@@ -353,7 +353,7 @@ async fn empty_cache_starts_with_zero_age() {
     cluster.set_servers_up(false);
     let agent = cluster.start_agent(None, Now(1_797_971_206_000));
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(agent.cache.age().as_secs(), 3);
+    assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 3);
     agent.stop().await;
 }
 
@@ -369,7 +369,7 @@ async fn cache_is_restored_from_file_without_servers() {
     cluster.set_servers_up(false);
     let agent = cluster.start_agent(file.clone(), Now(1_061_000));
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
-    assert_eq!(agent.cache.age().as_secs(), 60);
+    assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 60);
     agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
@@ -387,7 +387,7 @@ async fn cache_is_restored_from_file_without_servers() {
     agent.assert_services(expect![[r#"
         web: n1 passing n2 warning
     "#]]);
-    assert_eq!(agent.cache.age().as_secs(), 30);
+    assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 30);
     agent.stop().await;
     // A corrupt cache file is treated as missing.
     let path = file.clone().unwrap();
@@ -423,13 +423,13 @@ async fn refresh_gives_read_your_writes() {
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
     let revision = cluster.register("own", "web", "passing");
-    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
     agent.assert_services(expect![[r#"
         web (in part): own passing
     "#]]);
     // Refreshing also succeeds after a write that changes nothing.
     let revision = cluster.register("own", "web", "passing");
-    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
     agent.stop().await;
 }
 
@@ -444,7 +444,7 @@ async fn node_refresh_includes_moved_instance() {
     agent.stop.cancel();
     cluster.register("n1", "web", "passing");
     let revision = cluster.deregister("own", "web");
-    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(agent.cache.fetch_at_least_revision(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
     agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);

@@ -9,7 +9,7 @@ use lictor_state::catalog::fixture::random_command;
 use super::*;
 
 fn scope_with_limit(instances_max: u32) -> PrefetchScope {
-    PrefetchScope { rules: Authorizer::allow_all().catalog_rules(), instances_max, agent_count: 1 }
+    PrefetchScope { rules: Authorizer::allow_all().node_and_service_rules(), instances_max, agent_count: 1 }
 }
 
 fn scope_with_prefix(prefix: &str) -> PrefetchScope {
@@ -18,7 +18,7 @@ fn scope_with_prefix(prefix: &str) -> PrefetchScope {
         prefix,
         AccessLevel::Read,
     );
-    PrefetchScope { rules: Authorizer::from_rules(rules).catalog_rules(), ..scope_with_limit(100) }
+    PrefetchScope { rules: Authorizer::from_rules(rules).node_and_service_rules(), ..scope_with_limit(100) }
 }
 
 impl FakeCluster {
@@ -55,7 +55,7 @@ impl TestClientAgent {
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
             let copy =
                 state.prefetcher.store.decode_service(&name).map(|it| it.nodes).unwrap_or_default();
-            assert_eq!(copy, catalog.excerpt(&ExcerptKey::Service(name), Revision(0)).nodes);
+            assert_eq!(copy, catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0)).nodes);
         }
     }
 }
@@ -106,7 +106,7 @@ async fn prefetch_tracks_random_changes_without_polling() {
         for _ in 0..20 {
             for _ in 0..rng.u8(1..8) {
                 let mut catalog = cluster.catalog.lock().unwrap();
-                let revision = Revision(catalog.tables().applied.0.max(1) + 1);
+                let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
                 let (_, changes) = apply(&mut catalog, revision, Now(0), &random_command(&mut rng));
                 for server in cluster.servers.values() {
                     server.publisher.publish_changes(View::new(catalog.clone()), &changes);

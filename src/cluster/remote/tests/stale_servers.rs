@@ -10,7 +10,7 @@ async fn lagging_server_causes_failover() {
     let behind = agent.cache.shared.route.current().unwrap();
     cluster.servers[&behind].publisher.publish_and_wake_all(View::new(Catalog::default()));
     assert_eq!(
-        agent.cache.refresh(&service_key("web"), revision).await,
+        agent.cache.fetch_at_least_revision(&service_key("web"), revision).await,
         Ok(SubscribeOutcome::Cached)
     );
 }
@@ -21,14 +21,14 @@ async fn leaderless_servers_respond_and_report_age() {
     cluster.register("n1", "web", "passing");
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
-    assert_eq!(agent.cache.age(), Duration::ZERO);
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     *cluster.age.lock().unwrap() = Duration::from_secs(60);
     sleep(Duration::from_secs(10)).await;
-    assert!((60..62).contains(&agent.cache.age().as_secs()), "{:?}", agent.cache.age());
+    assert!((60..62).contains(&agent.cache.time_since_last_confirmation().as_secs()), "{:?}", agent.cache.time_since_last_confirmation());
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     *cluster.age.lock().unwrap() = Duration::ZERO;
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(agent.cache.age(), Duration::ZERO);
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     agent.stop().await;
 }
 
@@ -102,6 +102,6 @@ async fn age_is_max_if_servers_never_had_leader() {
     *cluster.age.lock().unwrap() = Duration::MAX;
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
-    assert_eq!(agent.cache.age(), Duration::MAX);
+    assert_eq!(agent.cache.time_since_last_confirmation(), Duration::MAX);
     agent.stop().await;
 }

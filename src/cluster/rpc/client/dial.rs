@@ -59,7 +59,7 @@ impl Dialer for TcpDialer {
     }
 
     async fn upgrade_tls(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
-        self.tls.connect(stream, to).await
+        self.tls.connect_rpc(stream, to).await
     }
 }
 
@@ -138,7 +138,7 @@ async fn connect_and_handshake<D: Dialer>(
     limit_warning: &LogThrottle,
     is_wanted: impl Fn() -> bool,
 ) -> Result<D::Stream, RpcConnectError> {
-    let stream = dial_staggered(dialer, to, is_wanted).await.map_err(|error| RpcConnectError {
+    let stream = dial_with_overlapping_attempts(dialer, to, is_wanted).await.map_err(|error| RpcConnectError {
         reason: error.to_string(),
         is_refused: error.kind() != io::ErrorKind::TimedOut,
     })?;
@@ -168,7 +168,7 @@ async fn connect_and_handshake<D: Dialer>(
 /// An unreachable host sends no refusal, and the kernel retransmits a lost SYN only after a second.
 /// A new attempt therefore starts every [`RETRY_DELAY_MAX`] while `is_wanted` returns true. One
 /// attempt at a time has a long timeout, for high-latency links.
-async fn dial_staggered<D: Dialer>(
+async fn dial_with_overlapping_attempts<D: Dialer>(
     dialer: &D,
     to: SocketAddr,
     is_wanted: impl Fn() -> bool,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::{TaskSupervisor, in_current_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
@@ -74,7 +74,7 @@ impl<D: Dialer> RpcClient<D> {
     /// Queues a call, and spawns a connection task if there is none for this peer and the call's
     /// traffic class.
     fn enqueue(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
-        let lane = call.method.lane();
+        let lane = call.method.traffic_class();
         let mut queues = lock(&self.shared.queues);
         if let Some(queue) = queues.get(&(to, lane)) {
             return queue.enqueue(call, deadline);
@@ -86,7 +86,7 @@ impl<D: Dialer> RpcClient<D> {
         let shared = Arc::clone(&self.shared);
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(in_current_process(async move {
+        tasks.spawn(in_current_sim_process(async move {
             let mut supervisor = TaskSupervisor::new("RPC client", &CancellationToken::new());
             while supervisor
                 .should_restart_after(shared.maintain_connection(to, lane, &queue))
@@ -114,7 +114,7 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
             let mut pending = self.enqueue(to, call, deadline);
             match timeout_at(send_deadline, &mut pending.response).await {
                 Ok(Ok(response)) => return response,
-                Err(_) if pending.has_connection() => {}
+                Err(_) if pending.is_sent_or_connected() => {}
                 Ok(Err(_)) | Err(_) => return Err(pending.abandon_after_timeout()),
             }
             match timeout_at(deadline, &mut pending.response).await {
@@ -167,9 +167,9 @@ where
     let mut silent_ticks = 0;
     loop {
         while let Some(frame) = framed.next_frame()? {
-            dispatch_frame(frame, queue)?;
+            deliver_response_frame(frame, queue)?;
         }
-        let has_pending = queue.write_frames(&mut framed);
+        let has_pending = queue.queue_outgoing_frames(&mut framed);
         tokio::select! {
             // Read any available data before counting a timer tick toward `SILENT_TICKS_MAX`.
             biased;
@@ -178,7 +178,7 @@ where
                     silent_ticks = 0;
                 }
             }
-            () = queue.wait_for_outgoing(), if framed.has_capacity() => {}
+            () = queue.wait_for_outgoing_frame(), if framed.has_capacity() => {}
             _ = ticks.tick(), if has_pending => {
                 silent_ticks += 1;
                 if SILENT_TICKS_MAX < silent_ticks {
@@ -190,7 +190,7 @@ where
 }
 
 /// Delivers a response frame to the waiting caller.
-fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionError> {
+fn deliver_response_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionError> {
     let to_string = |reason: Bytes| String::from_utf8_lossy(&reason).into_owned();
     match frame {
         RpcFrame::Answer { id, body } => queue.complete_call(id, Ok(body)),

@@ -78,7 +78,7 @@ impl CallQueue {
     }
 
     /// Waits until a call or a cancellation is ready to be sent.
-    pub(super) async fn wait_for_outgoing(&self) {
+    pub(super) async fn wait_for_outgoing_frame(&self) {
         poll_fn(|context| {
             let mut state = self.lock();
             if !state.queued.is_empty() || !state.cancelled.is_empty() {
@@ -92,7 +92,7 @@ impl CallQueue {
 
     /// Moves cancellations and queued calls into the connection's write buffer while it has
     /// capacity. Returns whether any sent call awaits a response.
-    pub(super) fn write_frames<S>(&self, framed: &mut FramedStream<S>) -> bool
+    pub(super) fn queue_outgoing_frames<S>(&self, framed: &mut FramedStream<S>) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -145,7 +145,7 @@ impl CallQueue {
             let mut state = self.lock();
             let queued = std::mem::take(&mut state.queued).into_iter();
             let (refused, queued): (BTreeMap<_, _>, _) =
-                queued.partition(|(_, queued)| queued.call.method.is_open_to_clients());
+                queued.partition(|(_, queued)| queued.call.method.is_callable_by_any_agent());
             state.queued = queued;
             refused
         };
@@ -186,7 +186,7 @@ impl CallQueueState {
 impl PendingCall {
     /// Returns whether the call was already sent, or an open connection will send it once it has
     /// capacity.
-    pub(super) fn has_connection(&self) -> bool {
+    pub(super) fn is_sent_or_connected(&self) -> bool {
         let state = self.queue.lock();
         state.is_connected || !state.queued.contains_key(&self.id)
     }

@@ -99,8 +99,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
                 biased;
                 Some(answer) = self.calls.next_response() => self.framed.queue_frame(answer),
                 permit = reserve_call_memory(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
-                progress = self.framed.drive_io(!needs_permit) => self.record_progress(progress?),
-                _ = self.ticks.tick(), if is_busy => self.on_liveness_tick(needs_permit)?,
+                progress = self.framed.drive_io(!needs_permit) => self.reset_ticks_after_io(progress?),
+                _ = self.ticks.tick(), if is_busy => self.check_timeouts_and_send_keepalive(needs_permit)?,
                 () = stop.cancelled(), if !is_stopping => {}
             }
         }
@@ -132,7 +132,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
         Ok(NextFrame::Incomplete)
     }
 
-    fn record_progress(&mut self, progress: IoProgress) {
+    fn reset_ticks_after_io(&mut self, progress: IoProgress) {
         if progress.has_written {
             (self.silent_ticks, self.write_stall_ticks) = (0, 0);
             self.owes_reply = false;
@@ -146,7 +146,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
     /// Cancels expired calls, sends a keepalive if one is due, and fails if the peer has stalled in
     /// either direction. While `is_read_paused` is set, an incomplete frame does not count as a
     /// stall.
-    fn on_liveness_tick(
+    fn check_timeouts_and_send_keepalive(
         &mut self,
         is_read_paused: bool,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use lictor_base::accept::{
     Accept, ByteStream, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
-    drain_connections, lingering_close,
+    wait_for_connections_to_close, shutdown_and_discard_input,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
-use lictor_base::supervise::in_current_process;
+use lictor_base::supervise::in_current_sim_process;
 use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
 use lictor_state::cluster::{RpcHandler, RpcLane, RpcMethod};
 use tokio::net::TcpStream;
@@ -106,7 +106,7 @@ pub async fn serve_streams<L>(
         let shared = Arc::clone(&shared);
         let limiter = &shared.options.limiter;
         if let Some(connection_permit) = limiter.try_acquire(PeerAddress::Ip(peer.ip())) {
-            connections.spawn(in_current_process(async move {
+            connections.spawn(in_current_sim_process(async move {
                 shared.handle_connection(stream, peer).await;
                 drop(connection_permit);
             }));
@@ -118,20 +118,20 @@ pub async fn serve_streams<L>(
                 "refused an RPC connection: too many are open from this address (limits.rpc_max_conns_per_client), or in total (the limit of open files)"
             );
         }
-        if let Some(permit) = limiter.try_acquire_refusal() {
-            connections.spawn(in_current_process(refuse_over_limit(stream, permit, stop.clone())));
+        if let Some(permit) = limiter.try_acquire_error_response_permit() {
+            connections.spawn(in_current_sim_process(refuse_excess_connection(stream, permit, stop.clone())));
         }
     })
     .await;
     drop(listener);
-    if !drain_connections(&mut connections).await {
+    if !wait_for_connections_to_close(&mut connections).await {
         tracing::info!("aborted RPC calls that were still in flight at shutdown");
     }
 }
 
 /// Refuses a client that has too many connections. Completes the TLS handshake first, so that a TLS
 /// client can read the reason.
-async fn refuse_over_limit(
+async fn refuse_excess_connection(
     incoming: impl IncomingStream,
     _permit: OwnedSemaphorePermit,
     stop: CancellationToken,
@@ -141,7 +141,7 @@ async fn refuse_over_limit(
         handshake::send_refusal(&mut stream, TOO_MANY_CONNECTIONS).await.map(|()| stream)
     });
     if let Some(Ok(Ok(stream))) = stop.run_until_cancelled(refuse).await {
-        lingering_close(stream, LINGER_TIMEOUT, &stop).await;
+        shutdown_and_discard_input(stream, LINGER_TIMEOUT, &stop).await;
     }
 }
 
@@ -149,8 +149,8 @@ impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for RpcTcpL
     type Stream = (TcpStream, AgentTls);
     type Peer = SocketAddr;
 
-    async fn run_accept_loop(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
-        let (stream, peer) = self.0.run_accept_loop().await?;
+    async fn accept_connection(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
+        let (stream, peer) = self.0.accept_connection().await?;
         configure_socket(&stream)?;
         Ok(((stream, self.1.clone()), peer))
     }
@@ -160,7 +160,7 @@ impl IncomingStream for (TcpStream, AgentTls) {
     type Stream = AgentConnection;
 
     async fn accept_tls(self) -> io::Result<(AgentConnection, PeerRestriction)> {
-        self.1.accept(self.0).await
+        self.1.accept_rpc(self.0).await
     }
 }
 
@@ -209,7 +209,7 @@ impl RpcListenerContext {
             Some(Ok(Ok(hello))) => hello,
             Some(Ok(Err(error))) => {
                 self.log_refusal(peer, &error);
-                return lingering_close(stream, LINGER_TIMEOUT, &self.stop).await;
+                return shutdown_and_discard_input(stream, LINGER_TIMEOUT, &self.stop).await;
             }
             Some(Err(_)) => {
                 tracing::debug!(%peer, "closed an RPC connection after a handshake timeout");
@@ -231,7 +231,7 @@ impl RpcListenerContext {
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
         let is_allowed = |method: RpcMethod| {
-            method.lane() == hello.lane && (!is_restricted || method.is_open_to_clients())
+            method.traffic_class() == hello.lane && (!is_restricted || method.is_callable_by_any_agent())
         };
         let mut connection = RpcServerConnection::new(stream, &*self.handler, is_allowed, lane);
         if let Err(cause) = connection.run(&self.stop).await {

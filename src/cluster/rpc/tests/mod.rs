@@ -137,7 +137,7 @@ async fn undelivered_call_is_reported_as_unsent() {
         format_response(network.client.call(server_address(1), test_call("echo")).await),
         refused
     );
-    network.cut(2);
+    network.cut_link(2);
     let silent = "cannot reach 10.0.0.2:8300: the host does not answer";
     assert_eq!(
         format_response(network.client.call(server_address(2), test_call("echo")).await),
@@ -179,11 +179,11 @@ async fn disconnect_fails_only_sent_calls() {
     let waits = server.request("wait 60000");
     let breaks = async {
         server.wait_until_started("wait 60000").await;
-        network.cut(1);
+        network.cut_link(1);
         let queued = server.request("echo");
         let healed = async {
             sleep(Duration::from_secs(1)).await;
-            network.heal(1);
+            network.restore_link(1);
         };
         tokio::join!(queued, healed).0
     };
@@ -203,7 +203,7 @@ async fn frozen_server_is_detected_but_slow_call_is_not() {
     assert_eq!(started.elapsed(), Duration::from_secs(25));
     assert_eq!(network.take_disconnects(), []);
     let started = Instant::now();
-    network.freeze(1);
+    network.freeze_link(1);
     let response = server.request("echo").await;
     assert_eq!(response, "no answer from 10.0.0.1:8300: it stopped answering");
     let waited = started.elapsed();

@@ -145,7 +145,7 @@ impl ForwardCache {
         now: Now,
     ) {
         let entry = match self.entries.peek(&query) {
-            Some(CacheEntry::Answer(cached)) if cached.is_within_stale_period(now) => {
+            Some(CacheEntry::Answer(cached)) if cached.is_fresh_or_servable_stale(now) => {
                 CacheEntry::Answer(CachedAnswer { failed_at: Some(now), ..cached })
             }
             _ => CacheEntry::Failed(failure, now),
@@ -165,16 +165,16 @@ impl CachedAnswer {
         if age < self.lifetime {
             return CacheLookup::Fresh(with_remaining_ttls(&self.answer, age));
         }
-        if !self.is_within_stale_period(now) {
+        if !self.is_fresh_or_servable_stale(now) {
             return CacheLookup::Missing;
         }
         CacheLookup::Stale(
-            Arc::new(to_stale(&self.answer, age.saturating_sub(self.lifetime))),
+            Arc::new(to_stale_answer(&self.answer, age.saturating_sub(self.lifetime))),
             recheck,
         )
     }
 
-    fn is_within_stale_period(&self, now: Now) -> bool {
+    fn is_fresh_or_servable_stale(&self, now: Now) -> bool {
         now.since(self.cached_at) < self.lifetime.saturating_add(FORWARD_STALE_MAX)
     }
 }
@@ -241,7 +241,7 @@ fn with_remaining_ttls(answer: &Arc<UpstreamAnswer>, age: Duration) -> Arc<Upstr
 }
 
 /// Returns a copy of an expired answer, marked as stale and with `STALE_TTL_SECS` as its TTLs.
-fn to_stale(answer: &UpstreamAnswer, since: Duration) -> UpstreamAnswer {
+fn to_stale_answer(answer: &UpstreamAnswer, since: Duration) -> UpstreamAnswer {
     let mut answer = UpstreamAnswer { stale_for: Some(since), ..answer.clone() };
     for_each_record(&mut answer, |record| record.ttl = STALE_TTL_SECS);
     answer
@@ -260,7 +260,7 @@ pub(in crate::forward) fn clamp_ttls(mut answer: UpstreamAnswer) -> UpstreamAnsw
 
 /// Caps an answer's TTLs at `SHORT_TTL_SECS`, so that it expires quickly in this cache and in
 /// clients.
-pub(in crate::forward) fn shorten_ttls(mut answer: UpstreamAnswer) -> UpstreamAnswer {
+pub(in crate::forward) fn cap_ttls_at_one_second(mut answer: UpstreamAnswer) -> UpstreamAnswer {
     for_each_record(&mut answer, |record| record.ttl = record.ttl.min(SHORT_TTL_SECS));
     answer
 }

@@ -89,7 +89,7 @@ impl Forwarder {
         seed: u64,
     ) -> Result<Self, ForwardError> {
         let options = ForwarderOptions { in_flight_max, ..ForwarderOptions::default() };
-        let hosts = hosts::resolve_hosts(&config.recursors, &HostAddresses::new()).await;
+        let hosts = hosts::resolve_recursor_host_names(&config.recursors, &HostAddresses::new()).await;
         Self::with_options(config, hosts, listeners, seed, (options, MonotonicClock::start()))
     }
 
@@ -139,7 +139,7 @@ impl Forwarder {
     pub async fn reconfigure(&self, config: &ForwardConfig) -> Result<(), ForwardError> {
         let shared = &self.shared;
         let previous = shared.upstreams.load_full();
-        let hosts = hosts::resolve_hosts(&config.recursors, &previous.hosts).await;
+        let hosts = hosts::resolve_recursor_host_names(&config.recursors, &previous.hosts).await;
         let addresses = shared.recursor_addresses(config, &hosts)?;
         let cache = if previous.addresses() == addresses {
             Arc::clone(&previous.cache)
@@ -178,7 +178,7 @@ impl Forwarder {
     ///
     /// Waits at most [`FORWARD_TIME_MAX`](lictor_base::model::limits::FORWARD_TIME_MAX). Dropping
     /// the future does not cancel the fetch, and its result is still cached.
-    pub async fn fetch(&self, query: UpstreamQuery) -> UpstreamResult {
+    pub async fn answer_from_cache_or_recursors(&self, query: UpstreamQuery) -> UpstreamResult {
         let upstreams = self.shared.upstreams.load_full();
         let stale = match upstreams.cache.lookup(&query, self.shared.clock.now()) {
             CacheLookup::Fresh(answer) | CacheLookup::Stale(answer, FailureRecheck::Later) => {
@@ -195,11 +195,11 @@ impl Forwarder {
         };
         let completion = match join_or_start_fetch(&self.shared, &upstreams, &query) {
             Ok(pending) => pending.wait_for_result(),
-            Err(failure) => return stale_or_failure(stale, failure),
+            Err(failure) => return stale_answer_or_failure(stale, failure),
         };
         let Some(stale) = stale else {
             let fetched = completion.await;
-            telemetry::count_fetch(&fetched);
+            telemetry::count_cache_miss(&fetched);
             return fetched;
         };
         // On timeout, serve the stale answer while the fetch continues and refreshes the cache (RFC
@@ -207,18 +207,18 @@ impl Forwarder {
         match timeout(self.shared.options.stale_after, completion).await {
             Ok(UpstreamResult::Answered(answer)) => {
                 let fetched = UpstreamResult::Answered(answer);
-                telemetry::count_fetch(&fetched);
+                telemetry::count_cache_miss(&fetched);
                 fetched
             }
-            Ok(UpstreamResult::Failed(failure)) => stale_or_failure(Some(stale), failure),
-            Err(_) => stale_or_failure(Some(stale), UpstreamError::Unreachable),
+            Ok(UpstreamResult::Failed(failure)) => stale_answer_or_failure(Some(stale), failure),
+            Err(_) => stale_answer_or_failure(Some(stale), UpstreamError::Unreachable),
         }
     }
 
     /// Triggers a loop probe if `client` is a recursor and `query` is already in flight. Such a
     /// recursor may be forwarding back to this agent, and the probe detects that before the looped
     /// query times out.
-    pub fn observe_client_query(&self, client: IpAddr, query: &UpstreamQuery) {
+    pub fn probe_if_loop_suspected(&self, client: IpAddr, query: &UpstreamQuery) {
         let upstreams = self.shared.upstreams.load();
         let is_recursor = upstreams
             .addresses()
@@ -233,13 +233,13 @@ impl Forwarder {
     /// the recursor as looping. The caller must then respond with REFUSED instead of forwarding.
     #[must_use]
     pub fn intercept_loop_probe(&self, name: &Name) -> bool {
-        let Some(nonce) = probe::parse_nonce(name) else { return false };
+        let Some(nonce) = probe::nonce_from_probe_name(name) else { return false };
         let now = self.shared.clock.now();
-        let Some(recursor) = lock(&self.shared.probes).mark_returned(nonce, now) else {
+        let Some(recursor) = lock(&self.shared.probes).mark_probe_as_looped_back(nonce, now) else {
             return false;
         };
         if lock(&self.shared.upstreams.load().selector)
-            .set_forwarding_path(recursor, ForwardingPath::Loop)
+            .set_loop_status(recursor, ForwardingPath::Loop)
         {
             tracing::warn!(
                 %recursor,
@@ -273,9 +273,9 @@ impl Drop for Forwarder {
 
 impl ForwarderInner {
     /// Re-resolves the recursors that are configured by host name.
-    pub(in crate::forward) async fn refresh_hosts(&self) {
+    pub(in crate::forward) async fn refresh_recursor_addresses(&self) {
         let upstreams = self.upstreams.load_full();
-        let hosts = hosts::resolve_hosts(&upstreams.config.recursors, &upstreams.hosts).await;
+        let hosts = hosts::resolve_recursor_host_names(&upstreams.config.recursors, &upstreams.hosts).await;
         if hosts == upstreams.hosts {
             return;
         }
@@ -315,9 +315,9 @@ impl Default for ForwarderOptions {
 }
 
 /// Returns the stale answer if there is one, and otherwise the failure.
-fn stale_or_failure(stale: Option<Arc<UpstreamAnswer>>, failure: UpstreamError) -> UpstreamResult {
+fn stale_answer_or_failure(stale: Option<Arc<UpstreamAnswer>>, failure: UpstreamError) -> UpstreamResult {
     let fetched = stale.map_or(UpstreamResult::Failed(failure), UpstreamResult::Answered);
-    telemetry::count_fetch(&fetched);
+    telemetry::count_cache_miss(&fetched);
     fetched
 }
 

@@ -58,7 +58,7 @@ impl LoopProbes {
 
     /// Marks the probe with `nonce` as returned. Returns the recursor that it was sent to, or
     /// `None` if it is unknown or expired.
-    pub(in crate::forward) fn mark_returned(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
+    pub(in crate::forward) fn mark_probe_as_looped_back(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
         let mut recent =
             self.sent.iter_mut().filter(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
         let sent = recent.find(|sent| sent.nonce == nonce)?;
@@ -86,7 +86,7 @@ pub(in crate::forward) fn build_probe_query(nonce: u64) -> Result<UpstreamQuery,
 
 /// Extracts the nonce if `name` is a probe name. Checks the label count first to reject most names
 /// cheaply.
-pub(in crate::forward) fn parse_nonce(name: &Name) -> Option<u64> {
+pub(in crate::forward) fn nonce_from_probe_name(name: &Name) -> Option<u64> {
     if usize::from(name.num_labels()) != 1 + PROBE_SUFFIX.len() {
         return None;
     }

@@ -64,7 +64,7 @@ pub(in crate::forward) struct RecursorCandidate {
 
 impl RecursorState {
     /// Returns whether this recursor should be queried after the others.
-    fn is_lame(&self, now: Now) -> bool {
+    fn is_demoted_after_failure(&self, now: Now) -> bool {
         let is_down = 0 < self.failures && self.answers_probes == Some(false);
         is_down || now < self.lame_until
     }
@@ -103,7 +103,7 @@ impl RecursorSelector {
             }
         };
         // The sort is stable, so equally healthy recursors stay in the strategy's order.
-        recursors.sort_by_key(|recursor| recursor.is_lame(now).then_some(recursor.lame_until));
+        recursors.sort_by_key(|recursor| recursor.is_demoted_after_failure(now).then_some(recursor.lame_until));
         let candidate = |recursor: &&RecursorState| {
             let is_fallback = first.is_some_and(|first| first != recursor.address);
             RecursorCandidate { address: recursor.address, format: recursor.format, is_fallback }
@@ -152,7 +152,7 @@ impl RecursorSelector {
 
     /// Returns whether any recursor is failing or looping, in which case probes should run more
     /// often.
-    pub(in crate::forward) fn is_any_unhealthy(&self) -> bool {
+    pub(in crate::forward) fn is_any_recursor_unhealthy(&self) -> bool {
         let is_unhealthy = |recursor: &RecursorState| {
             recursor.path == ForwardingPath::Loop
                 || recursor.answers_probes == Some(false)
@@ -182,7 +182,7 @@ impl RecursorSelector {
     }
 
     /// Records whether a recursor is looping. Returns `true` if this is a change.
-    pub(in crate::forward) fn set_forwarding_path(
+    pub(in crate::forward) fn set_loop_status(
         &mut self,
         address: SocketAddr,
         path: ForwardingPath,
@@ -204,7 +204,7 @@ impl RecursorSelector {
     pub(in crate::forward) fn statuses(&self, now: Now) -> Vec<(SocketAddr, RecursorStatus)> {
         let status = |recursor: &RecursorState| match recursor.path {
             ForwardingPath::Loop => RecursorStatus::Loops,
-            ForwardingPath::Onward if recursor.is_lame(now) => RecursorStatus::Lame,
+            ForwardingPath::Onward if recursor.is_demoted_after_failure(now) => RecursorStatus::Lame,
             ForwardingPath::Onward => RecursorStatus::Good,
         };
         self.recursors.iter().map(|recursor| (recursor.address, status(recursor))).collect()

@@ -63,20 +63,20 @@ fn random_strategy_puts_failed_recursor_last() {
 fn looping_recursor_is_excluded_until_loop_ends() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     assert!(!selector.are_all_recursors_looping());
-    assert!(selector.set_forwarding_path(address(2), ForwardingPath::Loop), "the path changed");
+    assert!(selector.set_loop_status(address(2), ForwardingPath::Loop), "the path changed");
     assert!(
-        !selector.set_forwarding_path(address(2), ForwardingPath::Loop),
+        !selector.set_loop_status(address(2), ForwardingPath::Loop),
         "the path is unchanged"
     );
     assert_eq!(ports_in_order(&selector, 0), [1, 3]);
-    selector.set_forwarding_path(address(1), ForwardingPath::Loop);
-    selector.set_forwarding_path(address(3), ForwardingPath::Loop);
+    selector.set_loop_status(address(1), ForwardingPath::Loop);
+    selector.set_loop_status(address(3), ForwardingPath::Loop);
     assert!(selector.are_all_recursors_looping());
     assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
-    assert!(selector.set_forwarding_path(address(3), ForwardingPath::Onward));
+    assert!(selector.set_loop_status(address(3), ForwardingPath::Onward));
     assert_eq!(ports_in_order(&selector, 0), [3]);
     assert!(
-        !selector.set_forwarding_path(address(9), ForwardingPath::Loop),
+        !selector.set_loop_status(address(9), ForwardingPath::Loop),
         "unknown recursors are ignored"
     );
     assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).are_all_recursors_looping());
@@ -109,7 +109,7 @@ fn probe_detects_recovery() {
         selector.record_failure(address(1), Now(0));
     }
     selector.disable_edns(address(1));
-    assert!(selector.is_any_unhealthy());
+    assert!(selector.is_any_recursor_unhealthy());
     selector.record_missed_probe(address(1));
     assert_eq!(ports_in_order(&selector, 16), [1, 2, 3], "some recursors never answer probes");
     assert!(!selector.record_probe_response(address(1), false), "it still fails real queries");
@@ -118,7 +118,7 @@ fn probe_detects_recovery() {
     assert_eq!(ports_in_order(&selector, 1_000), [2, 3, 1], "it is down");
     assert!(selector.record_probe_response(address(1), true), "it has recovered");
     assert_eq!(ports_in_order(&selector, 1), [1, 2, 3]);
-    assert!(!selector.is_any_unhealthy());
+    assert!(!selector.is_any_recursor_unhealthy());
     let candidate = selector.candidates_in_query_order(Now(0), &mut fastrand::Rng::with_seed(0))[0];
     assert_eq!(candidate.format.edns, EdnsMode::Edns);
 }
@@ -127,7 +127,7 @@ fn probe_detects_recovery() {
 fn statuses_report_each_recursor() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     selector.record_failure(address(1), Now(0));
-    selector.set_forwarding_path(address(2), ForwardingPath::Loop);
+    selector.set_loop_status(address(2), ForwardingPath::Loop);
     let status = |now| selector.statuses(now).into_iter().map(|(_, s)| s).collect::<Vec<_>>();
     assert_eq!(status(Now(0)), [RecursorStatus::Lame, RecursorStatus::Loops, RecursorStatus::Good]);
     let later = Now(0).after(Duration::from_secs(2));

@@ -18,7 +18,7 @@ pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
 }
 
 /// Counts a query that needed a fetch from the recursors.
-pub(in crate::forward) fn count_fetch(fetched: &UpstreamResult) {
+pub(in crate::forward) fn count_cache_miss(fetched: &UpstreamResult) {
     let outcome = match fetched {
         UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
         UpstreamResult::Answered(answer) if answer.rcode == ResponseCode::NXDomain => "nxdomain",
@@ -43,7 +43,7 @@ pub(in crate::forward) fn count_case_mismatch() {
 }
 
 /// Counts a reply that does not match its query.
-pub(in crate::forward) fn count_wrong_reply() {
+pub(in crate::forward) fn count_mismatched_reply() {
     metrics::counter!("lictor.forward.wrong_replies").increment(1);
 }
 

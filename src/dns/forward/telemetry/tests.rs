@@ -10,7 +10,7 @@ use metrics::{
 };
 
 use super::{
-    count_cache_hit, count_case_mismatch, count_fetch, count_sent_query, count_wrong_reply,
+    count_cache_hit, count_case_mismatch, count_cache_miss, count_sent_query, count_mismatched_reply,
     record_fetch_time,
 };
 use crate::forward::wire::QueryTransport;
@@ -84,9 +84,9 @@ fn every_outcome_has_a_metric() {
     };
     let (yes, no) = (ResponseCode::NoError, ResponseCode::NXDomain);
     let formatted = capture_metrics(|| {
-        count_fetch(&answer(yes, None));
-        count_fetch(&answer(no, None));
-        count_fetch(&answer(no, Some(Duration::ZERO)));
+        count_cache_miss(&answer(yes, None));
+        count_cache_miss(&answer(no, None));
+        count_cache_miss(&answer(no, Some(Duration::ZERO)));
         count_cache_hit(&answer(yes, None));
         count_cache_hit(&answer(no, None));
         count_cache_hit(&answer(yes, Some(Duration::ZERO)));
@@ -98,12 +98,12 @@ fn every_outcome_has_a_metric() {
         ];
         for failure in failures {
             count_cache_hit(&UpstreamResult::Failed(failure));
-            count_fetch(&UpstreamResult::Failed(failure));
+            count_cache_miss(&UpstreamResult::Failed(failure));
         }
         count_sent_query(QueryTransport::Udp);
         count_sent_query(QueryTransport::Tcp);
         count_case_mismatch();
-        count_wrong_reply();
+        count_mismatched_reply();
         record_fetch_time(Duration::from_micros(1_500));
     });
     expect![[r#"

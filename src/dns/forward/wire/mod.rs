@@ -312,7 +312,7 @@ fn is_meta_record(record: &Record) -> bool {
 
 /// Returns the format in which to retry the same recursor, or `None` if no retry can help. A retry
 /// only switches from UDP to TCP or turns EDNS off, so there are at most three attempts.
-pub(in crate::forward) fn retry_format(
+pub(in crate::forward) fn query_format_for_retry(
     format: QueryFormat,
     verdict: &ReplyVerdict,
 ) -> Option<QueryFormat> {

@@ -7,7 +7,7 @@ use hickory_proto::serialize::binary::BinEncodable;
 
 use super::{
     CaseEcho, EdnsMode, EncodedQuery, QnameCase, QueryEntropy, QueryFormat, QueryTransport,
-    ReplyMismatch, ReplyVerdict, classify_reply, encode_query, retry_format,
+    ReplyMismatch, ReplyVerdict, classify_reply, encode_query, query_format_for_retry,
 };
 use crate::forward::scripted::{self, ScriptedAction};
 use crate::forward::selector::INITIAL_FORMAT;
@@ -183,7 +183,7 @@ fn mangled_replies_do_not_panic() {
         }
         mangled.truncate(rng.usize(0..=mangled.len()));
         let verdict = classify_reply(&sent_query, QueryTransport::Tcp, &mangled);
-        let _ = retry_format(INITIAL_FORMAT, &verdict);
+        let _ = query_format_for_retry(INITIAL_FORMAT, &verdict);
     }
 }
 
@@ -284,14 +284,14 @@ fn recursor_is_queried_at_most_three_times() {
         ReplyVerdict::Nonsense,
     ];
     for first in &verdicts {
-        let Some(second) = retry_format(INITIAL_FORMAT, first) else { continue };
+        let Some(second) = query_format_for_retry(INITIAL_FORMAT, first) else { continue };
         for verdict in &verdicts {
-            let Some(third) = retry_format(second, verdict) else { continue };
+            let Some(third) = query_format_for_retry(second, verdict) else { continue };
             for verdict in &verdicts {
-                assert_eq!(retry_format(third, verdict), None, "{first:?} {verdict:?}");
+                assert_eq!(query_format_for_retry(third, verdict), None, "{first:?} {verdict:?}");
             }
         }
     }
     let error = &verdicts[6];
-    assert_eq!(retry_format(INITIAL_FORMAT, error), None, "the next recursor is queried");
+    assert_eq!(query_format_for_retry(INITIAL_FORMAT, error), None, "the next recursor is queried");
 }

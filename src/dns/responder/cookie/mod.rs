@@ -23,7 +23,7 @@ impl std::fmt::Debug for CookieSecret {
 
 /// Returns whether a COOKIE option has a valid length: an 8-byte client cookie, optionally followed
 /// by a server cookie of 8 to 32 bytes (RFC 7873 §4).
-pub(super) fn is_well_formed(value: &[u8]) -> bool {
+pub(super) fn has_valid_cookie_length(value: &[u8]) -> bool {
     matches!(value.len(), CLIENT_BYTES | 16..=40)
 }
 

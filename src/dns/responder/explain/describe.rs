@@ -28,7 +28,7 @@ pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
 }
 
 /// Describes what a query name refers to.
-pub(super) fn describe_target(target: &Target<'_>) -> String {
+pub(super) fn describe_query_name_meaning(target: &Target<'_>) -> String {
     match &target.kind {
         NameKind::Apex => "the zone apex".to_owned(),
         NameKind::NameServer => "the name servers of the domain".to_owned(),

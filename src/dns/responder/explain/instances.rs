@@ -26,7 +26,7 @@ pub(super) struct InstanceReportDraft {
 }
 
 /// Evaluates each instance of a service that `viewer` may read, in catalog order.
-pub(super) fn evaluate_instances(
+pub(super) fn explain_service_instances(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     (name, tag): (&str, Option<&str>),
@@ -35,8 +35,8 @@ pub(super) fn evaluate_instances(
     let eligible = match outcome {
         LookupOutcome::Instances(service) => {
             let included =
-                service.instances.values().filter(|instance| answer_context.is_included(instance));
-            trace_instance_outcomes(
+                service.instances.values().filter(|instance| answer_context.is_instance_selected_by_query(instance));
+            collect_records_per_instance(
                 answer_context,
                 &included.collect::<Vec<_>>(),
                 answer_context.service_settings(service),
@@ -44,7 +44,7 @@ pub(super) fn evaluate_instances(
         }
         _ => Vec::new(),
     };
-    evaluate_instances_by_rule(answer_context, eligible, (name, viewer), |instance| {
+    explain_instances_with_filter(answer_context, eligible, (name, viewer), |instance| {
         let (verdict, reason) = match evaluate_instance(
             instance,
             tag,
@@ -53,17 +53,17 @@ pub(super) fn evaluate_instances(
         ) {
             eligibility::Eligibility::Hidden => (InstanceVerdict::Hidden, acl_denied_reason()),
             eligibility::Eligibility::Eligible => {
-                (InstanceVerdict::Eligible, eligible_reason(instance))
+                (InstanceVerdict::Eligible, describe_why_eligible(instance))
             }
             eligibility::Eligibility::OtherTag => {
                 (InstanceVerdict::OtherTag, tag_mismatch_reason(instance))
             }
             eligibility::Eligibility::Critical => {
-                (InstanceVerdict::Critical, describe_deciding_check(instance))
+                (InstanceVerdict::Critical, describe_worst_check(instance))
             }
             eligibility::Eligibility::Warning => {
                 let reason =
-                    format!("{}, and `only_passing` is set", describe_deciding_check(instance));
+                    format!("{}, and `only_passing` is set", describe_worst_check(instance));
                 (InstanceVerdict::Warning, reason)
             }
         };
@@ -80,7 +80,7 @@ pub(super) struct InstanceEvaluation {
 
 /// Applies `rule` to each instance of a service that `viewer` may read. `eligible` lists the
 /// instances that pass the rule, in catalog order.
-pub(super) fn evaluate_instances_by_rule(
+pub(super) fn explain_instances_with_filter(
     answer_context: &AnswerContext<'_>,
     eligible: Vec<EligibleInstance<'_>>,
     (service, viewer): (&str, &Authorizer),
@@ -143,14 +143,14 @@ impl EligibleInstance<'_> {
 }
 
 /// Rebuilds the answer for `instances` and records the outcome for each of them.
-pub(super) fn trace_instance_outcomes<'k>(
+pub(super) fn collect_records_per_instance<'k>(
     answer_context: &AnswerContext<'_>,
     instances: &[&'k Arc<Instance>],
     settings: ServiceDnsSettings,
 ) -> Vec<EligibleInstance<'k>> {
     let mut events: Vec<(Arc<Instance>, InstanceOutcome)> = Vec::with_capacity(instances.len());
     let all = instances.iter().copied();
-    let answer = answer_context.instances_answer_with_observer(
+    let answer = answer_context.build_answer_reporting_outcomes(
         all,
         settings,
         usize::MAX,
@@ -209,23 +209,23 @@ pub(super) fn acl_denied_reason() -> String {
     "the agent's token may not read its node or its service".to_owned()
 }
 
-fn eligible_reason(instance: &Instance) -> String {
+fn describe_why_eligible(instance: &Instance) -> String {
     // Point out nodes that were restored from a snapshot or imported from Consul: no agent in this
     // cluster runs their checks.
     let mut checks = instance.node_checks.iter();
     let caveat =
-        checks.find(|check| check.is_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
-    healthy_reason(instance)
+        checks.find(|check| check.is_restored_node_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
+    describe_why_healthy(instance)
         + &caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
 }
 
-fn healthy_reason(instance: &Instance) -> String {
+fn describe_why_healthy(instance: &Instance) -> String {
     match (instance.status(), instance.checks().count()) {
         (_, 0) => "it has no checks".to_owned(),
         (HealthStatus::Passing, 1) => "its check passes".to_owned(),
         (HealthStatus::Passing, count) => format!("its {count} checks pass"),
         (HealthStatus::Warning | HealthStatus::Critical, _) => {
-            format!("{}, and `only_passing` is not set", describe_deciding_check(instance))
+            format!("{}, and `only_passing` is not set", describe_worst_check(instance))
         }
     }
 }
@@ -260,7 +260,7 @@ fn to_printable(character: char) -> char {
 }
 
 /// Describes the check that determines the health of an instance.
-fn describe_deciding_check(instance: &Instance) -> String {
+fn describe_worst_check(instance: &Instance) -> String {
     describe_check(instance.worst_check())
 }
 

@@ -67,12 +67,12 @@ pub fn explain(
     let envelope =
         ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
     let mut names = NameTrace::new(viewer);
-    if let Some(answer) = super::answer_without_catalog(&question, context, incoming) {
+    if let Some(answer) = super::answer_if_denied_or_chaos(&question, context, incoming) {
         return Some(
             LookupTrace { answer, dependency: None, names }.into_explanation(&envelope, rng),
         );
     }
-    let (answer, dependency) = chain::resolve_chain(&question, context, rng, &mut names);
+    let (answer, dependency) = chain::resolve_following_cnames(&question, context, rng, &mut names);
     Some(LookupTrace { answer, dependency, names }.into_explanation(&envelope, rng))
 }
 
@@ -132,7 +132,7 @@ impl LookupTrace {
             is_truncated,
         };
         let (message, sent) = written.build_report();
-        let limit = written.describe_limit(message.answers);
+        let limit = written.describe_answer_record_limit(message.answers);
         let names = names.into_reports_for_message(&sent, &limit);
         DnsExplanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
     }
@@ -179,7 +179,7 @@ fn answer_report(
     envelope: &ResponseEnvelope<'_>,
 ) -> AnswerReport {
     let line = |record: &ResourceRecord| format_record(record, envelope.question);
-    let stale_ede = envelope.stale_ede(answer.is_from_catalog, answer.rcode);
+    let stale_ede = envelope.extended_error_if_stale(answer.is_from_catalog, answer.rcode);
     let edes = [answer.ede, stale_ede].into_iter().flatten();
     let set = |set: &AdditionalSet| -> Vec<String> {
         let record = |(ttl, data): &(_, RecordData)| {
@@ -255,12 +255,12 @@ impl WrittenMessage<'_> {
             answers: parsed.answers.len(),
             authorities: parsed.authorities.len(),
             additionals: parsed.additionals.len(),
-            left_out: self.describe_omissions(&parsed),
+            left_out: self.describe_omitted_records(&parsed),
         };
         (message, parsed.answers.iter().map(|record| rdata_comparison_key(&record.data)).collect())
     }
 
-    fn describe_omissions(&self, parsed: &Message) -> Vec<String> {
+    fn describe_omitted_records(&self, parsed: &Message) -> Vec<String> {
         let mut omissions = Vec::new();
         let least = if self.answer.is_sampled { "at least " } else { "" };
         let mut add = |section_name: &str, all: usize, written: usize, reason: &str| {
@@ -271,7 +271,7 @@ impl WrittenMessage<'_> {
         };
         let bytes = self.size_limits().bytes;
         let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
-        add("answers", self.encoded.answer_count(), answers, &self.describe_limit(answers));
+        add("answers", self.encoded.answer_count(), answers, &self.describe_answer_record_limit(answers));
         let full = format!("the size limit is {bytes} bytes");
         add("authority records", self.encoded.authorities().len(), authorities, &full);
         let additionals = self.answer.additional_sets.iter().map(|set| set.records.len()).sum();
@@ -285,7 +285,7 @@ impl WrittenMessage<'_> {
     }
 
     /// Describes the limit that cut the answer section off after `written` records.
-    fn describe_limit(&self, written: usize) -> String {
+    fn describe_answer_record_limit(&self, written: usize) -> String {
         let budget = self.size_limits();
         if written == self.encoded.answers_max {
             let first = self.answer.answers.first();

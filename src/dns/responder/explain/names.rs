@@ -34,27 +34,27 @@ impl LookupObserver for NameTrace {
             (_, NameKind::Service { name, .. } | NameKind::Instance { service: name, .. }) => {
                 Some(view.service_revision(name))
             }
-            (_, NameKind::Query { name }) => Some(prepared::query_revision(view, name)),
+            (_, NameKind::Query { name }) => Some(prepared::prepared_query_revision(view, name)),
             (_, NameKind::Node { name }) => Some(view.node_revision(name)),
             (MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6, _) => {
                 Some(view.revision())
             }
         };
         let drafts = match &target.kind {
-            NameKind::Service { name, tag } => instances::evaluate_instances(
+            NameKind::Service { name, tag } => instances::explain_service_instances(
                 answer_context,
                 outcome,
                 (name, tag.as_deref()),
                 &self.viewer,
             ),
-            NameKind::Instance { service, .. } => instances::evaluate_instances(
+            NameKind::Instance { service, .. } => instances::explain_service_instances(
                 answer_context,
                 outcome,
                 (service, None),
                 &self.viewer,
             ),
             NameKind::Query { name } => {
-                prepared::evaluate_instances(answer_context, outcome, name, &self.viewer)
+                prepared::explain_prepared_query_instances(answer_context, outcome, name, &self.viewer)
             }
             NameKind::Apex
             | NameKind::NameServer
@@ -74,7 +74,7 @@ impl LookupObserver for NameTrace {
         let report = NameReport {
             name: zone::format_name(&answer_context.question.name.to_name()),
             zone: describe::zone_report(target.zone),
-            meaning: describe::describe_target(target),
+            meaning: describe::describe_query_name_meaning(target),
             outcome: describe::describe_outcome(outcome, &drafts, &self.viewer),
             revision: revision.map(|revision| revision.0),
             instances: Vec::new(),
@@ -90,7 +90,7 @@ impl NameTrace {
 
     /// Returns the reports for a query that produced no response message.
     pub(super) fn into_reports(self) -> Vec<NameReport> {
-        self.into_adjusted_reports(|_| {})
+        self.into_reports_mapping_instances(|_| {})
     }
 
     /// Returns the reports, marking each eligible instance as included if one of its records is in
@@ -100,7 +100,7 @@ impl NameTrace {
         sent: &BTreeSet<String>,
         limit: &str,
     ) -> Vec<NameReport> {
-        self.into_adjusted_reports(|draft| {
+        self.into_reports_mapping_instances(|draft| {
             if draft.report.verdict != InstanceVerdict::Eligible {
                 return;
             }
@@ -113,7 +113,7 @@ impl NameTrace {
         })
     }
 
-    fn into_adjusted_reports(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
+    fn into_reports_mapping_instances(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
         let finish = |(report, drafts): (NameReport, Vec<InstanceReportDraft>)| {
             let instances = drafts.into_iter().map(|mut draft| {
                 change(&mut draft);

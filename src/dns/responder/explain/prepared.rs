@@ -19,7 +19,7 @@ use crate::responder::prepared::{PreparedQueryMatch, query_authorizer};
 use crate::responder::resolve::LookupOutcome;
 
 /// Evaluates each instance of a prepared query's service, in catalog order.
-pub(super) fn evaluate_instances(
+pub(super) fn explain_prepared_query_instances(
     answer_context: &AnswerContext<'_>,
     outcome: &LookupOutcome<'_>,
     name: &str,
@@ -35,8 +35,8 @@ pub(super) fn evaluate_instances(
         LookupOutcome::Prepared(executed) => {
             let included = executed.service.instances.values();
             let included: Vec<_> =
-                included.filter(|instance| executed.is_included(instance)).collect();
-            instances::trace_instance_outcomes(
+                included.filter(|instance| executed.includes_instance(instance)).collect();
+            instances::collect_records_per_instance(
                 answer_context,
                 &included,
                 answer_context.prepared_query_settings(executed),
@@ -45,7 +45,7 @@ pub(super) fn evaluate_instances(
         _ => Vec::new(),
     };
     let service = filter.service.clone();
-    instances::evaluate_instances_by_rule(
+    instances::explain_instances_with_filter(
         answer_context,
         eligible,
         (&service, viewer),
@@ -62,8 +62,8 @@ pub(super) fn evaluate_instances(
 }
 
 /// Returns the latest revision at which the prepared query table or the query's service changed.
-pub(super) fn query_revision(view: &View, name: &str) -> Revision {
-    let queries = view.tables().prepared_queries;
+pub(super) fn prepared_query_revision(view: &View, name: &str) -> Revision {
+    let queries = view.table_revisions().prepared_queries;
     match view.resolve_prepared_query(name) {
         Ok(Some(found)) => queries.max(view.service_revision(&found.filter.service)),
         Ok(None) | Err(_) => queries,
@@ -89,12 +89,12 @@ pub(super) fn describe_query(executed: &PreparedQueryMatch<'_>, viewer: &Authori
 
 fn evaluate_instance(instance: &Instance, filter: &InstanceFilter) -> InstanceEvaluation {
     let (verdict, reason) = match filter.evaluate(instance) {
-        FilterVerdict::Included => (InstanceVerdict::Eligible, eligible_reason(instance, filter)),
+        FilterVerdict::Included => (InstanceVerdict::Eligible, describe_why_eligible(instance, filter)),
         FilterVerdict::Critical => {
-            (InstanceVerdict::Critical, describe_deciding_check(instance, filter))
+            (InstanceVerdict::Critical, describe_worst_unignored_check(instance, filter))
         }
         FilterVerdict::Warning => {
-            let check = describe_deciding_check(instance, filter);
+            let check = describe_worst_unignored_check(instance, filter);
             (InstanceVerdict::Warning, format!("{check}, and `OnlyPassing` is set"))
         }
         FilterVerdict::NodeMeta => {
@@ -109,15 +109,15 @@ fn evaluate_instance(instance: &Instance, filter: &InstanceFilter) -> InstanceEv
     InstanceEvaluation { verdict, reason }
 }
 
-fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
-    let ignored = instance.checks().filter(|check| !filter.considers_check(check)).count();
+fn describe_why_eligible(instance: &Instance, filter: &InstanceFilter) -> String {
+    let ignored = instance.checks().filter(|check| !filter.is_check_included(check)).count();
     let counted = instance.checks().count() - ignored;
-    let checks = match (filter.status(instance), counted) {
+    let checks = match (filter.status_without_ignored_checks(instance), counted) {
         (_, 0) => "it has no applicable checks".to_owned(),
         (HealthStatus::Passing, 1) => "its check passes".to_owned(),
         (HealthStatus::Passing, count) => format!("its {count} checks pass"),
         (HealthStatus::Warning | HealthStatus::Critical, _) => {
-            format!("{}, and `OnlyPassing` is not set", describe_deciding_check(instance, filter))
+            format!("{}, and `OnlyPassing` is not set", describe_worst_unignored_check(instance, filter))
         }
     };
     if ignored == 0 { checks } else { format!("{checks}, {ignored} ignored") }
@@ -125,8 +125,8 @@ fn eligible_reason(instance: &Instance, filter: &InstanceFilter) -> String {
 
 /// Describes the check that determines the instance's health, skipping checks that the query
 /// ignores.
-fn describe_deciding_check(instance: &Instance, filter: &InstanceFilter) -> String {
-    let status = filter.status(instance);
-    let decides = |check: &&Arc<Check>| filter.considers_check(check) && check.status == status;
+fn describe_worst_unignored_check(instance: &Instance, filter: &InstanceFilter) -> String {
+    let status = filter.status_without_ignored_checks(instance);
+    let decides = |check: &&Arc<Check>| filter.is_check_included(check) && check.status == status;
     describe_check(instance.checks().find(decides))
 }

@@ -20,7 +20,7 @@ use crate::responder::effective_address::EffectiveAddress;
 use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::qname::NAME_BYTES_MAX;
 use crate::responder::record::{
-    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, address_name, cname_rdata,
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, hex_addr_dns_name, cname_rdata,
     meta_to_txt, node_name, parse_host_name,
 };
 use crate::responder::small_map::SmallIndexMap;
@@ -56,14 +56,14 @@ impl AnswerContext<'_> {
     /// Builds the answer from the eligible instances of a service. The records to send are selected
     /// later, for each response.
     pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
-        let instances = sample_instances(service, rng)
+        let instances = instances_shuffled_if_many(service, rng)
             .into_iter()
-            .filter(|instance| self.is_included(instance));
-        self.instances_answer(instances, self.service_settings(service))
+            .filter(|instance| self.is_instance_selected_by_query(instance));
+        self.build_answer_from_instances(instances, self.service_settings(service))
     }
 
     /// Returns whether an instance is eligible and matches the query name.
-    pub(super) fn is_included(&self, instance: &Instance) -> bool {
+    pub(super) fn is_instance_selected_by_query(&self, instance: &Instance) -> bool {
         let tag = match &self.target.kind {
             NameKind::Service { tag, .. } => tag.as_deref(),
             _ => None,
@@ -82,12 +82,12 @@ impl AnswerContext<'_> {
     }
 
     /// Builds records for `instances`, stopping once they exceed the maximum message size.
-    pub(super) fn instances_answer<'i>(
+    pub(super) fn build_answer_from_instances<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
     ) -> Answer {
-        self.instances_answer_with_observer(
+        self.build_answer_reporting_outcomes(
             instances,
             dns_settings,
             MESSAGE_BYTES_MAX,
@@ -97,7 +97,7 @@ impl AnswerContext<'_> {
 
     /// Builds records for `instances`, stopping once they exceed `bytes_max`. Calls `observe` with
     /// the outcome for each instance, or for each address of a dual-stack instance.
-    pub(super) fn instances_answer_with_observer<'i>(
+    pub(super) fn build_answer_reporting_outcomes<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
         dns_settings: ServiceDnsSettings,
@@ -114,7 +114,7 @@ impl AnswerContext<'_> {
                     AnswerRecord::new(
                         OwnerName::Question,
                         dns_settings.ttl,
-                        dns_sd::instance_txt(instance, self.config()),
+                        dns_sd::build_instance_txt_rdata(instance, self.config()),
                     )
                 };
                 Answer::authoritative(instances.take(1).map(text).collect())
@@ -128,10 +128,10 @@ impl AnswerContext<'_> {
     /// Returns the address of an instance, or that of its node if the instance's address would be a
     /// CNAME to the query name itself.
     fn instance_address<'i>(&self, instance: &'i Instance) -> EffectiveAddress<'i> {
-        let address = EffectiveAddress::for_instance(instance, self.network_scope());
+        let address = EffectiveAddress::for_instance(instance, self.client_lan_or_wan());
         match address.cname_target().and_then(parse_host_name) {
             Some(name) if self.is_question_name(&name) => {
-                EffectiveAddress::for_node(&instance.node, self.network_scope())
+                EffectiveAddress::for_node(&instance.node, self.client_lan_or_wan())
             }
             Some(_) | None => address,
         }
@@ -170,7 +170,7 @@ impl AnswerContext<'_> {
             }
             for ip in address.ips.iter() {
                 has_address = true;
-                if !self.wants_address(ip) {
+                if !self.qtype_matches_address_family(ip) {
                     observe(instance, InstanceOutcome::OtherFamily(ip));
                     continue;
                 }
@@ -225,7 +225,7 @@ impl AnswerContext<'_> {
             // CPU overlap the cache misses.
             let mut candidates = Vec::with_capacity(count.min(SRV_BATCH_SIZE));
             let next = instances.by_ref().take(SRV_BATCH_SIZE);
-            candidates.extend(next.map(|instance| self.srv_candidate(instance)));
+            candidates.extend(next.map(|instance| self.collect_srv_fields(instance)));
             (!candidates.is_empty()).then_some(candidates)
         });
         for candidate in candidates.flatten() {
@@ -233,7 +233,7 @@ impl AnswerContext<'_> {
                 break;
             }
             let (instance, node) = (candidate.instance, &candidate.instance.node);
-            let has_txt = is_meta_txt_enabled && glue::should_add_meta_txt(&node.meta);
+            let has_txt = is_meta_txt_enabled && glue::node_meta_fits_srv_answer(&node.meta);
             let is_named = has_txt || candidate.address.is_node_address;
             let node_name = is_named.then(|| node_name(&node.name, self.domain())).flatten();
             let Some(resolved) = self.srv_target(node, &candidate.address, node_name.as_ref())
@@ -272,10 +272,10 @@ impl AnswerContext<'_> {
         }
     }
 
-    fn srv_candidate<'i>(&self, instance: &'i Arc<Instance>) -> SrvCandidate<'i> {
+    fn collect_srv_fields<'i>(&self, instance: &'i Arc<Instance>) -> SrvCandidate<'i> {
         let service = &instance.service;
         let port =
-            self.network_scope().tagged_port(&service.tagged_addresses).unwrap_or(service.port);
+            self.client_lan_or_wan().tagged_port(&service.tagged_addresses).unwrap_or(service.port);
         let weight = instance.weight();
         SrvCandidate { instance, address: self.instance_address(instance), weight, port }
     }
@@ -301,14 +301,14 @@ impl AnswerContext<'_> {
             Some(name) if address.is_node_address => {
                 (SrvTargetKey::Node(node.name.folded()), name.clone())
             }
-            Some(_) | None => (SrvTargetKey::Addresses(ips), address_name(ips, self.domain())?),
+            Some(_) | None => (SrvTargetKey::Addresses(ips), hex_addr_dns_name(ips, self.domain())?),
         };
         Some(ResolvedSrvTarget { key, name, ips })
     }
 }
 
 /// Returns the instances of a service, shuffled if they might not all fit into one message.
-pub(super) fn sample_instances<'i>(
+pub(super) fn instances_shuffled_if_many<'i>(
     service: &'i ServiceEntry,
     rng: &fastrand::Rng,
 ) -> Vec<&'i Arc<Instance>> {

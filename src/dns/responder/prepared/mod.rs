@@ -17,7 +17,7 @@ use crate::responder::QueryContext;
 use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
 use crate::responder::cache::CacheDependency;
 use crate::responder::eligibility::is_visible;
-use crate::responder::instances::{ServiceDnsSettings, sample_instances};
+use crate::responder::instances::{ServiceDnsSettings, instances_shuffled_if_many};
 use crate::responder::question::QuestionSection;
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason, UnhealthyCounts};
 use crate::responder::resolve::{DnsClient, LookupOutcome, is_denied_by_acl};
@@ -44,7 +44,7 @@ pub(super) fn resolve_prepared_query<'k>(
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
     let view = context.view;
-    let forwarded = context.upstream.remote_caller().and_then(|caller| caller.query.clone());
+    let forwarded = context.upstream.forwarding_datacenter_params().and_then(|caller| caller.query.clone());
     let is_forwarded = forwarded.is_some();
     let found = match forwarded
         .map_or_else(|| view.resolve_prepared_query(name), |query| Ok(Some(query)))
@@ -52,14 +52,14 @@ pub(super) fn resolve_prepared_query<'k>(
         Ok(Some(found)) => found,
         // A template cannot be executed by its id.
         Ok(None) | Err(TemplateError::ById) => {
-            return negative_outcome(view, name, NxDomainReason::UnknownQuery);
+            return nxdomain_or_empty_non_terminal(view, name, NxDomainReason::UnknownQuery);
         }
         Err(_) => return LookupOutcome::NotReady(ExtendedErrorKind::TemplateFailed),
     };
     let Ok(acl) = query_authorizer(&found.query, context) else {
         return LookupOutcome::NotReady(ExtendedErrorKind::TokenRejected);
     };
-    let is_eligible = |instance: &Arc<Instance>| is_included(instance, &found.filter, &acl);
+    let is_eligible = |instance: &Arc<Instance>| passes_filter_and_acl(instance, &found.filter, &acl);
     let service = view.service(&found.filter.service);
     let Some(service) = service.filter(|service| service.instances.values().any(is_eligible))
     else {
@@ -69,17 +69,17 @@ pub(super) fn resolve_prepared_query<'k>(
             // one on its failover list.
             return LookupOutcome::NxDomain(reason);
         }
-        return resolve_failover(question, &found, client, context)
-            .unwrap_or_else(|| negative_outcome(view, name, reason));
+        return resolve_in_failover_datacenters(question, &found, client, context)
+            .unwrap_or_else(|| nxdomain_or_empty_non_terminal(view, name, reason));
     };
     let near_context = NearContext { agent: &context.config.node, client: client.address };
-    let near = view.resolve_near(&found.query.service.near, &near_context);
+    let near = view.resolve_near_parameter(&found.query.service.near, &near_context);
     LookupOutcome::Prepared(Box::new(PreparedQueryMatch { found, service, acl, near }))
 }
 
 /// Fails over a prepared query that has no local instances. Returns `None` if it has no known
 /// failover datacenter.
-fn resolve_failover<'k>(
+fn resolve_in_failover_datacenters<'k>(
     question: &QuestionSection<'_>,
     found: &ResolvedQuery,
     client: DnsClient,
@@ -101,14 +101,14 @@ fn resolve_failover<'k>(
 }
 
 /// Returns whether an instance matches the query's filter and is readable with `acl`.
-fn is_included(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
+fn passes_filter_and_acl(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
     filter.evaluate(instance) == FilterVerdict::Included && is_visible(instance, acl)
 }
 
 /// Returns NXDOMAIN, or NODATA if the name is an empty non-terminal (RFC 4592 §2.2.2), such as
 /// `_tcp.query.consul` or the parent of a dotted query name.
-fn negative_outcome<'k>(view: &View, name: &str, reason: NxDomainReason) -> LookupOutcome<'k> {
-    if name.starts_with('_') || view.has_prepared_query_subdomain(name) {
+fn nxdomain_or_empty_non_terminal<'k>(view: &View, name: &str, reason: NxDomainReason) -> LookupOutcome<'k> {
+    if name.starts_with('_') || view.has_prepared_query_below_name(name) {
         return LookupOutcome::NoData;
     }
     LookupOutcome::NxDomain(reason)
@@ -155,12 +155,12 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
 }
 
 impl PreparedQueryMatch<'_> {
-    pub(super) fn is_included(&self, instance: &Instance) -> bool {
-        is_included(instance, &self.found.filter, &self.acl)
+    pub(super) fn includes_instance(&self, instance: &Instance) -> bool {
+        passes_filter_and_acl(instance, &self.found.filter, &self.acl)
     }
 
     /// Returns whether the order of the records depends on the client's address.
-    fn is_client_specific(&self) -> bool {
+    fn is_sorted_by_client_proximity(&self) -> bool {
         self.found.query.service.near == NEAR_CLIENT
     }
 
@@ -174,7 +174,7 @@ impl PreparedQueryMatch<'_> {
         // for one message. That takes milliseconds, so unless the order depends on the client, it
         // is cached for up to `DNS_SAMPLE_AGE_MAX`.
         let is_reranked =
-            !query.service.near.is_empty() && (self.is_client_specific() || !answer.is_sampled);
+            !query.service.near.is_empty() && (self.is_sorted_by_client_proximity() || !answer.is_sampled);
         let is_uncacheable = is_reranked || !query.token.is_empty();
         if is_uncacheable || self.found.origin == QueryOrigin::Unbounded {
             return None;
@@ -185,7 +185,7 @@ impl PreparedQueryMatch<'_> {
         }
         let name = &self.service.name;
         let revision = view.service_revision(name.folded());
-        Some(CacheDependency::Prepared(view.tables().prepared_queries, name.clone(), revision))
+        Some(CacheDependency::Prepared(view.table_revisions().prepared_queries, name.clone(), revision))
     }
 }
 
@@ -197,11 +197,11 @@ impl AnswerContext<'_> {
         rng: &mut fastrand::Rng,
     ) -> Answer {
         let (settings, is_client_specific) =
-            (self.prepared_query_settings(executed), executed.is_client_specific());
-        let is_eligible = |instance: &&Arc<Instance>| executed.is_included(instance);
+            (self.prepared_query_settings(executed), executed.is_sorted_by_client_proximity());
+        let is_eligible = |instance: &&Arc<Instance>| executed.includes_instance(instance);
         let Some(near) = &executed.near else {
-            let included = sample_instances(executed.service, rng).into_iter().filter(is_eligible);
-            return Answer { is_client_specific, ..self.instances_answer(included, settings) };
+            let included = instances_shuffled_if_many(executed.service, rng).into_iter().filter(is_eligible);
+            return Answer { is_client_specific, ..self.build_answer_from_instances(included, settings) };
         };
         let mut included: Vec<_> =
             executed.service.instances.values().filter(is_eligible).collect();
@@ -210,7 +210,7 @@ impl AnswerContext<'_> {
         Answer {
             order: AnswerOrder::Ranked,
             is_client_specific,
-            ..self.instances_answer(included.into_iter(), settings)
+            ..self.build_answer_from_instances(included.into_iter(), settings)
         }
     }
 

@@ -62,7 +62,7 @@ impl LiveZone<'_> {
             (&["_tcp"], &["_tcp", "service"]),
         ];
         let is_usable =
-            |(name, _): &(&[&str], _)| self.has_datacenter_names() || !name.contains(&datacenter);
+            |(name, _): &(&[&str], _)| self.can_use_datacenter_in_names() || !name.contains(&datacenter);
         for (name, target) in dnames.into_iter().filter(is_usable) {
             let data = self
                 .name_in_domain(target)
@@ -89,15 +89,15 @@ impl LiveZone<'_> {
 
     /// Returns whether names can include the datacenter, which is impossible if its name is a
     /// keyword such as `service`.
-    fn has_datacenter_names(&self) -> bool {
-        !target::is_keyword(self.context.config.datacenter.folded())
+    fn can_use_datacenter_in_names(&self) -> bool {
+        !target::is_lookup_keyword(self.context.config.datacenter.folded())
     }
 
     fn visit_name_servers(&self, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
         let (domain, servers) = (self.domain, resolve::name_server_nodes(self.context));
         let mut names: Vec<_> = servers
             .iter()
-            .filter(|_| self.has_datacenter_names())
+            .filter(|_| self.can_use_datacenter_in_names())
             .filter_map(|node| Some(node_name(&node.name, domain)?.to_name()))
             .collect();
         names.extend(names.is_empty().then(|| domain.name_server.clone()));
@@ -145,7 +145,7 @@ impl LiveZone<'_> {
         for (tag, instances) in self.instances_by_tag(service) {
             let name_kind = NameKind::Service { name: name.into(), tag: tag.map(Into::into) };
             let build_full = |answer_context: &AnswerContext<'_>| {
-                answer_context.instances_answer_with_observer(
+                answer_context.build_answer_reporting_outcomes(
                     instances.iter().copied(),
                     answer_context.service_settings(service),
                     TRANSFER_RRSET_BYTES_MAX,
@@ -168,7 +168,7 @@ impl LiveZone<'_> {
                     self.answer_for_name(name.as_ref()?, *qtype, &name_kind, build_full)
                 }) {
                     is_truncated |= answer.is_sampled;
-                    self.visit_addr_names(&answer, visited_addr_names, visit);
+                    self.visit_srv_target_addresses(&answer, visited_addr_names, visit);
                     // A CNAME cannot coexist with other records, so skip the remaining types. The
                     // SRV records are still available under the RFC 2782 name.
                     if answer
@@ -203,7 +203,7 @@ impl LiveZone<'_> {
         groups
     }
 
-    fn visit_addr_names(
+    fn visit_srv_target_addresses(
         &self,
         answer: &Answer,
         visited_addr_names: &mut HashSet<Vec<u8>>,

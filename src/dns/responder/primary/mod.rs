@@ -128,13 +128,13 @@ fn check_client_allowed(
 /// within one second have equal signatures. Encryption prevents third parties from capturing and
 /// replaying such a message.
 #[must_use]
-pub fn needs_nonce(incoming: &IncomingQuery<'_>) -> bool {
+pub fn update_needs_deduplication_nonce(incoming: &IncomingQuery<'_>) -> bool {
     let is_encrypted = match incoming.transport {
         DnsTransport::Udp | DnsTransport::Tcp => false,
         DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => true,
     };
     let signed_id = || {
-        tsig::original_id_at(
+        tsig::read_tsig_original_id(
             incoming.bytes,
             question::parse_query(incoming, true).ok()?.signature_at?,
         )

@@ -35,7 +35,7 @@ pub struct ServedZones {
     inputs: Option<ServedZonesInputs>,
 }
 
-/// The result of [`ServedZones::sync_with`].
+/// The result of [`ServedZones::sync_with_catalog`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum ServedZonesChange {
     /// The configuration, the files or the catalog's readiness changed, so any zone may be new or
@@ -57,7 +57,7 @@ struct ZoneCopy {
 }
 
 impl ServedZones {
-    /// Replaces the zone files. They take effect with the next call of [`Self::sync_with`].
+    /// Replaces the zone files. They take effect with the next call of [`Self::sync_with_catalog`].
     pub fn set_files(&mut self, files: &ZoneSet) {
         self.files = files.iter().map(|zone| (zone.folded_apex(), Arc::clone(zone))).collect();
         self.inputs = None;
@@ -65,7 +65,7 @@ impl ServedZones {
 
     /// Brings the zones up to date with `view`. Unless the whole set must be rebuilt, only changed
     /// zones are visited.
-    pub fn sync_with(&mut self, view: &View, config: &Arc<ResponderConfig>) -> ServedZonesChange {
+    pub fn sync_with_catalog(&mut self, view: &View, config: &Arc<ResponderConfig>) -> ServedZonesChange {
         let (is_ready, stored) = (view.is_ready(), view.dynamic_zones());
         let inputs =
             ServedZonesInputs { config: Arc::clone(config), is_ready, stored: stored.clone() };
@@ -82,7 +82,7 @@ impl ServedZones {
             | DiffItem::Update { new: (apex, _), .. }
             | DiffItem::Remove(apex, _)) = difference;
             if config.primary.zones.contains(apex)
-                && let Some(zone) = self.refresh_zone(apex, view, config)
+                && let Some(zone) = self.sync_dynamic_zone(apex, view, config)
             {
                 self.zones.replace(zone);
                 updated.push(apex.clone());
@@ -110,14 +110,14 @@ impl ServedZones {
         self.copies.retain(|apex, _| config.primary.zones.contains(apex));
         let apexes = config.primary.zones.iter();
         let dynamic: Vec<_> =
-            apexes.filter_map(|apex| self.refresh_zone(apex, view, config)).collect();
+            apexes.filter_map(|apex| self.sync_dynamic_zone(apex, view, config)).collect();
         let files = self.files.iter().filter(|(apex, _)| !is_dynamic_zone(apex, config));
         self.zones = ZoneSet::new(files.map(|(_, zone)| Arc::clone(zone)).chain(dynamic));
     }
 
     /// Applies any catalog changes to a dynamic zone and returns the version to serve, or `None` if
     /// the catalog is not loaded yet.
-    fn refresh_zone(
+    fn sync_dynamic_zone(
         &mut self,
         apex: &str,
         view: &View,

@@ -101,7 +101,7 @@ pub(super) fn authorize_transfer(
             refused(format!("a transfer of `{zone}` needs a key, or an entry in `dns_secondaries`"))
         }
         // RFC 5936 §4.2: AXFR over UDP is not defined.
-        _ if question.qtype == RecordType::AXFR && is_single_reply_transport(incoming) => {
+        _ if question.qtype == RecordType::AXFR && transport_allows_one_reply_only(incoming) => {
             Err(PrimaryError::new(ResponseCode::NotImp, "AXFR needs TCP"))
         }
         _ => Ok(PrimaryTask::Transfer),
@@ -135,7 +135,7 @@ pub fn build_transfer(
     let serials = source
         .serial()
         .zip(ixfr_client_serial(incoming.bytes).filter(|_| question.qtype == RecordType::IXFR));
-    if !is_single_reply_transport(incoming)
+    if !transport_allows_one_reply_only(incoming)
         && serials.is_none_or(|(local, client_serial)| is_newer_serial(local, client_serial))
     {
         match &source {
@@ -162,7 +162,7 @@ pub fn build_transfer(
         .ok_or_else(|| failed("a record of the zone is too large for a DNS message"))
 }
 
-fn is_single_reply_transport(incoming: &IncomingQuery<'_>) -> bool {
+fn transport_allows_one_reply_only(incoming: &IncomingQuery<'_>) -> bool {
     matches!(incoming.transport, DnsTransport::Udp | DnsTransport::Https)
 }
 

@@ -84,7 +84,7 @@ pub(super) fn verify_signature<'k>(
     let mut message = bytes.get(..offset).unwrap_or_default().to_vec();
     adjust_additional_count(&mut message, -1);
     let secret = hmac_key(key);
-    let expected = hmac::sign(&secret, &record.digest_input(&message, &record.encode_variables()));
+    let expected = hmac::sign(&secret, &record.bytes_to_sign(&message, &record.encode_tsig_variables()));
     let (sent, full) = (record.mac.len(), expected.as_ref().len());
     let length_message = || format!("the MAC has {sent} bytes instead of {full}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
@@ -129,7 +129,7 @@ pub(super) fn verify_signature<'k>(
 
 /// Returns the original message id from the TSIG record at `offset`. Unlike the id in the header,
 /// it is covered by the signature.
-pub(super) fn original_id_at(bytes: &[u8], offset: usize) -> Option<u16> {
+pub(super) fn read_tsig_original_id(bytes: &[u8], offset: usize) -> Option<u16> {
     TsigRecord::parse(MessageCursor { bytes, offset }).map(|record| record.original_id)
 }
 
@@ -175,12 +175,12 @@ impl TsigSigner {
             let previous_mac =
                 if previous_mac.is_empty() { previous_mac } else { length_prefixed(&previous_mac) };
             let tail = if std::mem::take(&mut self.is_first) {
-                record.encode_variables()
+                record.encode_tsig_variables()
             } else {
-                record.encode_timers()
+                record.encode_time_and_fudge()
             };
             record.mac =
-                hmac::sign(key, &[previous_mac, record.digest_input(message, &tail)].concat())
+                hmac::sign(key, &[previous_mac, record.bytes_to_sign(message, &tail)].concat())
                     .as_ref()
                     .into();
         }
@@ -211,7 +211,7 @@ impl TsigRecord {
         let (id, error) = (self.original_id.to_be_bytes(), self.error.to_be_bytes());
         let data = [
             &*canonical_wire_name(&self.algorithm),
-            &self.encode_timers(),
+            &self.encode_time_and_fudge(),
             &length_prefixed(&self.mac),
             &id,
             &error,
@@ -229,26 +229,26 @@ impl TsigRecord {
 
     /// Returns the bytes to sign. They use the original message id, since a forwarder may have
     /// changed it (RFC 8945 §4.3.2).
-    fn digest_input(&self, message: &[u8], tail: &[u8]) -> Vec<u8> {
+    fn bytes_to_sign(&self, message: &[u8], tail: &[u8]) -> Vec<u8> {
         [&self.original_id.to_be_bytes(), message.get(2..).unwrap_or_default(), tail].concat()
     }
 
     /// Returns the fields of this record that the MAC covers (RFC 8945 §4.3.3).
-    fn encode_variables(&self) -> Vec<u8> {
+    fn encode_tsig_variables(&self) -> Vec<u8> {
         let (key, algorithm) =
             (canonical_wire_name(&self.key_name), canonical_wire_name(&self.algorithm));
         [
             &*key,
             &CLASS_AND_TTL,
             &algorithm,
-            &self.encode_timers(),
+            &self.encode_time_and_fudge(),
             &self.error.to_be_bytes(),
             &length_prefixed(&self.other),
         ]
         .concat()
     }
 
-    fn encode_timers(&self) -> Vec<u8> {
+    fn encode_time_and_fudge(&self) -> Vec<u8> {
         u48_to_be_bytes(self.time).into_iter().chain(self.fudge.to_be_bytes()).collect()
     }
 }

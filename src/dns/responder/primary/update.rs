@@ -60,7 +60,7 @@ pub(super) fn authorize_update(
         .ok_or_else(|| refused_error(format!("key `{key_name}` may not update `{zone}`")))?;
     let stored = context.view.dynamic_zone(&zone);
     let [required, updates] =
-        parse_sections(&message, &apex)?.map(|section| use_stored_rdata_case(section, stored));
+        parse_prerequisite_and_update_sections(&message, &apex)?.map(|section| match_case_of_stored_rdata(section, stored));
     let (prerequisites, mut changes) = (parse_prerequisites(required)?, Vec::new());
     for updates in updates {
         let UpdateRecord { name, record, .. } = &updates;
@@ -126,7 +126,7 @@ pub fn outcome_to_rcode(
 }
 
 /// Parses the prerequisite section and the update section, and returns them in that order.
-fn parse_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
+fn parse_prerequisite_and_update_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
     let unreadable = || malformed_update_error("a record of the update cannot be read");
     let mut cursor = MessageCursor { bytes, offset: 6 };
     let mut header = || {
@@ -172,7 +172,7 @@ fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)
 /// This is needed because the catalog compares RDATA byte by byte. Older server versions lowercased
 /// names only in NS, CNAME, PTR, SOA, MX and SRV data, so a stored NAPTR record, for example, may
 /// have uppercase names or exist in several case variants.
-fn use_stored_rdata_case(
+fn match_case_of_stored_rdata(
     section: Vec<UpdateRecord>,
     zone: Option<&DynamicZone>,
 ) -> Vec<UpdateRecord> {

@@ -100,7 +100,7 @@ impl DnsClient {
 
 impl LookupOutcome<'_> {
     /// Returns whether the name resolved to data registered in the catalog.
-    pub(super) fn is_in_catalog(&self) -> bool {
+    pub(super) fn is_found_in_catalog(&self) -> bool {
         match self {
             Self::Instances(_)
             | Self::Prepared(_)
@@ -130,24 +130,24 @@ pub(super) fn resolve_target<'k>(
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let outcome = dispatch_by_zone_kind(question, target, client, context);
+    let outcome = resolve_by_zone_kind(question, target, client, context);
     match outcome {
         // A name above the apex of a served zone must exist, because NXDOMAIN would deny that zone
         // as well (RFC 8020).
-        LookupOutcome::NxDomain(_) if target::is_at_or_above_apex(&question.name, context) => {
+        LookupOutcome::NxDomain(_) if target::is_served_apex_or_ancestor(&question.name, context) => {
             LookupOutcome::NoData
         }
         outcome => outcome,
     }
 }
 
-fn dispatch_by_zone_kind<'k>(
+fn resolve_by_zone_kind<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    if context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some()) {
+    if context.upstream.forwarding_datacenter_params().is_some_and(|caller| caller.query.is_some()) {
         // Another datacenter forwarded a prepared query along with its definition. The name in the
         // question is only meaningful there, so it is ignored.
         return resolve_prepared_query(question, "", client, context);
@@ -163,7 +163,7 @@ fn dispatch_by_zone_kind<'k>(
         MatchedZone::Unloaded(_) if context.config.server_zones.is_empty() => {
             LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
         }
-        MatchedZone::Unloaded(_) => remote::resolve_in_dynamic_zone(question, client, context),
+        MatchedZone::Unloaded(_) => remote::resolve_dynamic_zone_via_server(question, client, context),
         MatchedZone::Outside if target.kind == NameKind::Resolver => LookupOutcome::NoData,
         MatchedZone::Outside => resolve_via_recursors(question, client, context),
         // Names in another datacenter do not depend on the state of the local catalog.
@@ -181,21 +181,21 @@ fn dispatch_by_zone_kind<'k>(
         {
             LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age))
         }
-        MatchedZone::Domain(_) if !context.view.is_complete() => {
-            remote::resolve_uncached(question, target, client, context)
+        MatchedZone::Domain(_) if !context.view.has_entire_catalog() => {
+            remote::resolve_if_not_cached_locally(question, target, client, context)
                 .unwrap_or_else(|| resolve_in_catalog(question, target, client, context))
         }
         MatchedZone::Domain(_) => resolve_in_catalog(question, target, client, context),
-        MatchedZone::Reverse4 | MatchedZone::Reverse6 if !context.view.is_complete() => {
-            remote::resolve_reverse(question, client, context)
+        MatchedZone::Reverse4 | MatchedZone::Reverse6 if !context.view.has_entire_catalog() => {
+            remote::resolve_reverse_via_server(question, client, context)
         }
         MatchedZone::Reverse4 | MatchedZone::Reverse6 => {
             let outcome = resolve_in_catalog(question, target, client, context);
             // Most addresses are not in the catalog, so fall back to recursors.
             let can_recurse = context.config.is_recursive && client.recursion_desired;
             if can_recurse
-                && !outcome.is_in_catalog()
-                && !is_local_reverse_zone(question, target, context)
+                && !outcome.is_found_in_catalog()
+                && !is_local_reverse_apex_query(question, target, context)
             {
                 return resolve_via_recursors(question, client, context);
             }
@@ -206,7 +206,7 @@ fn dispatch_by_zone_kind<'k>(
 
 /// Returns whether this is an SOA or DS query for a reverse zone that contains catalog addresses.
 /// It must not be forwarded, because local answers for those addresses use this zone's SOA.
-fn is_local_reverse_zone(
+fn is_local_reverse_apex_query(
     question: &QuestionSection<'_>,
     target: &Target<'_>,
     context: &QueryContext<'_>,
@@ -226,7 +226,7 @@ fn resolve_in_zone<'k>(
     let name = question.name.to_name();
     // A name above another zone exists (RFC 8020), and wildcards do not match existing names (RFC
     // 4592 §2.2.1).
-    if target::is_at_or_above_apex(&question.name, context) && !zone.has_name(&name) {
+    if target::is_served_apex_or_ancestor(&question.name, context) && !zone.has_name(&name) {
         return ZoneAnswer::new(name, ZoneOutcome::NoData);
     }
     let mut found = zone.lookup(&name, question.qtype);
@@ -272,10 +272,10 @@ fn resolve_in_catalog<'k>(
         NameKind::Service { name, tag } => resolve_service(context, name, tag.as_deref()),
         NameKind::Instance { service, label } => resolve_instance(context, service, label),
         NameKind::ServiceTypes => {
-            LookupOutcome::DnsSdNames(dns_sd::service_types(&question.name, context))
+            LookupOutcome::DnsSdNames(dns_sd::list_dns_sd_service_types(&question.name, context))
         }
         NameKind::BrowseDomain => {
-            LookupOutcome::DnsSdNames(dns_sd::browse_domain(&question.name).into_iter().collect())
+            LookupOutcome::DnsSdNames(dns_sd::domain_after_dns_sd_labels(&question.name).into_iter().collect())
         }
         NameKind::Node { name } => {
             match view.node(name).filter(|entry| acl.can_read_node(&entry.node.name)) {
@@ -293,7 +293,7 @@ fn resolve_in_catalog<'k>(
         }
         NameKind::Query { name } => resolve_prepared_query(question, name, client, context),
         NameKind::Addresses(ips) => LookupOutcome::Addresses(*ips),
-        NameKind::Reverse(ip) => resolve_reverse(context, *ip),
+        NameKind::Reverse(ip) => resolve_ip_in_catalog(context, *ip),
         NameKind::InDatacenter { name, otherwise: fallback } => {
             remote::resolve_in_datacenter(question, (name, *fallback), client, context)
         }
@@ -337,7 +337,7 @@ pub(super) fn is_denied_by_acl<N>(
 
 /// Finds the node or service with an IP address. Nodes take precedence over services, and ties are
 /// broken by name to keep the answer stable.
-fn resolve_reverse<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOutcome<'k> {
+fn resolve_ip_in_catalog<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOutcome<'k> {
     let (view, acl) = (context.view, context.acl);
     if let Some(entry) = view.nodes_by_ip(ip).find(|entry| acl.can_read_node(&entry.node.name)) {
         return LookupOutcome::NodeAt(&entry.node);

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use crate::responder::question::QuestionSection;
 use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::resolve::{
-    DnsClient, LookupOutcome, has_visible_address_in, resolve_reverse,
+    DnsClient, LookupOutcome, has_visible_address_in, resolve_ip_in_catalog,
 };
 use crate::responder::upstream::UpstreamResult;
 use crate::responder::{QueryContext, remote};
@@ -42,14 +42,14 @@ pub(super) fn fall_back_to_catalog<'k>(
     if context.is_catalog_too_stale() {
         return LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age));
     }
-    let exists = if context.view.is_complete() {
+    let exists = if context.view.has_entire_catalog() {
         let exists = has_visible_address_in(context, network);
         if exists && wants_ptr {
-            return resolve_reverse(context, network.addr());
+            return resolve_ip_in_catalog(context, network.addr());
         }
         exists
     } else {
-        match remote::query_server(question, client, context) {
+        match remote::server_result_or_pending(question, client, context) {
             LookupOutcome::FromServer(UpstreamResult::Answered(reply))
                 if !wants_ptr || reply.answers.is_empty() =>
             {

@@ -47,7 +47,7 @@ pub(super) fn resolve_service<'k>(
         && service
             .instances
             .values()
-            .any(|instance| is_eligible(instance, context) && has_tag_below(instance, tag))
+            .any(|instance| is_eligible(instance, context) && has_tag_with_dotted_suffix(instance, tag))
     {
         return LookupOutcome::NoData;
     }
@@ -86,7 +86,7 @@ pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryCont
 
 /// Returns whether an instance has a tag whose DNS name is below that of `folded_tag`, as `a.b` is
 /// below `b`. Tags that are too long for a DNS name are ignored.
-fn has_tag_below(instance: &Instance, folded_tag: &str) -> bool {
+fn has_tag_with_dotted_suffix(instance: &Instance, folded_tag: &str) -> bool {
     instance
         .service
         .tags

@@ -29,7 +29,7 @@ mod reverse;
 
 mod subzone;
 
-pub(super) use self::zone::{MatchedZone, is_at_or_above_apex};
+pub(super) use self::zone::{MatchedZone, is_served_apex_or_ancestor};
 
 /// The zone that a query name belongs to, and what the name refers to.
 #[derive(Clone, Debug)]
@@ -125,7 +125,7 @@ pub(super) fn classify_name<'a>(
         });
     }
     let soa_labels =
-        zone.label_count() + subzone_label_count(question, labels.as_deref(), zone, context);
+        zone.label_count() + soa_owner_labels_below_apex(question, labels.as_deref(), zone, context);
     let kind = match (labels, zone) {
         (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
             NameKind::Elsewhere
@@ -134,16 +134,16 @@ pub(super) fn classify_name<'a>(
         (None, MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6) => {
             NameKind::Absent(InvalidNameReason::Form)
         }
-        (Some(labels), MatchedZone::Domain(_)) => classify_in_domain(&labels, config),
-        (Some(labels), MatchedZone::Reverse4) => reverse::classify_v4(&labels),
-        (Some(labels), MatchedZone::Reverse6) => reverse::classify_v6(&labels),
+        (Some(labels), MatchedZone::Domain(_)) => classify_catalog_name(&labels, config),
+        (Some(labels), MatchedZone::Reverse4) => reverse::classify_in_addr_arpa_name(&labels),
+        (Some(labels), MatchedZone::Reverse6) => reverse::classify_ip6_arpa_name(&labels),
     };
     Target { zone, kind, soa_labels }
 }
 
 /// Returns how many labels the owner of the SOA record has in addition to the zone's apex, for
 /// example 1 for `service.consul` in `consul`.
-fn subzone_label_count(
+fn soa_owner_labels_below_apex(
     question: &QuestionSection<'_>,
     labels: Option<&[Cow<'_, str>]>,
     zone: MatchedZone<'_>,
@@ -153,10 +153,10 @@ fn subzone_label_count(
     match (zone, labels) {
         // RFC 4035 §3.1.4.1: the parent zone answers for DS records.
         (MatchedZone::Domain(_), [_, parent @ ..]) if question.qtype == RecordType::DS => {
-            subzone::count_subzone_labels(parent, context)
+            subzone::count_soa_owner_labels(parent, context)
         }
-        (MatchedZone::Domain(_), _) => subzone::count_subzone_labels(labels, context),
-        _ => reverse::network_label_count(labels, zone),
+        (MatchedZone::Domain(_), _) => subzone::count_soa_owner_labels(labels, context),
+        _ => reverse::count_reverse_zone_labels(labels, zone),
     }
 }
 
@@ -168,7 +168,7 @@ fn fold_label(label: &[u8]) -> Option<Cow<'_, str>> {
 }
 
 /// Classifies the labels to the left of the catalog domain.
-fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
+fn classify_catalog_name<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     match labels {
         [] => return NameKind::Apex,
         [word] if word == "ns" => return NameKind::NameServer,
@@ -197,7 +197,7 @@ fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKi
         NameKeyword::Service => classify_service(before, config),
         NameKeyword::Node if before.is_empty() => NameKind::Empty,
         NameKeyword::Node => NameKind::Node { name: join_labels(before) },
-        NameKeyword::Addr => classify_addr(before),
+        NameKeyword::Addr => classify_hex_addr_name(before),
         NameKeyword::Query => classify_prepared_query(before),
         NameKeyword::Mesh => NameKind::Absent(InvalidNameReason::Mesh),
     }
@@ -217,7 +217,7 @@ pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
     pairs.any(|(service, protocol)| service.starts_with(b"_") && protocol.starts_with(b"_"))
 }
 
-pub(super) fn is_keyword(word: &str) -> bool {
+pub(super) fn is_lookup_keyword(word: &str) -> bool {
     NameKeyword::from_label(word).is_some()
 }
 
@@ -354,10 +354,10 @@ fn strip_underscore<'a>(label: &Cow<'a, str>) -> Option<Cow<'a, str>> {
     Some(word).filter(|word| !word.is_empty())
 }
 
-fn classify_addr<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
+fn classify_hex_addr_name<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     let parsed = match labels {
         [] => return NameKind::Empty,
-        [label] => DualStackAddress::from_label(label),
+        [label] => DualStackAddress::from_hex_label(label),
         _ => None,
     };
     parsed.map_or(NameKind::Absent(InvalidNameReason::Address), NameKind::Addresses)

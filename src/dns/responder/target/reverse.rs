@@ -9,12 +9,12 @@ use ipnet::{IpNet, PrefixLenError};
 use crate::responder::target::{InvalidNameReason, MatchedZone, NameKind};
 
 /// Classifies the labels to the left of `in-addr.arpa`.
-pub(super) fn classify_v4<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
+pub(super) fn classify_in_addr_arpa_name<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     classify_reverse_name(labels, parse_reverse_v4)
 }
 
 /// Classifies the labels to the left of `ip6.arpa`.
-pub(super) fn classify_v6<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
+pub(super) fn classify_ip6_arpa_name<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     classify_reverse_name(labels, parse_reverse_v6)
 }
 
@@ -23,7 +23,7 @@ pub(super) fn classify_v6<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
 /// A resolver may be configured to forward any reverse zone to this agent, and it rejects an SOA
 /// from above that zone. Every /24 or /64 network, and every name above one, is therefore treated
 /// as a zone.
-pub(super) fn network_label_count(labels: &[Cow<'_, str>], zone: MatchedZone<'_>) -> usize {
+pub(super) fn count_reverse_zone_labels(labels: &[Cow<'_, str>], zone: MatchedZone<'_>) -> usize {
     let (labels_max, is_part): (usize, fn(&str) -> bool) = match zone {
         MatchedZone::Static(_)
         | MatchedZone::Unloaded(_)

@@ -17,15 +17,15 @@ use crate::responder::target::{DatacenterSuffix, NameKeyword, parse_datacenter_s
 
 /// Counts the labels that the subzone adds to the domain. `labels` are the query name's labels to
 /// the left of the domain.
-pub(super) fn count_subzone_labels(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
+pub(super) fn count_soa_owner_labels(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
     let mut suffixes = (1..=LABELS_MAX).rev().filter_map(|count| {
         let start = labels.len().checked_sub(count)?;
         labels.get(start..)
     });
-    suffixes.find(|suffix| is_subzone(suffix, context)).map_or(0, <[_]>::len)
+    suffixes.find(|suffix| can_own_soa_record(suffix, context)).map_or(0, <[_]>::len)
 }
 
-fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
+fn can_own_soa_record(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
     let Some((first, rest)) = labels.split_first() else { return false };
     // Only the rightmost keyword determines the kind of name, so a keyword to its left does not
     // start a subzone.
@@ -48,7 +48,7 @@ fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
         // from there, since such a query keeps its original name. Any other such name is answered
         // by that datacenter or does not exist.
         (Some(_), DatacenterSuffix::Remote(_)) => {
-            context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some())
+            context.upstream.forwarding_datacenter_params().is_some_and(|caller| caller.query.is_some())
         }
     }
 }

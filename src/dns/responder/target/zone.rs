@@ -61,7 +61,7 @@ impl<'c> MatchedZone<'c> {
             _ => None,
         };
         let within = |zones: &'c ZoneSet| {
-            zones.find_within_labels(&name.to_name(), labels).map(Self::Static)
+            zones.find_zone_with_max_labels(&name.to_name(), labels).map(Self::Static)
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
         let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);
@@ -85,12 +85,12 @@ impl<'c> MatchedZone<'c> {
 
 /// Returns whether the apex of a served zone is at or below `name`. Such a name exists, whichever
 /// zone answers for it (RFC 8020).
-pub(in crate::responder) fn is_at_or_above_apex(
+pub(in crate::responder) fn is_served_apex_or_ancestor(
     name: &QName<'_>,
     context: &QueryContext<'_>,
 ) -> bool {
     let (zones, trees) = (context.zones, [REVERSE4, REVERSE6]);
-    context.config.has_apex_below(name)
+    context.config.has_apex_at_or_below(name)
         || trees.iter().any(|tree| QName::parse(tree).is_some_and(|it| it.ends_with(name.folded())))
         || !zones.is_empty() && zones.has_apex_at_or_below(&name.to_name())
 }

@@ -96,7 +96,7 @@ fn record_count_is_limited() {
     }
     let mut sources = source::SourceMap::default();
     let _ = sources.add_file("zone", b"abc");
-    let errors = sources.locate_diagnostics(&diagnostics.errors);
+    let errors = sources.to_errors_with_locations(&diagnostics.errors);
     let output: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(output, ["zone:1:2: more than 8000000 records\n  hint: split the zone"]);
 }

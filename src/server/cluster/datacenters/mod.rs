@@ -62,7 +62,7 @@ impl DatacenterRouter {
         let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
         let JoinSettings { start_join: start, retry_join: retry, .. } = &config.join_wan;
         let joins_wan = !start.is_empty() || !retry.is_empty();
-        let primary = config.primary_datacenter().map(|name| (name.clone(), new_route()));
+        let primary = config.remote_primary_datacenter().map(|name| (name.clone(), new_randomized_server_route()));
         let entries = ArcSwap::default();
         Self(Arc::new(DatacenterRouterInner {
             local,
@@ -79,12 +79,12 @@ impl DatacenterRouter {
 
     /// Forwards a subscription request from an agent of this datacenter to the primary datacenter.
     /// Returns `None` if this datacenter is the primary.
-    pub(in crate::server) async fn forward_to_primary(
+    pub(in crate::server) async fn forward_subscription_to_primary_dc(
         &self,
         body: Bytes,
     ) -> Option<Result<Bytes, RpcError>> {
         let route = self.route_to_primary()?;
-        Some(route.forward_subscription(&*self.0.transport, body).await)
+        Some(route.forward_subscription_to_primary_dc(&*self.0.transport, body).await)
     }
 
     /// Returns the route to the primary datacenter's servers, or `None` if this datacenter is the
@@ -168,7 +168,7 @@ impl DatacenterRouter {
             let existing = before.iter().find(|entry| entry.area.datacenter == datacenter);
             let (route, relay) = match existing {
                 Some(entry) => (entry.route.clone(), Arc::clone(&entry.relay)),
-                None => self.route_and_relay(&datacenter),
+                None => self.build_route_and_http_relay(&datacenter),
             };
             let alive: Vec<_> = alive_servers(&servers).iter().map(|peer| peer.address).collect();
             route.set_servers(&alive);
@@ -192,10 +192,10 @@ impl DatacenterRouter {
         self.0.entries.store(Arc::new(entries));
     }
 
-    fn route_and_relay(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
+    fn build_route_and_http_relay(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
         let DatacenterRouterInner { tls, bind_addr, hold_timeout, stop, primary, .. } = &*self.0;
         let existing = primary.as_ref().filter(|(name, _)| name == datacenter);
-        let route = existing.map_or_else(new_route, |(_, route)| route.clone());
+        let route = existing.map_or_else(new_randomized_server_route, |(_, route)| route.clone());
         let dialer = TcpDialer { tls: tls.clone(), bind_addr: Some(*bind_addr) };
         let relay = ServerRelay::new(dialer, route.clone(), *hold_timeout, stop.clone());
         (route, Arc::new(relay))
@@ -205,7 +205,7 @@ impl DatacenterRouter {
 /// Creates a route with a random server order, which spreads the load over the remote datacenter's
 /// servers.
 #[expect(clippy::disallowed_methods, reason = "the seed only affects load balancing")]
-fn new_route() -> ServerRoute {
+fn new_randomized_server_route() -> ServerRoute {
     ServerRoute::new(fastrand::u64(..))
 }
 
@@ -226,7 +226,7 @@ impl DatacenterEntry {
 }
 
 impl DatacenterDirectory for DatacenterRouter {
-    fn list(&self) -> Vec<DatacenterServers> {
+    fn list_datacenters(&self) -> Vec<DatacenterServers> {
         let entries = self.0.entries.load();
         let mut areas: Vec<DatacenterServers> =
             entries.iter().map(|entry| entry.area.clone()).collect();
@@ -236,7 +236,7 @@ impl DatacenterDirectory for DatacenterRouter {
         areas
     }
 
-    fn relay_to(&self, datacenter: &str) -> Option<Arc<dyn Relay>> {
+    fn relay_to_datacenter(&self, datacenter: &str) -> Option<Arc<dyn Relay>> {
         if !self.is_remote_datacenter(datacenter) {
             return None;
         }

@@ -32,7 +32,7 @@ fn datacenters_are_sorted_by_rtt() {
     let (config, stop) = (Config::new(false), CancellationToken::new());
     let router = DatacenterRouter::new(&config, Arc::new(NullTransport), AgentTls::default(), stop);
     let names = |router: &DatacenterRouter| -> Vec<String> {
-        router.list().iter().map(|area| area.datacenter.to_string()).collect()
+        router.list_datacenters().iter().map(|area| area.datacenter.to_string()).collect()
     };
     assert_eq!(names(&router), ["dc1"]);
     let servers = [
@@ -46,8 +46,8 @@ fn datacenters_are_sorted_by_rtt() {
     let measured = measured.map(|(server, coordinate)| (server.name.clone(), coordinate)).into();
     router.rebuild_routes(&servers, Coordinate::origin(), &measured);
     expect![[r#"["dc1", "near", "far", "away"]"#]].assert_eq(&format!("{:?}", names(&router)));
-    assert!(router.relay_to("near").is_some());
+    assert!(router.relay_to_datacenter("near").is_some());
     // A datacenter whose servers have all failed stays known, but requests do not wait for it.
-    assert!(router.relay_to("away").is_none() && router.is_remote_datacenter("away"));
-    assert!(router.relay_to("dc1").is_none() && router.relay_to("nowhere").is_none());
+    assert!(router.relay_to_datacenter("away").is_none() && router.is_remote_datacenter("away"));
+    assert!(router.relay_to_datacenter("dc1").is_none() && router.relay_to_datacenter("nowhere").is_none());
 }

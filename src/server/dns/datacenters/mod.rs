@@ -72,7 +72,7 @@ async fn send_query(
     let Ok(query) = ServerQuery::new(question) else {
         return Ok(UpstreamResult::Failed(UpstreamError::Useless));
     };
-    let request = caller.build_request(query.bytes(), Some(visit));
+    let request = caller.build_resolve_request(query.bytes(), Some(visit));
     let reply = datacenters.forward_dns_query(folded_name, &request, time_limit).await?;
     let answer = query.parse_reply(&reply);
     Ok(answer.map_or(UpstreamResult::Failed(UpstreamError::Useless), |answer| {

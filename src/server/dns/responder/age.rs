@@ -33,7 +33,7 @@ impl CatalogAge {
 
 impl DnsResponder {
     /// Periodically samples the age of this server's catalog until `stop` is cancelled.
-    pub(in crate::server) async fn sample_catalog_age(
+    pub(in crate::server) async fn track_time_since_leader_contact(
         self: Arc<Self>,
         proposer: Arc<dyn Proposer>,
         stop: CancellationToken,
@@ -57,22 +57,22 @@ impl DnsResponder {
 
     /// Returns whether this server has just restarted and is about to publish its stored catalog.
     /// Always false for a server that is not in a cluster.
-    pub(super) fn is_loading_stored_catalog(&self) -> bool {
+    pub(super) fn is_loading_catalog_after_restart(&self) -> bool {
         let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
         !self.reader.load().is_ready()
             && Instant::now() < self.age.load_deadline
             && self.primary.proposer.as_ref().is_some_and(is_member)
     }
 
-    /// Waits while [`DnsResponder::is_loading_stored_catalog`] is true, because a late answer is
+    /// Waits while [`DnsResponder::is_loading_catalog_after_restart`] is true, because a late answer is
     /// better for the client than SERVFAIL.
-    pub(in crate::server::dns) async fn wait_for_stored_catalog(&self) {
+    pub(in crate::server::dns) async fn wait_until_catalog_loaded(&self) {
         if self.reader.load().is_ready() {
             return;
         }
         // The topic does not matter, because the first published view wakes every waiter.
         let mut published = self.reader.register_waiter(vec![Topic::Restore]);
-        if self.is_loading_stored_catalog() {
+        if self.is_loading_catalog_after_restart() {
             let _ = timeout_at(self.age.load_deadline, published.changed()).await;
         }
     }

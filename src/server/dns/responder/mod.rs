@@ -95,7 +95,7 @@ impl DnsResponder {
         let responder = Self {
             reader,
             token: DnsToken::new(tokens),
-            config: ArcSwap::from_pointee(effective_config(config, &forwarder)),
+            config: ArcSwap::from_pointee(build_responder_config(config, &forwarder)),
             zones: ZoneState::default(),
             primary: PrimaryState::new(proposer, seed),
             age: CatalogAge::new(),
@@ -104,7 +104,7 @@ impl DnsResponder {
             fetcher: UpstreamFetcher::new(forwarder, servers, datacenters, &node, rng.fork()),
             node,
         };
-        responder.publish_zones(Some(zones));
+        responder.rebuild_served_zones(Some(zones));
         responder
     }
 
@@ -130,7 +130,7 @@ impl DnsResponder {
         &self,
         caller: Option<&DnsCaller>,
     ) -> ResponderSnapshot {
-        match caller.and_then(DnsCaller::delegated_acl) {
+        match caller.and_then(DnsCaller::forwarding_agent_authorizer) {
             Some(acl) => ResponderSnapshot { acl: acl.clone(), ..self.snapshot() },
             None => self.snapshot(),
         }
@@ -151,10 +151,10 @@ impl DnsResponder {
         if snapshot.needs_token_lookup && !responder::primary::is_signed_update(incoming) {
             return QueryDisposition::Fetch(Vec::new());
         }
-        let upstream = self.fetcher.upstream_source(FetchResults::NONE, None);
+        let upstream = self.fetcher.results_as_upstream_source(FetchResults::NONE, None);
         match self.respond_with_upstream(snapshot, &upstream, incoming, worker, out) {
             QueryDisposition::Reply(AnswerStats { rcode: ResponseCode::ServFail, .. })
-                if self.is_loading_stored_catalog() =>
+                if self.is_loading_catalog_after_restart() =>
             {
                 QueryDisposition::Fetch(Vec::new())
             }
@@ -177,7 +177,7 @@ impl DnsResponder {
             |panic| {
                 let mut reply = Vec::new();
                 let has_reply =
-                    matches!(handle_panic(&panic, &bytes, &mut reply), QueryDisposition::Reply(_));
+                    matches!(log_panic_and_write_servfail(&panic, &bytes, &mut reply), QueryDisposition::Reply(_));
                 has_reply.then_some(reply)
             },
         )
@@ -186,7 +186,7 @@ impl DnsResponder {
     /// Answers a query forwarded by a client agent or by a server in another datacenter.
     /// # Errors
     /// Returns an RPC refusal if the body is not a query that this server can answer.
-    pub(in crate::server) async fn answer_forwarded(
+    pub(in crate::server) async fn answer_forwarded_query(
         self: &Arc<Self>,
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
@@ -194,21 +194,21 @@ impl DnsResponder {
             || RpcError::Refused("the agent does not answer this kind of query".to_owned());
         let request = ResolveRequest::from_body(body)?;
         let (query, nonce) = (request.query.clone(), request.nonce);
-        self.token.ensure_resolved().await;
-        let caller = DnsCaller::from_request(request, self.token.tokens()).await;
+        self.token.fetch_unless_cached().await;
+        let caller = DnsCaller::from_forwarded_request(request, self.token.tokens()).await;
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
-        let upstream = self.fetcher.upstream_source(FetchResults::NONE, Some(&caller));
+        let upstream = self.fetcher.results_as_upstream_source(FetchResults::NONE, Some(&caller));
         let incoming = IncomingQuery { bytes: &query, transport, source };
         // Accept forwarded dynamic updates but not zone transfer requests, because the forwarding
         // agent could claim any client address.
         if responder::primary::is_signed_update(&incoming) {
             let mut replies =
-                self.start_primary_request_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
+                self.start_request_with_update_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
         let is_outdated = !self.reader.load().is_ready()
             || self.config.load().settings.stale_age_max < self.age();
-        let reply = match self.fetcher.try_answer(self, &upstream, &incoming) {
+        let reply = match self.fetcher.try_answer_from_available_data(self, &upstream, &incoming) {
             Ok(reply) => reply,
             // Refuse queries that need a recursor: agents use their own recursors.
             Err(lookups)
@@ -253,7 +253,7 @@ impl DnsResponder {
             }
             Err(panic) => {
                 *worker = self.new_worker();
-                handle_panic(&panic, incoming.bytes, out)
+                log_panic_and_write_servfail(&panic, incoming.bytes, out)
             }
         }
     }
@@ -289,10 +289,10 @@ impl DnsResponder {
     }
 
     /// Replaces the settings and zones that queries are answered from.
-    pub(in crate::server) fn configure(&self, config: DnsConfig, zones: ZoneSet) {
-        let config = effective_config(config, self.fetcher.forwarder());
+    pub(in crate::server) fn replace_settings_and_zones(&self, config: DnsConfig, zones: ZoneSet) {
+        let config = build_responder_config(config, self.fetcher.forwarder());
         self.config.store(Arc::new(config));
-        self.publish_zones(Some(zones));
+        self.rebuild_served_zones(Some(zones));
         self.primary.reconfigured.notify_one();
     }
 }
@@ -310,7 +310,7 @@ fn is_servfail(reply: &[u8]) -> bool {
 }
 
 /// Builds the responder's configuration. Recursion is enabled only if there are recursors.
-fn effective_config(config: DnsConfig, forwarder: &Forwarder) -> ResponderConfig {
+fn build_responder_config(config: DnsConfig, forwarder: &Forwarder) -> ResponderConfig {
     ResponderConfig::new(DnsConfig { is_recursive: forwarder.has_recursors(), ..config })
 }
 
@@ -318,7 +318,7 @@ fn effective_config(config: DnsConfig, forwarder: &Forwarder) -> ResponderConfig
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
 
 /// Logs and counts a panic caused by a query, and writes a SERVFAIL reply.
-fn handle_panic(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
+fn log_panic_and_write_servfail(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
     metrics::counter!("lictor.dns.panics").increment(1);
     let CaughtPanic { reason, location } = panic;
     tracing::error!(

@@ -53,12 +53,12 @@ impl ServerResolver {
 
     /// Returns the time since a server last confirmed that the cache is current.
     pub(in crate::server::dns) fn age(&self) -> Duration {
-        self.cache.age()
+        self.cache.time_since_last_confirmation()
     }
 
     /// Subscribes to the catalog data for `key`, such as one service or node. Returns `None` once
     /// the data is cached, or else the reason why it is not.
-    pub(in crate::server::dns) async fn subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+    pub(in crate::server::dns) async fn fetch_and_subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
             Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
@@ -73,14 +73,14 @@ impl ServerResolver {
     /// Brings the cached data for `key`, such as one service or node, up to date if a server is
     /// reachable.
     pub(in crate::server::dns) async fn refresh_cache_entry(&self, key: &ExcerptKey) {
-        if let Err(error) = self.cache.refresh(key, Revision(0)).await {
+        if let Err(error) = self.cache.fetch_at_least_revision(key, Revision(0)).await {
             tracing::debug!(?key, error = %error, "cannot refresh the cache; explaining from cached data");
         }
     }
 
     /// Forwards a signed update to a server. Retries are safe, because the servers deduplicate
     /// updates by signature.
-    pub(in crate::server::dns) async fn forward_update(
+    pub(in crate::server::dns) async fn forward_dynamic_update(
         &self,
         update: &[u8],
         client: IpAddr,
@@ -99,7 +99,7 @@ impl ServerResolver {
 
     /// Forwards a question to a server. If no server responds, returns the cached reply marked as
     /// stale.
-    pub(in crate::server::dns) async fn resolve(
+    pub(in crate::server::dns) async fn resolve_through_server(
         &self,
         upstream_query: &UpstreamQuery,
         caller: &ForwardedCaller,
@@ -107,7 +107,7 @@ impl ServerResolver {
         let Ok(query) = ServerQuery::new(upstream_query) else {
             return UpstreamResult::Failed(UpstreamError::Useless);
         };
-        let request = caller.build_request(query.bytes(), None);
+        let request = caller.build_resolve_request(query.bytes(), None);
         let permissions_hash = FixedState::default().hash_one(encode_message(&caller.permissions));
         let cached = || {
             self.replies
@@ -115,7 +115,7 @@ impl ServerResolver {
                 .filter(|cached| cached.permissions_hash == permissions_hash)
         };
         // During an outage, use a short timeout if there is a cached answer to fall back on.
-        let is_outage = STALE_AGE_MIN <= self.cache.age() && cached().is_some();
+        let is_outage = STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.cache.forward_dns_query(&request, time_limit).await {
             Ok(bytes) => {
@@ -142,7 +142,7 @@ impl ServerResolver {
                 answer.map_or(
                     UpstreamResult::Failed(UpstreamError::Unreachable),
                     |(answer, received_at)| {
-                        UpstreamResult::Answered(Arc::new(mark_stale(answer, received_at)))
+                        UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(answer, received_at)))
                     },
                 )
             }
@@ -151,7 +151,7 @@ impl ServerResolver {
 }
 
 /// Marks a cached answer as stale and sets its TTLs to 0, so that resolvers do not cache it.
-fn mark_stale(mut answer: UpstreamAnswer, received_at: Instant) -> UpstreamAnswer {
+fn mark_stale_and_zero_ttls(mut answer: UpstreamAnswer, received_at: Instant) -> UpstreamAnswer {
     let sections = [&mut answer.answers, &mut answer.authorities, &mut answer.additionals];
     let records = sections.into_iter().flatten();
     records.for_each(|record: &mut Record| record.ttl = 0);

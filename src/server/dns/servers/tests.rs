@@ -87,7 +87,7 @@ impl TestServer {
     pub(in crate::server::dns) fn apply(&self, command: serde_json::Value) {
         let command: Command = serde_json::from_value(command).unwrap();
         let mut catalog = self.catalog.lock().unwrap();
-        let revision = Revision(catalog.tables().applied.0.max(1) + 1);
+        let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
         let (reply, changes) = apply(&mut catalog, revision, Now(0), &command);
         assert_eq!(reply, Reply::Done(revision));
         self.publisher.publish_changes(View::new(catalog.clone()), &changes);
@@ -116,7 +116,7 @@ impl Calls for LoopbackTransport {
                     })
                     .await
                 }
-                RpcMethod::Resolve => server.responder.answer_forwarded(&call.body).await,
+                RpcMethod::Resolve => server.responder.answer_forwarded_query(&call.body).await,
                 method => panic!("{method:?}"),
             }
         };

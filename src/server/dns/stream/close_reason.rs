@@ -44,7 +44,7 @@ impl CloseReason {
     }
 
     /// Records the close reason in the metrics and the debug log.
-    pub(super) fn report(&self, client: SocketAddr) {
+    pub(super) fn log_and_count(&self, client: SocketAddr) {
         match self {
             Self::Timeout(kind) => {
                 metrics::counter!("lictor.dns.tcp.timeouts", "waited_for" => kind.label())

@@ -55,7 +55,7 @@ impl DnsStreamService {
         {
             Ok(Ok(_)) if is_blocked => error_response(BLOCKED),
             Ok(Ok(body)) => {
-                self.answer_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
+                self.answer_doh_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
             }
             Ok(Err(_)) => error_response(TOO_LARGE),
             Err(_) => error_response((StatusCode::REQUEST_TIMEOUT, "timed out reading the query")),
@@ -82,7 +82,7 @@ impl DnsStreamService {
         let mut connection =
             match self.await_handshake(handshake.map_err(CloseReason::from_error), &slot).await {
                 Ok(connection) => connection,
-                Err(reason) => return reason.report(client),
+                Err(reason) => return reason.log_and_count(client),
             };
         let (buffered, is_blocked) = (&BufferedBytes::new(&slot), &is_blocked);
         let exchange = |(request, responder): (Request<RecvStream>, _)| async move {
@@ -93,20 +93,20 @@ impl DnsStreamService {
             let response = if is_blocked() {
                 error_response(BLOCKED)
             } else {
-                self.answer_request(&head, &body, client).await
+                self.answer_doh_request(&head, &body, client).await
             };
             share.set_buffered_bytes(response.body().len())?;
             let sent = send_response(response, responder).map_err(CloseReason::from_error);
             TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, sent).await
         };
         let reason = multiplexed::serve(&mut connection, exchange, &slot, &self.stop).await;
-        reason.report(client);
+        reason.log_and_count(client);
         // Send GOAWAY after the queued replies, so that the client knows which requests to retry.
         connection.graceful_shutdown();
         let _ = timeout(GOAWAY_TIMEOUT, poll_fn(|context| connection.poll_closed(context))).await;
     }
 
-    async fn answer_request(
+    async fn answer_doh_request(
         &self,
         head: &Parts,
         body: &[u8],
@@ -121,7 +121,7 @@ impl DnsStreamService {
         };
         // RFC 8484 §5.1. Permissions and proximity depend on the client, so shared caches must not
         // store the response.
-        let freshness = HeaderValue::try_from(format!("private, max-age={}", max_age_secs(&reply)));
+        let freshness = HeaderValue::try_from(format!("private, max-age={}", http_cache_max_age_secs(&reply)));
         // RFC 8484 §4.2.1: the status is 200 regardless of the DNS rcode.
         let mut response = build_response(DNS_MESSAGE, reply.into());
         response.headers_mut().extend(freshness.map(|value| (CACHE_CONTROL, value)));
@@ -165,7 +165,7 @@ fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'st
 }
 
 /// Returns how many seconds a reply may be cached, based on its smallest TTL.
-fn max_age_secs(reply: &[u8]) -> u32 {
+fn http_cache_max_age_secs(reply: &[u8]) -> u32 {
     let Ok(message) = Message::from_vec(reply) else { return 0 };
     let ttl = |record: &Record| match &record.data {
         RData::SOA(soa) => record.ttl.min(soa.minimum),

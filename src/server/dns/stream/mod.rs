@@ -39,7 +39,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use futures_util::TryFutureExt as _;
-use lictor_base::accept::{accept_until_stopped, drain_connections};
+use lictor_base::accept::{accept_until_stopped, wait_for_connections_to_close};
 use lictor_base::tls::AgentTls;
 use lictor_dns::responder::DnsTransport;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -136,18 +136,18 @@ async fn serve_listener(
             if let Some(slot) = service.try_admit_connection(client) {
                 let (tls, service) = (tls.clone(), Arc::clone(&service));
                 connections.spawn(async move {
-                    serve_tcp_connection(stream, tls, client, &service, &slot).await.report(client);
+                    serve_tcp_connection(stream, tls, client, &service, &slot).await.log_and_count(client);
                 });
             }
         },
     )
     .await;
     drop(listener);
-    drain_and_log(connections).await;
+    drain_connections_and_log(connections).await;
 }
 
-async fn drain_and_log(mut connections: JoinSet<()>) {
-    if !drain_connections(&mut connections).await {
+async fn drain_connections_and_log(mut connections: JoinSet<()>) {
+    if !wait_for_connections_to_close(&mut connections).await {
         tracing::info!("closed DNS connections whose clients did not read their answers");
     }
 }

@@ -34,7 +34,7 @@ use crate::server::dns::stream::multiplexed::{
     self, BufferedBytes, MultiplexedConnection, StreamBufferGuard,
 };
 use crate::server::dns::stream::slots::ConnectionSlot;
-use crate::server::dns::stream::{DnsStreamService, drain_and_log};
+use crate::server::dns::stream::{DnsStreamService, drain_connections_and_log};
 
 pub(in crate::server) struct QuicListener {
     endpoint: Endpoint,
@@ -46,7 +46,7 @@ impl QuicListener {
     /// # Errors
     /// Returns an error if the OS rejects the socket options that QUIC needs.
     pub(in crate::server) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
-        let (config, runtime) = (Some(server_config(tls)?), Arc::new(TokioRuntime));
+        let (config, runtime) = (Some(build_quic_server_config(tls)?), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
         Ok(Self { endpoint, tls: tls.clone() })
     }
@@ -69,11 +69,11 @@ impl QuicListener {
             } else if let Some(slot) = service.try_admit_connection(client) {
                 let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
                 connections.spawn(async move {
-                    serve_quic_connection(connecting, client, &service, &slot).await.report(client);
+                    serve_quic_connection(connecting, client, &service, &slot).await.log_and_count(client);
                 });
             }
         }
-        drain_and_log(connections).await;
+        drain_connections_and_log(connections).await;
         // Give the endpoint time to send its close packets, which are the only way that clients
         // learn of the shutdown.
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
@@ -81,11 +81,11 @@ impl QuicListener {
 
     /// Starts a handshake with the most recently loaded certificate.
     fn accept(&self, incoming: Incoming) -> Result<Connecting, CloseReason> {
-        incoming.accept_with(Arc::new(server_config(&self.tls)?)).map_err(CloseReason::from_error)
+        incoming.accept_with(Arc::new(build_quic_server_config(&self.tls)?)).map_err(CloseReason::from_error)
     }
 }
 
-fn server_config(tls: &AgentTls) -> io::Result<ServerConfig> {
+fn build_quic_server_config(tls: &AgentTls) -> io::Result<ServerConfig> {
     let crypto = QuicServerConfig::try_from(tls.quic_config()?).map_err(io::Error::other)?;
     let number = |number: usize| VarInt::try_from(number).map_err(io::Error::other);
     let mut transport = TransportConfig::default();

@@ -86,11 +86,11 @@ impl DnsStreamService {
         let metrics = metrics_by_transport
             .entry(transport)
             .or_insert_with(|| self.responder.new_metrics(transport));
-        let started = metrics.start_batch();
+        let started = metrics.start_batch_timer();
         match self.responder.respond(&snapshot, &incoming, worker, &mut reply) {
             QueryDisposition::Reply(stats) => {
                 metrics.record_answer(&stats);
-                metrics.finish_batch(started);
+                metrics.record_batch_latency(started);
                 Either::Left(ready(Some(reply).into()))
             }
             QueryDisposition::Fetch(lookups) => {
@@ -102,7 +102,7 @@ impl DnsStreamService {
                 );
                 Either::Right(reply.map(DnsReplies::from).boxed())
             }
-            QueryDisposition::ForPrimary => match self.responder.start_primary_request(&incoming) {
+            QueryDisposition::ForPrimary => match self.responder.start_signed_or_transfer_request(&incoming) {
                 Some(replies) => Either::Right(replies),
                 None => Either::Left(ready(DnsReplies::servfail(bytes))),
             },

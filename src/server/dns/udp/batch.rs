@@ -119,11 +119,11 @@ fn parse_datagram<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<Rece
         ControlMessageOwned::Ipv6PacketInfo(info) => Some(PacketInfo::V6(info)),
         _ => None,
     });
-    let source = message.address.as_ref().and_then(socket_address)?;
+    let source = message.address.as_ref().and_then(to_std_socket_addr)?;
     Some(ReceivedQuery { bytes: message.iovs().next()?, source, local })
 }
 
-fn socket_address(storage: &SockaddrStorage) -> Option<SocketAddr> {
+fn to_std_socket_addr(storage: &SockaddrStorage) -> Option<SocketAddr> {
     if let Some(v4) = storage.as_sockaddr_in() {
         return Some(SocketAddr::new(IpAddr::V4(v4.ip()), v4.port()));
     }
@@ -225,7 +225,7 @@ impl ReplyBatch {
     }
 }
 
-pub(in crate::server::dns::udp) fn send_one(
+pub(in crate::server::dns::udp) fn send_single_reply(
     socket: &Socket,
     reply: &[u8],
     destination: SocketAddr,

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::server::dns::udp::batch::{ReceivedQuery, send_one};
+use crate::server::dns::udp::batch::{ReceivedQuery, send_single_reply};
 
 /// The queries of one socket whose answers are still pending.
 pub(in crate::server::dns::udp) struct DeferredReplies {
@@ -36,7 +36,7 @@ impl DeferredReplies {
         let (socket, stop) = (Arc::clone(&self.socket), self.stop.clone());
         let answered = async move {
             let Some(Some(reply)) = stop.run_until_cancelled(answer).await else { return };
-            if let Err(errno) = send_one(&socket, &reply, source, local) {
+            if let Err(errno) = send_single_reply(&socket, &reply, source, local) {
                 tracing::debug!(%errno, %source, "a reply could not be sent");
             }
         };

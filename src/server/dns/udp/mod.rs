@@ -94,7 +94,7 @@ fn serve(
     while !is_stopping.load(Ordering::Acquire) {
         let received = inbox.receive(socket, |datagrams| {
             let snapshot = responder.snapshot();
-            let started = metrics.start_batch();
+            let started = metrics.start_batch_timer();
             for datagram in datagrams {
                 // Drop the datagram: its source cannot receive a reply, or it is a reflection
                 // attack aimed at a broadcast address (RFC 8085 §5.1).
@@ -121,7 +121,7 @@ fn serve(
                         );
                     }
                     QueryDisposition::ForPrimary => {
-                        match responder.start_primary_request(&incoming) {
+                        match responder.start_signed_or_transfer_request(&incoming) {
                             Some(replies) => {
                                 deferred.spawn_reply(&datagram, async { replies.await.next() });
                             }
@@ -131,7 +131,7 @@ fn serve(
                     QueryDisposition::Ignore => metrics.record_dropped_query(),
                 }
             }
-            metrics.finish_batch(started);
+            metrics.record_batch_latency(started);
         });
         if let Err(errno) = received
             && errno != nix::errno::Errno::EAGAIN

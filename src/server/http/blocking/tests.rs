@@ -81,7 +81,7 @@ impl WatchFixture {
     async fn publish_change(&self) -> usize {
         let before = self.reads();
         self.state.number.fetch_add(1, Ordering::Relaxed);
-        self.publisher.publish(View::default(), [&Topic::Nodes]);
+        self.publisher.publish_and_wake_topics(View::default(), [&Topic::Nodes]);
         tokio::time::sleep(SETTLE_TIME).await;
         self.reads() - before
     }
@@ -231,7 +231,7 @@ async fn response_during_shutdown_closes_connection() {
     let mut fixture = WatchFixture::new();
     let mut clients = fixture.start_watches(3).await;
     fixture.state.number.fetch_add(1, Ordering::Relaxed);
-    fixture.publisher.publish(View::default(), [&Topic::Nodes]);
+    fixture.publisher.publish_and_wake_topics(View::default(), [&Topic::Nodes]);
     fixture.server.stop.cancel();
     for client in &mut clients {
         let answer = read_response(client).await;

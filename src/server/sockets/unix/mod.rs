@@ -57,7 +57,7 @@ impl Accept for UnixSocketListener {
     type Stream = UnixStream;
     type Peer = ();
 
-    async fn run_accept_loop(&self) -> io::Result<(UnixStream, ())> {
+    async fn accept_connection(&self) -> io::Result<(UnixStream, ())> {
         let (stream, _unnamed) = self.listener.accept().await?;
         Ok((stream, ()))
     }
@@ -67,7 +67,7 @@ impl Drop for UnixSocketListener {
     fn drop(&mut self) {
         // Another process may have replaced the file with its own socket by now.
         if fs_err::symlink_metadata(&self.path)
-            .is_ok_and(|metadata| file_identity(&metadata) == self.file)
+            .is_ok_and(|metadata| device_and_inode(&metadata) == self.file)
         {
             let _ = fs_err::remove_file(&self.path);
         }
@@ -105,10 +105,10 @@ fn apply_permissions(path: &Path, settings: &UnixSocketPermissions) -> io::Resul
     if let Some(mode) = settings.mode {
         fs_err::set_permissions(path, Permissions::from_mode(mode))?;
     }
-    Ok(file_identity(&fs_err::symlink_metadata(path)?))
+    Ok(device_and_inode(&fs_err::symlink_metadata(path)?))
 }
 
-fn file_identity(metadata: &std::fs::Metadata) -> (u64, u64) {
+fn device_and_inode(metadata: &std::fs::Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
 }
 

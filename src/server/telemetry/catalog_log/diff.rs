@@ -56,7 +56,7 @@ pub(super) fn diff_views<'a>(
         }
         diff_node(old.map(AsRef::as_ref), entry, &mut changes);
     }
-    if before.tables().node_extinction < after.tables().node_extinction {
+    if before.table_revisions().node_extinction < after.table_revisions().node_extinction {
         let is_removed = |entry: &&Arc<NodeEntry>| {
             entry.node.name != *local_node && after.node(entry.node.name.folded()).is_none()
         };

@@ -71,14 +71,14 @@ impl CatalogChangeLogger {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.poll(Now::default().after(clock::monotonic() - started));
+            self.log_changes_since_last_poll(Now::default().after(clock::monotonic() - started));
         }
     }
 
-    fn poll(&mut self, now: Now) {
+    fn log_changes_since_last_poll(&mut self, now: Now) {
         self.log_leader_change();
-        for invalidated in self.reader.take_ended_sessions() {
-            if self.repeats.record(&LogSubject::Locks(invalidated.session.node.clone()), now) {
+        for invalidated in self.reader.take_invalidated_lock_holders() {
+            if self.repeats.record_and_should_log(&LogSubject::Locks(invalidated.session.node.clone()), now) {
                 log_lost_locks(&invalidated);
             }
         }
@@ -86,16 +86,16 @@ impl CatalogChangeLogger {
         let previous = std::mem::replace(&mut self.last_view, Arc::clone(&view));
         // Skip the diff after a snapshot restore, which is logged elsewhere as a single event.
         let is_comparable =
-            previous.is_ready() && previous.tables().restored == view.tables().restored;
+            previous.is_ready() && previous.table_revisions().restored == view.table_revisions().restored;
         if is_comparable && previous.revision() < view.revision() && tracing::enabled!(Level::INFO)
         {
             for change in diff_views(&previous, &view, &self.node) {
-                if self.repeats.record(&change.subject(), now) {
+                if self.repeats.record_and_should_log(&change.subject(), now) {
                     log_change(&change);
                 }
             }
         }
-        for summary in self.repeats.poll(now) {
+        for summary in self.repeats.take_due_summaries(now) {
             log_repeat_summary(&summary);
         }
     }

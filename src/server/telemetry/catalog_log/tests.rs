@@ -21,7 +21,7 @@ impl DiffFixture {
     fn check(&mut self, commands: &str, expected: &Expect) {
         let mut lines = Vec::new();
         for line in commands.lines() {
-            let revision = Revision(self.catalog.tables().applied.0 + 1);
+            let revision = Revision(self.catalog.table_revisions().applied.0 + 1);
             let (_, changes) =
                 apply::apply(&mut self.catalog, revision, Now(1), &parse_command(line));
             lines.extend(changes.invalidated_sessions.iter().map(|invalidated| {

@@ -48,16 +48,16 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
     let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let log_format = LogFormat::new(settings.json);
     let (writer, queue) = LogQueue::start(io::stdout(), LOG_LINES_QUEUED_MAX);
-    let (mut layers, mut queues) = (vec![format_layer(log_format, writer)], vec![queue]);
+    let (mut layers, mut queues) = (vec![build_formatting_layer(log_format, writer)], vec![queue]);
     if let Some(path) = &settings.file {
         let file = RotatingLogFile::open(path, settings.rotation, clock::now())?;
         let (writer, queue) = LogQueue::start(file, LOG_LINES_QUEUED_MAX);
-        layers.push(format_layer(log_format, writer));
+        layers.push(build_formatting_layer(log_format, writer));
         queues.push(queue);
     }
     if settings.enable_syslog {
         let (writer, queue) = LogQueue::start(SyslogWriter::open()?, LOG_LINES_QUEUED_MAX);
-        layers.push(format_layer(SyslogFormat(log_format, settings.facility), writer));
+        layers.push(build_formatting_layer(SyslogFormat(log_format, settings.facility), writer));
         queues.push(queue);
     }
     // `try_init` fails only in tests that start a second logger in one process. The first logger
@@ -73,7 +73,7 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
 
 impl LogHandle {
     /// Returns the counter of dropped lines for each log destination.
-    pub(in crate::server) fn dropped_counters(&self) -> Vec<ErrorCounter> {
+    pub(in crate::server) fn dropped_line_counters(&self) -> Vec<ErrorCounter> {
         self.queues.iter().map(LogQueue::dropped_counter).collect()
     }
 
@@ -86,7 +86,7 @@ impl LogHandle {
 
 type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
-fn format_layer<W>(
+fn build_formatting_layer<W>(
     log_format: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
     writer: W,
 ) -> BoxedLayer

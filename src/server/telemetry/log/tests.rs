@@ -13,7 +13,7 @@ fn log_hostile_event(
 ) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     let log = tracing_subscriber::registry()
-        .with(format_layer(log_format, Mutex::new(file.reopen().unwrap())));
+        .with(build_formatting_layer(log_format, Mutex::new(file.reopen().unwrap())));
     let text = format!("http://u:HUNTER@db?sig=HUNTER password=\"a HUNTER\" {CONTROL_CHARS}");
     let long = format!("http://u:HUNTER{}@db", "x".repeat(LOG_FIELD_CHARS_MAX));
     tracing::subscriber::with_default(log, || {

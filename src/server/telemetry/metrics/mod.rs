@@ -124,13 +124,13 @@ impl MetricsRecorder {
     pub(in crate::server) fn interval_snapshot(&self) -> MetricsSnapshot {
         let intervals = self.lock_intervals();
         let mut snapshot =
-            intervals.last.clone().unwrap_or_else(|| self.current_interval(&intervals));
+            intervals.last.clone().unwrap_or_else(|| self.current_interval_snapshot(&intervals));
         snapshot.gauges = self.gauges();
         sort_snapshot(self.naming.apply(snapshot))
     }
 
     /// Rotates the interval every `INTERVAL` until `stop` is cancelled.
-    pub(in crate::server) async fn run_intervals(self, stop: CancellationToken) {
+    pub(in crate::server) async fn rotate_intervals_periodically(self, stop: CancellationToken) {
         self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);
         clock.tick().await;
@@ -143,7 +143,7 @@ impl MetricsRecorder {
     /// Completes the current interval and starts the next one.
     fn rotate_interval(&self, now: Now) {
         let mut intervals = self.lock_intervals();
-        intervals.last = Some(self.current_interval(&intervals));
+        intervals.last = Some(self.current_interval_snapshot(&intervals));
         intervals.started_at = now;
         let before = &mut intervals.counters_at_start;
         self.registry.counters.for_each(|key, counter| {
@@ -155,7 +155,7 @@ impl MetricsRecorder {
     }
 
     /// Returns the metrics of the current interval, omitting those that were not updated in it.
-    fn current_interval(&self, intervals: &IntervalState) -> MetricsSnapshot {
+    fn current_interval_snapshot(&self, intervals: &IntervalState) -> MetricsSnapshot {
         let timestamp = clock::format_go_time(intervals.started_at);
         let mut snapshot = MetricsSnapshot { timestamp, ..Default::default() };
         self.registry.counters.for_each(|key, counter| {

@@ -32,9 +32,9 @@ impl MetricNaming {
         for sample in &mut snapshot.samples {
             self.replace_prefix(&mut sample.name);
         }
-        snapshot.gauges.retain(|metric| self.config.is_enabled(&metric.name));
-        snapshot.counters.retain(|metric| self.config.is_enabled(&metric.name));
-        snapshot.samples.retain(|sample| self.config.is_enabled(&sample.name));
+        snapshot.gauges.retain(|metric| self.config.is_metric_enabled(&metric.name));
+        snapshot.counters.retain(|metric| self.config.is_metric_enabled(&metric.name));
+        snapshot.samples.retain(|sample| self.config.is_metric_enabled(&sample.name));
         snapshot
     }
 

@@ -157,7 +157,7 @@ impl LogWatcher {
             && let Some(permit) = permits.next()
         {
             self.dropped.fetch_sub(dropped, Ordering::Relaxed);
-            permit.send(dropped_lines_notice(dropped, self.format));
+            permit.send(render_dropped_lines_message(dropped, self.format));
         }
         if let Some(permit) = permits.next() {
             permit.send(line.clone());
@@ -166,7 +166,7 @@ impl LogWatcher {
 }
 
 /// Renders the notice that replaces `count` dropped lines.
-fn dropped_lines_notice(count: u64, format: LogFormat) -> Bytes {
+fn render_dropped_lines_message(count: u64, format: LogFormat) -> Bytes {
     let message = "lines are missing here: this reader was slower than the log".to_owned();
     let fields = EventFields { message, extra: vec![("count", json!(count))] };
     Bytes::from(format.render_line(Level::WARN, "monitor", fields))

@@ -32,16 +32,16 @@ pub fn update_cached_node(
     after: Option<&NodeExcerpt>,
 ) -> Changes {
     let mut changes = Changes::default();
-    match after.filter(|after| !has_outdated_name(catalog, &after.node)) {
-        Some(after) => replace_node(catalog, revision, after, &mut changes),
+    match after.filter(|after| !was_node_renamed_since(catalog, &after.node)) {
+        Some(after) => replace_cached_node(catalog, revision, after, &mut changes),
         None => remove_node(catalog, revision, name, &mut changes),
     }
-    catalog.tables.applied = catalog.tables.applied.max(revision);
+    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
     changes
 }
 
 /// Replaces the cached grants of a token. `None` means that no token has this secret.
-pub fn put_cached_grants(
+pub fn update_cached_token_grants(
     catalog: &mut Catalog,
     revision: Revision,
     secret: SecretHash,
@@ -51,18 +51,18 @@ pub fn put_cached_grants(
         Some(grants) => catalog.acl.cached_grants.insert(secret, Arc::clone(grants)),
         None => catalog.acl.cached_grants.remove(&secret),
     };
-    catalog.tables.acl = revision;
-    catalog.tables.applied = catalog.tables.applied.max(revision);
+    catalog.table_revisions.acl = revision;
+    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
     Changes { topics: [Topic::Acl].into(), ..Changes::default() }
 }
 
 /// Advances the revision without changing any data, so that readers that compare revisions read the
 /// catalog again.
-pub fn advance_revision(catalog: &mut Catalog, revision: Revision) {
-    catalog.tables.applied = catalog.tables.applied.max(revision);
+pub fn advance_cache_revision(catalog: &mut Catalog, revision: Revision) {
+    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
 }
 
-fn replace_node(
+fn replace_cached_node(
     catalog: &mut Catalog,
     revision: Revision,
     after: &NodeExcerpt,
@@ -72,7 +72,7 @@ fn replace_node(
     remove_stale_services_and_checks(catalog, revision, after, changes);
     upsert_node_attributes(catalog, revision, &after.node, changes);
     for service in &after.services {
-        put_service(catalog, revision, name, service, changes);
+        upsert_cached_service(catalog, revision, name, service, changes);
     }
     for check in &after.checks {
         let entry = catalog.nodes.get(name);
@@ -123,7 +123,7 @@ fn upsert_node_attributes(
         remove_node(catalog, revision, &old, changes);
     }
     catalog.put_node(node, revision);
-    catalog.tables.nodes = revision;
+    catalog.table_revisions.nodes = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, &node.name, changes);
     record_service_changes(catalog, &node.name, None, changes);
@@ -131,7 +131,7 @@ fn upsert_node_attributes(
 
 /// Returns whether the catalog has a newer entry for the same node ID under another name, which
 /// means that `node` comes from an outdated server response.
-fn has_outdated_name(catalog: &Catalog, node: &Node) -> bool {
+fn was_node_renamed_since(catalog: &Catalog, node: &Node) -> bool {
     other_node_with_id(catalog, node)
         .is_some_and(|other| node.modify_revision < other.modify_revision)
 }
@@ -142,7 +142,7 @@ fn other_node_with_id<'c>(catalog: &'c Catalog, node: &Node) -> Option<&'c Arc<N
     catalog.nodes.get(name).map(|entry| &entry.node)
 }
 
-fn put_service(
+fn upsert_cached_service(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -154,7 +154,7 @@ fn put_service(
         return;
     }
     catalog.put_service(node, service, revision);
-    catalog.tables.services = revision;
+    catalog.table_revisions.services = revision;
     changes.topics.insert(Topic::Services);
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&service.id), changes);

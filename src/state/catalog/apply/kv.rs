@@ -37,7 +37,7 @@ pub(super) fn set_key(
         create_revision: revision,
         modify_revision: revision,
     };
-    store_pair(catalog, revision, before, after, changes);
+    store_pair_if_changed(catalog, revision, before, after, changes);
     Reply::Done(revision)
 }
 
@@ -62,8 +62,8 @@ pub(super) fn acquire_lock(
         Some(_) => previous_index,
         None => previous_index + 1,
     };
-    let after = pair_from_lock(lock, lock_index, Some(lock.session), revision);
-    store_pair(catalog, revision, before, after, changes);
+    let after = kv_pair_from_lock_command(lock, lock_index, Some(lock.session), revision);
+    store_pair_if_changed(catalog, revision, before, after, changes);
     Reply::Done(revision)
 }
 
@@ -80,8 +80,8 @@ pub(super) fn release_lock(
     if before.session != Some(lock.session) {
         return Reply::LockFailed(LockFailure::NotHeld);
     }
-    let after = pair_from_lock(lock, before.lock_index, None, revision);
-    store_pair(catalog, revision, Some(&before), after, changes);
+    let after = kv_pair_from_lock_command(lock, before.lock_index, None, revision);
+    store_pair_if_changed(catalog, revision, Some(&before), after, changes);
     Reply::Done(revision)
 }
 
@@ -94,7 +94,7 @@ pub(super) fn force_unlock(
 ) {
     let Some(before) = catalog.kv.get(key).cloned() else { return };
     let after = KvPair { session: None, modify_revision: revision, ..(*before).clone() };
-    store_pair(catalog, revision, Some(&before), after, changes);
+    store_pair_if_changed(catalog, revision, Some(&before), after, changes);
 }
 
 /// Deletes a key, leaves a tombstone and records the change.
@@ -111,7 +111,7 @@ pub(super) fn remove_key(
     changes.topics.insert(Topic::Key(key.clone()));
 }
 
-fn pair_from_lock(
+fn kv_pair_from_lock_command(
     lock: &KvLock,
     lock_index: u64,
     session: Option<SessionId>,
@@ -130,7 +130,7 @@ fn pair_from_lock(
 
 /// Replaces `before` with `after`, preserving the create revision. An unchanged pair keeps its
 /// revision and wakes no watchers.
-fn store_pair(
+fn store_pair_if_changed(
     catalog: &mut Catalog,
     revision: Revision,
     before: Option<&KvPair>,
@@ -181,7 +181,7 @@ pub(super) fn delete_tree(
 ) -> Reply {
     let prefix = tree.prefix.as_bytes();
     let keys: Vec<KvKey> =
-        catalog.pairs_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
+        catalog.kv_pairs_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
     if keys.is_empty() {
         return Reply::Done(revision);
     }
@@ -197,7 +197,7 @@ pub(super) fn delete_tree(
         catalog.tombstones.insert(key.clone(), revision);
         changes.rows.insert(RowKey::Tombstone(key));
     }
-    catalog.tables.kv = revision;
+    catalog.table_revisions.kv = revision;
     // Record only the prefix: listing up to a million keys would cost more than deleting them.
     changes.deleted_trees.insert(tree.prefix.clone());
     changes.topics.insert(Topic::KeyTree(tree.prefix.clone()));
@@ -219,7 +219,7 @@ pub(super) fn reap_tombstones(
         .map(|(key, deleted_at)| (key.clone(), *deleted_at))
         .collect();
     for (key, deleted_at) in old {
-        catalog.tables.tombstones_reaped = catalog.tables.tombstones_reaped.max(deleted_at);
+        catalog.table_revisions.tombstones_reaped = catalog.table_revisions.tombstones_reaped.max(deleted_at);
         catalog.tombstones.remove(&key);
         changes.rows.insert(RowKey::Tombstone(key));
     }
@@ -232,6 +232,6 @@ fn record_key_change(
     key: &KvKey,
     changes: &mut Changes,
 ) {
-    catalog.tables.kv = revision;
+    catalog.table_revisions.kv = revision;
     changes.rows.insert(RowKey::Key(key.clone()));
 }

@@ -37,7 +37,7 @@ use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::ZoneUpdate;
 
 pub use self::autopilot::AutopilotSet;
-pub use self::excerpt::{advance_revision, put_cached_grants, update_cached_node};
+pub use self::excerpt::{advance_cache_revision, update_cached_token_grants, update_cached_node};
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
 use self::serial::DnsTables;
@@ -66,19 +66,19 @@ pub fn apply(
     command: &Command,
 ) -> (Reply, Changes) {
     let mut changes = Changes::default();
-    catalog.tables.clock = now;
-    session::expire_lock_delays(catalog, &mut changes);
+    catalog.table_revisions.clock = now;
+    session::remove_expired_lock_delays(catalog, &mut changes);
     let before = DnsTables::from_catalog(catalog);
     let reply = command.execute(catalog, revision, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
-        serial::advance_serial(catalog);
+        serial::advance_discovery_soa_serial(catalog);
     }
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
     }
     // A restore can raise the catalog's revision above the one derived from the log position, so
     // never lower it.
-    catalog.tables.applied = catalog.tables.applied.max(revision);
+    catalog.table_revisions.applied = catalog.table_revisions.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
 }

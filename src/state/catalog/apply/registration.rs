@@ -77,7 +77,7 @@ fn validate_registration(catalog: &Catalog, registration: &Registration) -> Resu
     let entry = catalog.nodes.get(name);
     match &registration.node_info {
         None if entry.is_none() => return Err(Rejection::NodeUnknown(name.clone())),
-        Some(node_info) => validate_node_identity(catalog, name, node_info)?,
+        Some(node_info) => reject_node_name_conflict(catalog, name, node_info)?,
         None => {}
     }
     for check in &registration.checks {
@@ -92,7 +92,7 @@ fn validate_registration(catalog: &Catalog, registration: &Registration) -> Resu
 }
 
 /// Rejects the registration if the node name belongs to a live node with a different UUID.
-fn validate_node_identity(
+fn reject_node_name_conflict(
     catalog: &Catalog,
     name: &NodeName,
     node_info: &NodeAttributes,
@@ -101,7 +101,7 @@ fn validate_node_identity(
     let owner = &entry.node;
     let is_same = node_info.id.is_empty() || owner.id.is_empty() || owner.id == node_info.id;
     let is_alive =
-        serf_health_check(entry).is_some_and(|check| check.status != HealthStatus::Critical);
+        find_serf_health_check(entry).is_some_and(|check| check.status != HealthStatus::Critical);
     if is_same || !is_alive {
         return Ok(());
     }
@@ -113,7 +113,7 @@ fn validate_node_identity(
 }
 
 /// Returns the node's gossip health check, which exists only if the node runs an agent.
-fn serf_health_check(entry: &NodeEntry) -> Option<&Arc<Check>> {
+fn find_serf_health_check(entry: &NodeEntry) -> Option<&Arc<Check>> {
     // The map is keyed by case-folded IDs.
     entry.checks.get(SERF_HEALTH.to_ascii_lowercase().as_str())
 }
@@ -153,7 +153,7 @@ fn upsert_node(
         changes.history.push(HistoryEntry::for_node(name, "registered"));
     }
     catalog.put_node(&Arc::new(after), revision);
-    catalog.tables.nodes = revision;
+    catalog.table_revisions.nodes = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, name, changes);
     record_service_changes(catalog, name, None, changes);
@@ -173,7 +173,7 @@ fn upsert_service(
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
-        if after.is_identical(&before) {
+        if after.eq_case_sensitive(&before) {
             return;
         }
         after.modify_revision = revision;
@@ -187,16 +187,16 @@ fn upsert_service(
     let state = if name_before.is_some() { "changed" } else { "registered" };
     changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
-    catalog.tables.services = revision;
+    catalog.table_revisions.services = revision;
     // Renaming the instance may have left the old service without instances.
     if name_before.is_some_and(|name| !catalog.services.contains_key(&name)) {
-        catalog.tables.service_extinction = revision;
+        catalog.table_revisions.service_extinction = revision;
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.topics.insert(Topic::Services);
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&id), changes);
-    refresh_service_checks(catalog, revision, node, &id, changes);
+    copy_service_fields_to_checks(catalog, revision, node, &id, changes);
 }
 
 fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> Option<ServiceName> {
@@ -204,7 +204,7 @@ fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> O
 }
 
 /// Updates the copies of a service's name and tags in its checks.
-fn refresh_service_checks(
+fn copy_service_fields_to_checks(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -247,7 +247,7 @@ fn register_check(
         }),
         kind: state.kind.clone(),
         definition: state.definition.clone(),
-        status_since: catalog.tables.clock,
+        status_since: catalog.table_revisions.clock,
         create_revision: revision,
         modify_revision: revision,
     };
@@ -262,7 +262,7 @@ fn register_check(
         // Skip an unchanged check only if its node runs an agent. Nodes without one are monitored
         // by programs such as consul-esm, which wait for each of their updates to advance the
         // index.
-        if after == *before && serf_health_check(entry).is_some() {
+        if after == *before && find_serf_health_check(entry).is_some() {
             return;
         }
         after.modify_revision = revision;
@@ -280,13 +280,13 @@ pub(super) fn store_check(
     changes: &mut Changes,
 ) {
     catalog.put_check(check, revision);
-    catalog.tables.checks = revision;
+    catalog.table_revisions.checks = revision;
     changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, &check.node, changes);
     record_services_affected_by_check(catalog, &check.node, check, changes);
     if check.status == HealthStatus::Critical {
-        session::invalidate_for_check(catalog, revision, &check.node, &check.id, changes);
+        session::invalidate_sessions_using_check(catalog, revision, &check.node, &check.id, changes);
     }
 }
 
@@ -297,7 +297,7 @@ pub(super) fn remove_node(
     changes: &mut Changes,
 ) {
     let Some(entry) = catalog.nodes.get(node).cloned() else { return };
-    session::invalidate_for_node(catalog, revision, node, changes);
+    session::invalidate_sessions_on_node(catalog, revision, node, changes);
     for id in entry.services.keys() {
         remove_service(catalog, revision, node, id, changes);
     }
@@ -305,10 +305,10 @@ pub(super) fn remove_node(
         remove_check(catalog, revision, node, id, changes);
     }
     coordinates::remove_coordinates(catalog, revision, node, changes);
-    catalog.remove_empty_node(node);
+    catalog.remove_node_without_services(node);
     changes.history.push(HistoryEntry::for_node(node, "deregistered"));
-    catalog.tables.nodes = revision;
-    catalog.tables.node_extinction = revision;
+    catalog.table_revisions.nodes = revision;
+    catalog.table_revisions.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
     record_node_change(catalog, node, changes);
 }
@@ -327,9 +327,9 @@ pub(super) fn remove_service(
     }
     catalog.remove_service(node, id, revision);
     changes.history.push(HistoryEntry::for_service(node, service, "deregistered"));
-    catalog.tables.services = revision;
+    catalog.table_revisions.services = revision;
     if !catalog.services.contains_key(&service.name) {
-        catalog.tables.service_extinction = revision;
+        catalog.table_revisions.service_extinction = revision;
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.rows.insert(RowKey::ServiceRevision(service.name.clone()));
@@ -353,12 +353,12 @@ pub(super) fn remove_check(
     if check.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&check, "back from maintenance"));
     }
-    catalog.tables.checks = revision;
+    catalog.table_revisions.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);
     record_node_change(catalog, node, changes);
     record_services_affected_by_check(catalog, node, &check, changes);
-    session::invalidate_for_check(catalog, revision, node, id, changes);
+    session::invalidate_sessions_using_check(catalog, revision, node, id, changes);
 }
 
 pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &mut Changes) {

@@ -39,7 +39,7 @@ impl DnsTables {
     /// Returns whether any of the `changes` between `self` and `after` can affect DNS answers.
     pub(super) fn has_dns_visible_change(&self, after: &Self, changes: &Changes) -> bool {
         let differs = |node: &NodeName, id: &ServiceId| {
-            self.dns_visible_instance(node, id) != after.dns_visible_instance(node, id)
+            self.instance_unless_critical(node, id) != after.instance_unless_critical(node, id)
         };
         let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
@@ -63,7 +63,7 @@ impl DnsTables {
     /// Returns an instance's status and service, or `None` if it is missing or critical and
     /// therefore not in DNS. The status matters because agents can be configured to exclude
     /// instances in the warning state.
-    fn dns_visible_instance(
+    fn instance_unless_critical(
         &self,
         node: &NodeName,
         id: &ServiceId,
@@ -80,18 +80,18 @@ impl Catalog {
     /// command has set a serial, as on a client agent.
     #[must_use]
     pub fn dns_serial(&self) -> u32 {
-        self.tables.dns_serial.unwrap_or_else(|| low_32_bits(self.tables.applied.0))
+        self.table_revisions.dns_serial.unwrap_or_else(|| low_32_bits(self.table_revisions.applied.0))
     }
 
     /// Returns the serial that follows `serial`, using RFC 1982 arithmetic.
-    pub(super) fn next_serial(&self, serial: u32) -> u32 {
-        let seconds = low_32_bits(self.tables.clock.0 / 1_000);
+    pub(super) fn next_soa_serial(&self, serial: u32) -> u32 {
+        let seconds = low_32_bits(self.table_revisions.clock.0 / 1_000);
         if is_newer_serial(seconds, serial) { seconds } else { serial.wrapping_add(1) }
     }
 }
 
-pub(super) fn advance_serial(catalog: &mut Catalog) {
-    catalog.tables.dns_serial = Some(catalog.next_serial(catalog.dns_serial()));
+pub(super) fn advance_discovery_soa_serial(catalog: &mut Catalog) {
+    catalog.table_revisions.dns_serial = Some(catalog.next_soa_serial(catalog.dns_serial()));
 }
 
 pub(super) fn record_dns_settings(
@@ -100,8 +100,8 @@ pub(super) fn record_dns_settings(
     digest: u64,
     _: &mut Changes,
 ) -> Reply {
-    catalog.tables.dns_settings = Some(digest);
-    advance_serial(catalog);
+    catalog.table_revisions.dns_settings = Some(digest);
+    advance_discovery_soa_serial(catalog);
     Reply::Done(revision)
 }
 

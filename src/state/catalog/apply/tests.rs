@@ -15,7 +15,7 @@ use crate::catalog::apply::{apply, transaction};
 use crate::catalog::command::Command;
 use crate::catalog::fixture::{parse_command, random_command};
 use crate::catalog::reply::Topic;
-use crate::catalog::row::kv_row_prefixes;
+use crate::catalog::row::kv_and_tombstone_row_prefixes;
 use crate::catalog::{Catalog, Reply};
 
 /// Applies one command per line, starting at revision 1 and time 0. Compares the replies and the
@@ -103,7 +103,7 @@ fn prefix_revision_is_monotonic_across_deletes() {
         reap 4
         set a/2 x";
     let inspect = |catalog: &Catalog| {
-        format!("a/ {}, b {}", catalog.prefix_revision("a/"), catalog.prefix_revision("b"))
+        format!("a/ {}, b {}", catalog.kv_prefix_revision("a/"), catalog.kv_prefix_revision("b"))
     };
     check(
         lines,
@@ -125,7 +125,7 @@ fn prefix_revision_is_monotonic_across_deletes() {
 fn deleted_tree_leaves_one_tombstone() {
     let lines = "set a/1 x\nset a/2 x\nset b x\ndelete a/2\ndelete-tree a/\ndelete-tree nothing";
     let inspect = |catalog: &Catalog| {
-        let keys: Vec<_> = catalog.keys().map(KvKey::to_string).collect();
+        let keys: Vec<_> = catalog.kv_keys().map(KvKey::to_string).collect();
         format!("{keys:?}, tombstones {}", catalog.tombstone_count())
     };
     check(
@@ -352,7 +352,7 @@ fn replicas_stay_byte_identical_under_random_commands() {
         let mut rng = Rng::with_seed(seed);
         let (mut one, mut other) = (Catalog::default(), Catalog::default());
         for _ in 1..250 {
-            let revision = Revision(one.tables().applied.0 + 1);
+            let revision = Revision(one.table_revisions().applied.0 + 1);
             let (now, command) = (random_now(&mut rng), random_command(&mut rng));
             let bytes = rmp_serde::to_vec_named(&command).unwrap();
             let read: Command = rmp_serde::from_slice(&bytes).unwrap();
@@ -377,14 +377,14 @@ fn changes_list_every_changed_row() {
         let mut catalog = Catalog::default();
         let mut mirror = BTreeMap::new();
         for _ in 1..250 {
-            let revision = Revision(catalog.tables().applied.0 + 1);
+            let revision = Revision(catalog.table_revisions().applied.0 + 1);
             let (now, command) = (random_now(&mut rng), random_command(&mut rng));
             let (_, changes) = apply(&mut catalog, revision, now, &command);
             if changes.is_full_reset {
                 mirror = catalog.rows().map(|(key, value)| (key.to_bytes(), value)).collect();
             }
-            for prefix in changes.deleted_trees.iter().flat_map(kv_row_prefixes) {
-                mirror.retain(|key, _| !key.starts_with(&prefix) || catalog.has_kv_row(key));
+            for prefix in changes.deleted_trees.iter().flat_map(kv_and_tombstone_row_prefixes) {
+                mirror.retain(|key, _| !key.starts_with(&prefix) || catalog.has_kv_or_tombstone_row(key));
             }
             for key in &changes.rows {
                 match catalog.row(key) {
@@ -406,23 +406,23 @@ fn revisions_are_monotonic() {
         let mut catalog = Catalog::default();
         let mut before = [Revision(0); 13];
         for _ in 1..250 {
-            let revision = Revision(catalog.tables().applied.0 + 1);
+            let revision = Revision(catalog.table_revisions().applied.0 + 1);
             let (now, command) = (random_now(&mut rng), random_command(&mut rng));
             apply(&mut catalog, revision, now, &command);
             let after = [
                 catalog.key_revision("a"),
-                catalog.prefix_revision("a"),
-                catalog.prefix_revision(""),
+                catalog.kv_prefix_revision("a"),
+                catalog.kv_prefix_revision(""),
                 catalog.service_revision("web"),
                 catalog.node_revision("n1"),
                 catalog.service_revision("never"),
-                catalog.service_index("never"),
-                catalog.node_checks_index("n1"),
-                catalog.tables().sessions,
+                catalog.service_blocking_query_index("never"),
+                catalog.node_checks_blocking_query_index("n1"),
+                catalog.table_revisions().sessions,
                 catalog.session_revision(SessionId::from_bits(1)),
                 catalog.node_session_revision(&NodeName::new("n1").unwrap()),
                 catalog.node_coordinates_revision("n1"),
-                catalog.tables().coordinates,
+                catalog.table_revisions().coordinates,
             ];
             for (at, (before, after)) in before.iter().zip(&after).enumerate() {
                 assert!(before <= after, "seed {seed}, {revision}, number {at}: {command:?}");

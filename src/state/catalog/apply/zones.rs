@@ -33,21 +33,21 @@ pub(super) fn update_zone(
     // A receipt prevents the replay of a signed update. Expire it only if it is outdated by both
     // the leader's clock and this update's signing time. Otherwise a leader with a fast clock would
     // drop receipts for signatures that other servers still accept.
-    let now = catalog.tables.clock.min(update.receipt.earliest_signing_time());
+    let now = catalog.table_revisions.clock.min(update.receipt.earliest_signing_time());
     while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
     {
         catalog.update_receipts.remove(&oldest);
         changes.rows.insert(RowKey::Receipt(oldest));
     }
-    let outcome = apply_update(catalog, update, changes);
+    let outcome = apply_zone_update_atomically(catalog, update, changes);
     catalog.update_receipts.insert(update.receipt, outcome);
     changes.rows.insert(RowKey::Receipt(update.receipt));
     Reply::Updated(outcome)
 }
 
 /// Applies an update to a copy of the zone, so that it is atomic (RFC 2136 §3.7).
-fn apply_update(
+fn apply_zone_update_atomically(
     catalog: &mut Catalog,
     update: &ZoneUpdate,
     changes: &mut Changes,
@@ -100,7 +100,7 @@ fn apply_update(
         // RFC 2136 §3.6: advance the serial unless the update already did.
         let old = soa_serial(before.records_at(apex));
         if is_changed && soa_serial(after.records_at(apex)) == old {
-            set_soa_serial(&mut after, apex, catalog.next_serial(old));
+            set_soa_serial(&mut after, apex, catalog.next_soa_serial(old));
         }
         after.is_reset &= !is_changed;
         catalog.zones.insert(apex.clone(), after);
@@ -116,14 +116,14 @@ fn apply_update(
 }
 
 /// Advances each zone's serial past both its restored value and its value before the restore.
-pub(super) fn advance_zone_serials(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
+pub(super) fn advance_zone_serials_after_restore(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
     for (apex, mut zone) in catalog.zones.clone() {
         let restored_serial = soa_serial(zone.records_at(&apex));
         let newer = before
             .get(&apex)
             .map(|old| soa_serial(old.records_at(&apex)))
             .filter(|old| is_newer_serial(*old, restored_serial));
-        set_soa_serial(&mut zone, &apex, catalog.next_serial(newer.unwrap_or(restored_serial)));
+        set_soa_serial(&mut zone, &apex, catalog.next_soa_serial(newer.unwrap_or(restored_serial)));
         catalog.zones.insert(apex, zone);
     }
     // A zone missing from the backup is now empty. Keep its SOA and NS with a new serial so that
@@ -137,7 +137,7 @@ pub(super) fn advance_zone_serials(catalog: &mut Catalog, before: &OrdMap<String
                 .cloned()
                 .collect(),
         );
-        set_soa_serial(&mut zone, &apex, catalog.next_serial(soa_serial(old.records_at(&apex))));
+        set_soa_serial(&mut zone, &apex, catalog.next_soa_serial(soa_serial(old.records_at(&apex))));
         zone.is_reset = true;
         catalog.zones.insert(apex, zone);
     }

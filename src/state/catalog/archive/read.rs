@@ -192,14 +192,14 @@ impl SnapshotFiles {
             ArchiveError::Content(format!("failed to decode {META_FILE}: {error}"))
         })?;
         let (mut catalog, provenance) = content.map_err(ArchiveError::State)?;
-        let indexes = catalog.tables.applied.0..INDEX_MAX;
+        let indexes = catalog.table_revisions.applied.0..INDEX_MAX;
         if meta.size != size || !indexes.contains(&meta.index) {
             let text = format!("{META_FILE} does not describe {STATE_FILE}");
             return Err(ArchiveError::Content(text));
         }
         // Use the index from `meta.json`, which can exceed the one in `state.bin` because Consul
         // also counts log entries that changed no table.
-        catalog.tables.applied = Revision(meta.index);
+        catalog.table_revisions.applied = Revision(meta.index);
         match catalog.audit().first() {
             None => Ok(Archive { meta, catalog, provenance }),
             Some(violation) => Err(ArchiveError::State(violation.clone())),

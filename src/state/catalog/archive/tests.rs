@@ -44,7 +44,7 @@ fn seeded_catalog(seed: u64, commands: u64) -> Catalog {
 fn meta_for(catalog: &Catalog) -> ArchiveMeta {
     let address = "127.0.0.1:8300".to_owned();
     let server = ArchivedServer { suffrage: 0, id: "7d6434d6".to_owned(), address };
-    ArchiveMeta::new(catalog.tables().applied.0, 2, 1_795_578_639_576, vec![server])
+    ArchiveMeta::new(catalog.table_revisions().applied.0, 2, 1_795_578_639_576, vec![server])
 }
 
 fn write_archive(catalog: &Catalog) -> Vec<u8> {
@@ -312,6 +312,6 @@ fn table_stats_count_keys_and_nodes() {
     let kinds: Vec<(&str, usize)> =
         table_stats(&catalog).into_iter().map(|kind| (kind.name, kind.count)).collect();
     let count = |name| kinds.iter().find(|(kind, _)| *kind == name).map_or(0, |(_, count)| *count);
-    assert_eq!(count("keys"), catalog.keys().count());
+    assert_eq!(count("keys"), catalog.kv_keys().count());
     assert_eq!(count("nodes"), catalog.node_count());
 }

@@ -69,7 +69,7 @@ impl<R: Read> TrailerReader<R> {
 
     /// Returns how many buffered bytes may be passed to the caller: all but the last
     /// `TRAILER_BYTES`. At EOF, those are included too if they cannot be a trailer.
-    fn readable_len(&self) -> usize {
+    fn buffered_len_before_trailer(&self) -> usize {
         let readable = self.buffer.len().saturating_sub(TRAILER_BYTES);
         let may_be_trailer =
             self.buffer.len() == TRAILER_BYTES && self.buffer.starts_with(TRAILER_PREFIX);
@@ -92,7 +92,7 @@ impl<R: Read> Read for TrailerReader<R> {
         while !self.is_eof && self.buffer.len() <= TRAILER_BYTES {
             self.fill_buffer()?;
         }
-        let count = self.readable_len().min(out.len());
+        let count = self.buffered_len_before_trailer().min(out.len());
         if let (Some(out), Some(buffered)) = (out.get_mut(..count), self.buffer.get(..count)) {
             out.copy_from_slice(buffered);
             self.hash.update(buffered);

@@ -27,7 +27,7 @@ pub fn write(
 ) -> io::Result<()> {
     // Do not save the uploaded backup chunks of a restore in progress.
     let catalog = catalog.without_pending_restore();
-    write_with_state_file(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
+    write_with_state_file(|| Ok(records::state_file_reader(&catalog, datacenter)), meta, now, sink)
 }
 
 /// Writes a snapshot with the given `state.bin`.

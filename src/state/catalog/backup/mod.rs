@@ -8,7 +8,7 @@
 
 use std::io::{self, Read};
 
-use crate::catalog::row::{RowError, RowKey, is_restore_part_row};
+use crate::catalog::row::{RowError, RowKey, is_uploaded_backup_chunk_row};
 use crate::catalog::state::Catalog;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
 /// # Errors
 /// Returns `BackupError` if the backup is truncated, corrupt or followed by extra bytes.
 pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
-    let mut decoder = BackupDecoder::with_pending_restore();
+    let mut decoder = BackupDecoder::including_unfinished_restore();
     decoder.push(bytes)?;
     decoder.finish()
 }
@@ -98,7 +98,7 @@ impl BackupDecoder {
     /// Creates a decoder that also decodes the chunks of a restore in progress, for state transfers
     /// between servers.
     #[must_use]
-    pub fn with_pending_restore() -> Self {
+    pub fn including_unfinished_restore() -> Self {
         Self { includes_staged: true, ..Self::default() }
     }
 
@@ -142,14 +142,14 @@ impl BackupDecoder {
                     return Err(BackupError::Format);
                 }
                 self.next_section = BackupSection::Row;
-                Ok(Some(self.checksum_and_count(magic)))
+                Ok(Some(self.add_to_checksum_and_length(magic)))
             }
             BackupSection::Row => {
                 let Some((key_bytes, rest)) = split_length_prefix(bytes) else { return Ok(None) };
                 let Some((value_bytes, rest)) = split_length_prefix(rest) else { return Ok(None) };
                 if key_bytes == 0 {
                     self.next_section = BackupSection::Checksum;
-                    return Ok(Some(self.checksum_and_count(bytes.get(..8).unwrap_or_default())));
+                    return Ok(Some(self.add_to_checksum_and_length(bytes.get(..8).unwrap_or_default())));
                 }
                 let value_end = key_bytes.saturating_add(value_bytes);
                 let (Some(key), Some(value)) =
@@ -157,10 +157,10 @@ impl BackupDecoder {
                 else {
                     return Ok(None);
                 };
-                if self.includes_staged || !is_restore_part_row(key) {
+                if self.includes_staged || !is_uploaded_backup_chunk_row(key) {
                     self.catalog.load_row(key, value)?;
                 }
-                Ok(Some(self.checksum_and_count(bytes.get(..8 + value_end).unwrap_or_default())))
+                Ok(Some(self.add_to_checksum_and_length(bytes.get(..8 + value_end).unwrap_or_default())))
             }
             BackupSection::Checksum => {
                 let Some((expected, _)) = bytes.split_first_chunk() else { return Ok(None) };
@@ -176,7 +176,7 @@ impl BackupDecoder {
     }
 
     /// Adds `bytes` to the checksum and the byte count, and returns their length.
-    fn checksum_and_count(&mut self, bytes: &[u8]) -> usize {
+    fn add_to_checksum_and_length(&mut self, bytes: &[u8]) -> usize {
         self.checksum.update(bytes);
         self.bytes_read += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         bytes.len()

@@ -14,7 +14,7 @@ fn random_catalog(seed: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for _ in 1..200 {
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         apply(&mut catalog, revision, Now(revision.0 * 1000), &random_command(&mut rng));
     }
     catalog
@@ -39,7 +39,7 @@ fn restored_catalog_behaves_like_the_original() {
         let mut restored = decode(&encode(&original)).unwrap();
         let mut rng = Rng::with_seed(seed + 1_000);
         for _ in 0..100 {
-            let revision = Revision(original.tables().applied.0 + 1);
+            let revision = Revision(original.table_revisions().applied.0 + 1);
             let command = random_command(&mut rng);
             let one = apply(&mut original, revision, Now(revision.0 * 1000), &command);
             let other = apply(&mut restored, revision, Now(revision.0 * 1000), &command);

@@ -69,7 +69,7 @@ impl Catalog {
     /// Resolves a `near` parameter to a node name. Returns `None` for an invalid name, or for `_ip`
     /// if no node has the client's address.
     #[must_use]
-    pub fn resolve_near(&self, near: &str, context: &NearContext<'_>) -> Option<NodeName> {
+    pub fn resolve_near_parameter(&self, near: &str, context: &NearContext<'_>) -> Option<NodeName> {
         match near {
             NEAR_AGENT => Some(context.agent.clone()),
             NEAR_CLIENT => {
@@ -83,7 +83,7 @@ impl Catalog {
     /// Returns a sorter that measures from the given node, or `None` if the node has no
     /// coordinates.
     #[must_use]
-    pub fn rtt_sorter(&self, folded_node: &str) -> Option<RttSorter<'_>> {
+    pub fn rtt_sorter_from_node(&self, folded_node: &str) -> Option<RttSorter<'_>> {
         let from = self.coordinates.get(folded_node)?;
         Some(RttSorter { catalog: self, origin: from })
     }
@@ -94,7 +94,7 @@ impl Catalog {
     }
 
     /// Returns all nodes that have coordinates, ordered by name.
-    pub fn coordinates(&self) -> impl Iterator<Item = (&NodeEntry, &NodeCoordinates)> {
+    pub fn nodes_with_coordinates(&self) -> impl Iterator<Item = (&NodeEntry, &NodeCoordinates)> {
         let coordinates = self.coordinates.iter();
         coordinates.filter_map(|(name, coordinates)| {
             Some((self.nodes.get(name)?.as_ref(), coordinates.as_ref()))
@@ -107,8 +107,8 @@ impl Catalog {
     pub fn node_coordinates_revision(&self, folded_node: &str) -> Revision {
         let coordinates = self.node_coordinates(folded_node);
         coordinates
-            .map_or(self.tables.node_extinction, |coordinates| coordinates.revision)
-            .max(self.tables.restored)
+            .map_or(self.table_revisions.node_extinction, |coordinates| coordinates.revision)
+            .max(self.table_revisions.restored)
     }
 }
 

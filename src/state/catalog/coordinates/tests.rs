@@ -56,9 +56,9 @@ fn coordinates_are_deleted_with_their_node() {
     let lines = ["at n 1", "node n", "at N 1", "at n 1", "at n 2 x", "gone n", "node n"];
     let wakes = apply_all(&mut catalog, &lines);
     assert_eq!(wakes, [false, true, true, false, true, true, true]);
-    assert_eq!(catalog.coordinates().count(), 0);
+    assert_eq!(catalog.nodes_with_coordinates().count(), 0);
     assert_eq!(catalog.node_coordinates_revision("n"), Revision(6));
-    assert_eq!(catalog.tables().coordinates, Revision(6));
+    assert_eq!(catalog.table_revisions().coordinates, Revision(6));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn nearest_sorts_first_and_unknown_last() {
     apply_all(&mut catalog, &lines);
     let sorted = |from: &str| {
         let mut nodes: Vec<_> = catalog.nodes().map(|entry| entry.node.name.clone()).collect();
-        catalog.rtt_sorter(from)?.sort(&mut nodes, |name| name);
+        catalog.rtt_sorter_from_node(from)?.sort(&mut nodes, |name| name);
         Some(nodes.iter().map(NodeName::as_str).collect::<String>())
     };
     // `b` is only in the default segment, where `e` has no coordinate, so `e` sorts last.
@@ -101,6 +101,6 @@ fn equal_distances_keep_their_order() {
     let mut catalog = Catalog::default();
     apply_all(&mut catalog, &["node a", "node b", "node c", "at a 1", "at b 1", "at c 0"]);
     let mut nodes = ["b", "x", "a", "c", "b"].map(|name| NodeName::new(name).unwrap());
-    catalog.rtt_sorter("c").unwrap().sort(&mut nodes, |name| name);
+    catalog.rtt_sorter_from_node("c").unwrap().sort(&mut nodes, |name| name);
     assert_eq!(nodes.map(|name| name.as_str().to_owned()), ["c", "b", "a", "b", "x"]);
 }

@@ -90,7 +90,7 @@ impl InstanceFilter {
         if !self.required_tags.iter().all(has) || self.forbidden_tags.iter().any(has) {
             return FilterVerdict::Tags;
         }
-        match self.status(instance) {
+        match self.status_without_ignored_checks(instance) {
             HealthStatus::Critical => FilterVerdict::Critical,
             HealthStatus::Warning if self.only_passing => FilterVerdict::Warning,
             HealthStatus::Passing | HealthStatus::Warning => FilterVerdict::Included,
@@ -99,15 +99,15 @@ impl InstanceFilter {
 
     /// Returns the worst status among the instance's checks, except those that the query ignores.
     #[must_use]
-    pub fn status(&self, instance: &Instance) -> HealthStatus {
+    pub fn status_without_ignored_checks(&self, instance: &Instance) -> HealthStatus {
         HealthStatus::worst(
-            instance.checks().filter(|check| self.considers_check(check)).map(|c| c.status),
+            instance.checks().filter(|check| self.is_check_included(check)).map(|c| c.status),
         )
     }
 
     /// Returns `false` if the query ignores this check.
     #[must_use]
-    pub fn considers_check(&self, check: &Check) -> bool {
+    pub fn is_check_included(&self, check: &Check) -> bool {
         !self.ignored_checks.iter().any(|id| check.id.folded() == id)
     }
 }

@@ -234,7 +234,7 @@ impl InterpolationScope<'_> {
         match variable {
             InterpolationVariable::Full => self.full_name,
             InterpolationVariable::Prefix => self.prefix,
-            InterpolationVariable::Suffix => name_suffix(self.full_name, self.prefix),
+            InterpolationVariable::Suffix => strip_template_name_prefix(self.full_name, self.prefix),
             InterpolationVariable::Segment => "",
         }
     }
@@ -242,6 +242,6 @@ impl InterpolationScope<'_> {
 
 /// Strips `prefix` from `full`. As in Consul, returns `full` unchanged if the prefix differs in
 /// case.
-pub(in crate::catalog::prepared) fn name_suffix<'n>(full: &'n str, prefix: &str) -> &'n str {
+pub(in crate::catalog::prepared) fn strip_template_name_prefix<'n>(full: &'n str, prefix: &str) -> &'n str {
     full.strip_prefix(prefix).unwrap_or(full)
 }

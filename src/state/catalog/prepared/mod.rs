@@ -117,7 +117,7 @@ impl CompiledQuery {
             QueryForm::Template(template) => template.as_ref().ok_or(TemplateError::Uncompiled)?,
         };
         let service = template.render(&query, name)?;
-        let name_suffix = interpolation::name_suffix(name, &query.name).to_lowercase();
+        let name_suffix = interpolation::strip_template_name_prefix(name, &query.name).to_lowercase();
         let is_bounded = service.service.to_lowercase().contains(&name_suffix);
         let filter = Arc::new(InstanceFilter::new(&service));
         let query = Arc::new(PreparedQuery { service, ..(*query).clone() });
@@ -157,7 +157,7 @@ impl Catalog {
             return if is_template { Err(TemplateError::ById) } else { found() };
         }
         let folded = id_or_name.to_lowercase();
-        let id = self.prepared_names.get(&folded).or_else(|| self.longest_prefix_template(&folded));
+        let id = self.prepared_names.get(&folded).or_else(|| self.find_template_by_longest_prefix(&folded));
         let Some(prepared) = id.and_then(|id| self.prepared_queries.get(id)) else {
             return Ok(None);
         };
@@ -165,7 +165,7 @@ impl Catalog {
     }
 
     /// Returns the template whose name is the longest prefix of `folded`.
-    fn longest_prefix_template(&self, folded: &str) -> Option<&PreparedQueryId> {
+    fn find_template_by_longest_prefix(&self, folded: &str) -> Option<&PreparedQueryId> {
         let mut candidate = folded.to_owned();
         loop {
             let (prefix, id) = self.prepared_templates.get_prev(&candidate)?;
@@ -181,7 +181,7 @@ impl Catalog {
 
     /// Returns whether the name of any prepared query is a subdomain of `folded`.
     #[must_use]
-    pub fn has_prepared_query_subdomain(&self, folded: &str) -> bool {
+    pub fn has_prepared_query_below_name(&self, folded: &str) -> bool {
         let below = reverse_labels(folded) + ".";
         self.prepared_dotted.get_next(&below).is_some_and(|next| next.starts_with(&below))
     }
@@ -197,7 +197,7 @@ impl Catalog {
     /// Sorts instances by estimated round-trip time from `near`, with those on `near` itself first.
     /// Instances at an unknown distance keep their relative order.
     pub fn sort_by_proximity(&self, instances: &mut [&Arc<Instance>], near: &NodeName) {
-        if let Some(near) = self.rtt_sorter(near.folded()) {
+        if let Some(near) = self.rtt_sorter_from_node(near.folded()) {
             near.sort(instances, |instance| &instance.node.name);
         }
         instances.sort_by_key(|instance| instance.node.name != *near);
@@ -246,7 +246,7 @@ impl Catalog {
         self.prepared_names.remove(&name);
     }
 
-    pub(in crate::catalog) fn audit_prepared_queries(&self, violations: &mut Vec<String>) {
+    pub(in crate::catalog) fn check_prepared_query_invariants(&self, violations: &mut Vec<String>) {
         let (mut named, mut templates, mut dotted, mut bound) = (0, 0, 0, 0);
         for (id, prepared) in &self.prepared_queries {
             let (query, name) = (&prepared.query, prepared.query.folded_name());

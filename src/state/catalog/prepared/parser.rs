@@ -48,7 +48,7 @@ impl<'t> InterpolationParser<'t> {
                     segments.push(InterpolationSegment::Literal(std::mem::take(&mut literal)));
                 }
                 segments
-                    .push(InterpolationSegment::Interpolated(self.parse_nested(Self::parse_sum)?));
+                    .push(InterpolationSegment::Interpolated(self.parse_with_depth_limit(Self::parse_sum)?));
                 self.expect("}")?;
             } else if ch == '"' && delimiter == StringDelimiter::Quotes {
                 break;
@@ -110,24 +110,24 @@ impl<'t> InterpolationParser<'t> {
         self.skip_whitespace();
         if self.consume_if_next("-") {
             return Ok(InterpolationExpr::Negative(Box::new(
-                self.parse_nested(Self::parse_factor)?,
+                self.parse_with_depth_limit(Self::parse_factor)?,
             )));
         }
         if self.consume_if_next("(") {
-            let inner = self.parse_nested(Self::parse_sum)?;
+            let inner = self.parse_with_depth_limit(Self::parse_sum)?;
             self.expect(")")?;
             return Ok(inner);
         }
         if self.consume_if_next("\"") {
-            let text = self.parse_nested(|parser| parser.parse_string(StringDelimiter::Quotes))?;
+            let text = self.parse_with_depth_limit(|parser| parser.parse_string(StringDelimiter::Quotes))?;
             return if self.consume_if_next("\"") {
                 Ok(InterpolationExpr::Quoted(text))
             } else {
                 Err(InterpolationError::Syntax)
             };
         }
-        let position = self.position();
-        let word = self.parse_word();
+        let position = self.current_line_and_column();
+        let word = self.parse_identifier();
         if word.starts_with(|ch: char| ch.is_ascii_digit()) {
             return word
                 .parse()
@@ -161,7 +161,7 @@ impl<'t> InterpolationParser<'t> {
             if !arguments.is_empty() {
                 self.expect(",")?;
             }
-            arguments.push(self.parse_nested(Self::parse_sum)?);
+            arguments.push(self.parse_with_depth_limit(Self::parse_sum)?);
             self.skip_whitespace();
         }
         if function != "match" {
@@ -182,7 +182,7 @@ impl<'t> InterpolationParser<'t> {
     }
 
     /// Runs `read` one nesting level deeper. The depth is limited to prevent a stack overflow.
-    fn parse_nested<T>(
+    fn parse_with_depth_limit<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, InterpolationError>,
     ) -> Result<T, InterpolationError> {
@@ -203,7 +203,7 @@ impl<'t> InterpolationParser<'t> {
         Some(*operator)
     }
 
-    fn parse_word(&mut self) -> &'t str {
+    fn parse_identifier(&mut self) -> &'t str {
         let is_in_word = |ch: char| ch.is_alphanumeric() || matches!(ch, '_' | '.');
         let end = self.rest.find(|ch| !is_in_word(ch)).unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
@@ -211,7 +211,7 @@ impl<'t> InterpolationParser<'t> {
         word
     }
 
-    fn position(&self) -> TemplatePosition {
+    fn current_line_and_column(&self) -> TemplatePosition {
         let read = self.input.strip_suffix(self.rest).unwrap_or_default();
         let line = read.rsplit('\n').next().unwrap_or_default();
         TemplatePosition { line: 1 + read.matches('\n').count(), column: 1 + line.chars().count() }

@@ -291,7 +291,7 @@ fn queries_resolve_by_id_or_name() {
 #[test]
 fn dotted_names_create_empty_non_terminals() {
     let (catalog, _) = apply_lines("create 1 a.B.c\ncreate 2 ab.c\ncreate 3 d");
-    let below = |name: &str| catalog.has_prepared_query_subdomain(name);
+    let below = |name: &str| catalog.has_prepared_query_below_name(name);
     assert!(below("c") && below("b.c"));
     assert!(!below("a.b.c") && !below("d") && !below("ab.c") && !below(""));
 }

@@ -60,13 +60,13 @@ pub(super) const fn is_strictly_ascending(prefixes: &[u8]) -> bool {
 /// Returns the row key prefixes of the key/value pairs and tombstones under `prefix`, for deleting
 /// a key tree.
 #[must_use]
-pub fn kv_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
+pub fn kv_and_tombstone_row_prefixes(prefix: &KvPrefix) -> [Vec<u8>; 2] {
     [KV_TABLE, TOMBSTONE_TABLE].map(|table| [&[table], prefix.as_bytes()].concat())
 }
 
 /// Returns whether a row key belongs to a backup chunk that was uploaded for a restore in progress.
 #[must_use]
-pub fn is_restore_part_row(row: &[u8]) -> bool {
+pub fn is_uploaded_backup_chunk_row(row: &[u8]) -> bool {
     row.first() == Some(&STAGED_TABLE)
 }
 

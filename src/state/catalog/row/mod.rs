@@ -90,7 +90,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::row::key::{KV_TABLE, TOMBSTONE_TABLE};
-pub use crate::catalog::row::key::{is_restore_part_row, kv_row_prefixes};
+pub use crate::catalog::row::key::{is_uploaded_backup_chunk_row, kv_and_tombstone_row_prefixes};
 pub use crate::catalog::row::tables::RowKey;
 use crate::catalog::state::Catalog;
 
@@ -109,7 +109,7 @@ pub enum RowError {
 impl Catalog {
     /// Returns whether the encoded row key `row` refers to an existing key/value pair or tombstone.
     #[must_use]
-    pub fn has_kv_row(&self, row: &[u8]) -> bool {
+    pub fn has_kv_or_tombstone_row(&self, row: &[u8]) -> bool {
         match row.split_first() {
             Some((&KV_TABLE, key)) => self.kv.contains_key(key),
             Some((&TOMBSTONE_TABLE, key)) => self.tombstones.contains_key(key),

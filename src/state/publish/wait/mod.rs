@@ -64,9 +64,9 @@ impl TopicWaiters {
                 Topic::Key(key) => {
                     let registry = self.lock();
                     registry.wake(topic);
-                    registry.wake_prefixes_of_key(key.as_bytes());
+                    registry.wake_prefix_watchers_for_key(key.as_bytes());
                 }
-                Topic::KeyTree(prefix) => self.wake_key_tree(prefix),
+                Topic::KeyTree(prefix) => self.wake_for_deleted_prefix(prefix),
                 Topic::Nodes
                 | Topic::Node(_)
                 | Topic::Coordinates
@@ -88,8 +88,8 @@ impl TopicWaiters {
     }
 
     /// Wakes the waiters for all keys and prefixes under `prefix`, and for its parent prefixes.
-    fn wake_key_tree(&self, prefix: &KvPrefix) {
-        self.lock().wake_prefixes_of_key(prefix.as_bytes());
+    fn wake_for_deleted_prefix(&self, prefix: &KvPrefix) {
+        self.lock().wake_prefix_watchers_for_key(prefix.as_bytes());
         // An empty prefix is not a valid key but covers all keys, so start at the first key topic,
         // which sorts right after `Topic::Checks`.
         let keys = KvKey::new(prefix)
@@ -197,7 +197,7 @@ impl WaiterRegistry {
         None
     }
 
-    fn wake_prefixes_of_key(&self, key: &[u8]) {
+    fn wake_prefix_watchers_for_key(&self, key: &[u8]) {
         for length in self.prefix_lengths.keys() {
             if let Some(prefix) = key.get(..*length) {
                 self.wake(&Topic::KeyPrefix(KvPrefix::new(prefix)));

@@ -14,7 +14,7 @@ use std::path::Path;
 use fjall::PersistMode;
 use lictor_base::model::name::KvPrefix;
 use lictor_state::catalog::reply::Changes;
-use lictor_state::catalog::row::{RowKey, kv_row_prefixes};
+use lictor_state::catalog::row::{RowKey, kv_and_tombstone_row_prefixes};
 
 use crate::raft::error::{CorruptionError, RaftNodeError, catch_open_panic};
 use crate::raft::health::DiskHealth;
@@ -38,11 +38,11 @@ pub(in crate::raft) struct DirtyRows {
 
 impl DirtyRows {
     /// Marks the rows in `changes` as dirty. `state` is the result of those changes.
-    pub(in crate::raft) fn add(&mut self, changes: Changes, state: &Replica, health: &DiskHealth) {
+    pub(in crate::raft) fn mark_changed_rows(&mut self, changes: Changes, state: &Replica, health: &DiskHealth) {
         self.is_all_dirty |= changes.is_full_reset;
         self.rows.extend(changes.rows);
         self.deleted_prefixes.extend(changes.deleted_trees);
-        if self.is_all_dirty || should_rewrite(self.rows.len(), state, health) {
+        if self.is_all_dirty || should_rewrite_database(self.rows.len(), state, health) {
             *self = Self { is_all_dirty: true, ..Self::default() };
         }
     }
@@ -51,7 +51,7 @@ impl DirtyRows {
 /// Returns whether to rewrite the database instead of updating `rows` rows individually. A rewrite
 /// costs no more once a quarter of all rows have changed, but it needs disk space for a second
 /// copy.
-fn should_rewrite(rows: usize, state: &Replica, health: &DiskHealth) -> bool {
+fn should_rewrite_database(rows: usize, state: &Replica, health: &DiskHealth) -> bool {
     REWRITE_ROWS_MIN.max(state.catalog.object_count() / 4) < rows
         && health.has_free_space(state.catalog.estimated_bytes())
 }
@@ -132,16 +132,16 @@ impl CatalogMirror {
         health: &DiskHealth,
     ) -> io::Result<Option<BTreeSet<Vec<u8>>>> {
         let mut deleted = BTreeSet::new();
-        for prefix in prefixes.iter().flat_map(kv_row_prefixes) {
+        for prefix in prefixes.iter().flat_map(kv_and_tombstone_row_prefixes) {
             for row in self.0.rows.prefix(prefix) {
                 let key = row.key().map_err(to_io_error)?;
-                if state.catalog.has_kv_row(&key) {
+                if state.catalog.has_kv_or_tombstone_row(&key) {
                     continue;
                 }
                 // Copy the key, because fjall's slice keeps its whole block in memory.
                 deleted.insert(key.to_vec());
                 if deleted.len() % REWRITE_ROWS_MIN == 0
-                    && should_rewrite(deleted.len() + 1, state, health)
+                    && should_rewrite_database(deleted.len() + 1, state, health)
                 {
                     return Ok(None);
                 }

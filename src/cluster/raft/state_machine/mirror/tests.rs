@@ -34,13 +34,13 @@ impl MirrorFixture {
     }
 
     fn apply(&mut self, command: &Command) {
-        let revision = self.state.position.revision_at(self.state.catalog.tables().applied.0);
+        let revision = self.state.position.revision_at(self.state.catalog.table_revisions().applied.0);
         let (_, changes) = apply(&mut self.state.catalog, revision, Now(0), command);
         self.mark_dirty(changes);
     }
 
     fn mark_dirty(&mut self, changes: Changes) {
-        self.dirty.add(changes, &self.state, &self.health);
+        self.dirty.mark_changed_rows(changes, &self.state, &self.health);
     }
 
     fn flush(&mut self) {
@@ -115,7 +115,7 @@ fn mass_delete_frees_disk_space() {
     fixture.apply(&kv_set("later"));
     fixture.flush();
     let fixture = fixture.reopen_and_compare("deleted");
-    assert_eq!(fixture.state.catalog.keys().count(), 3);
+    assert_eq!(fixture.state.catalog.kv_keys().count(), 3);
     assert_eq!(
         fs_err::read_dir(fixture.dir.path()).unwrap().count(),
         1,
@@ -140,7 +140,7 @@ fn bloated_mirror_is_compacted() {
     let mut disk_bytes = 0;
     while disk_bytes <= BLOAT_BYTES + 1024 * 1024 {
         let (key, value) = (KvKey::new("a").unwrap(), value.clone().into());
-        let revision = fixture.state.catalog.tables().applied.0;
+        let revision = fixture.state.catalog.table_revisions().applied.0;
         fixture.apply(&Command::KvSet(KvSet { key, value, flags: revision, cas: None }));
         fixture.flush();
         disk_bytes = bytes_on_disk(&fixture.path()).unwrap();

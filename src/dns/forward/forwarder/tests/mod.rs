@@ -104,7 +104,7 @@ async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) 
     let forwarder = forwarder(&config(&recursors, timeout), test_options());
     let mut text = String::new();
     for _ in 0..2 {
-        let fetched = forwarder.fetch(a_query("www.Example.")).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.Example.")).await;
         writeln!(text, "{}", format_fetched(&fetched)).unwrap();
         advance_clock(&forwarder, Duration::from_secs(120));
     }
@@ -139,7 +139,7 @@ async fn answer_is_accepted_after_wrong_replies() {
         let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
         let mut text = String::new();
         for _ in 0..2 {
-            writeln!(text, "{}", format_fetched(&forwarder.fetch(a_query("www.example.")).await))
+            writeln!(text, "{}", format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await))
                 .unwrap();
             advance_clock(&forwarder, Duration::from_secs(120));
         }
@@ -254,7 +254,7 @@ async fn each_query_has_random_port_id_and_case() {
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let name = "a-name-with-enough-letters-to-tell.example.";
     for _ in 0..20 {
-        let fetched = forwarder.fetch(a_query(name)).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
         assert_eq!(format_fetched(&fetched), format!("NoError, {name} 60 A"));
         advance_clock(&forwarder, Duration::from_secs(120));
     }
@@ -289,7 +289,7 @@ async fn cached_answer_is_served_until_stale_limit() {
         advance_clock(&forwarder, Duration::from_secs(seconds));
         let cached = forwarder.lookup_cached(&a_query("WWW.example."));
         let cached = cached.as_ref().map_or("asks".to_owned(), format_fetched);
-        let fetched = format_fetched(&forwarder.fetch(a_query("www.example.")).await);
+        let fetched = format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await);
         writeln!(
             text,
             "{seconds}: {cached}; {fetched}; {}",
@@ -317,9 +317,9 @@ async fn stale_answer_is_served_before_client_timeout() {
     let recursors = start_recursors(&[script]).await;
     let options = ForwarderOptions { stale_after: Duration::from_millis(50), ..test_options() };
     let forwarder = forwarder(&config(&recursors, SHORT_TIMEOUT), options);
-    forwarder.fetch(a_query("www.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
-    let first = forwarder.fetch(a_query("www.example.")).await;
+    let first = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&first), "NoError, www.example. 30 A, stale");
     assert_eq!(forwarder.stats().in_flight, 1, "the fetch continues");
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
@@ -327,7 +327,7 @@ async fn stale_answer_is_served_before_client_timeout() {
     assert_eq!(format_fetched(&second), "NoError, www.example. 30 A, stale");
     advance_clock(&forwarder, Duration::from_secs(31));
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
-    let third = forwarder.fetch(a_query("www.example.")).await;
+    let third = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&third), "NoError, www.example. 60 A");
 }
 
@@ -338,7 +338,7 @@ async fn unreachable_recursor_fails_fast_and_is_cached() {
         ForwardConfig { recursors, timeout: LONG_TIMEOUT, strategy: RecursorStrategy::Sequential };
     let forwarder = forwarder(&config, test_options());
     assert_eq!(
-        format_fetched(&forwarder.fetch(a_query("a.")).await),
+        format_fetched(&forwarder.answer_from_cache_or_recursors(a_query("a.")).await),
         "no recursor could be reached"
     );
     let cached = forwarder.lookup_cached(&a_query("a.")).unwrap();
@@ -353,14 +353,14 @@ async fn identical_queries_are_coalesced() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let names = ["www.example.", "WWW.EXAMPLE.", "wWw.eXaMpLe."];
-    let fetches = (0..200).map(|number| forwarder.fetch(a_query(names[number % 3])));
+    let fetches = (0..200).map(|number| forwarder.answer_from_cache_or_recursors(a_query(names[number % 3])));
     for fetched in join_all(fetches).await {
         assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
     }
     assert_eq!(recursors[0].format_received_transports(), "udp");
     let other = UpstreamQuery { dnssec_ok: true, ..a_query("www.example.") };
     let third = UpstreamQuery { checking_disabled: true, ..a_query("www.example.") };
-    let _ = (forwarder.fetch(other).await, forwarder.fetch(third).await);
+    let _ = (forwarder.answer_from_cache_or_recursors(other).await, forwarder.answer_from_cache_or_recursors(third).await);
     assert_eq!(recursors[0].format_received_transports(), "udp udp udp");
 }
 
@@ -368,7 +368,7 @@ async fn identical_queries_are_coalesced() {
 async fn cancelled_client_does_not_cancel_fetch() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    let gone = forwarder.fetch(a_query("www.example.")).now_or_never();
+    let gone = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).now_or_never();
     assert!(gone.is_none(), "no reply can have arrived yet");
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
     let cached = forwarder.lookup_cached(&a_query("www.example.")).unwrap();
@@ -380,18 +380,18 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
     let recursors = start_recursors(&[(&[&[Answer], &[Silence]], &[&[Silence]])]).await;
     let options = ForwarderOptions { in_flight_max: 2, ..test_options() };
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), options);
-    forwarder.fetch(a_query("known.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
     let (a, b, c) = (a_query("a.example."), a_query("b.example."), a_query("c.example."));
-    let waits = async { join_all([forwarder.fetch(a.clone()), forwarder.fetch(b)]).await };
+    let waits = async { join_all([forwarder.answer_from_cache_or_recursors(a.clone()), forwarder.answer_from_cache_or_recursors(b)]).await };
     let others = async {
         while forwarder.stats().in_flight < 2 {
             tokio::task::yield_now().await;
         }
-        let refused = forwarder.fetch(c.clone()).await;
+        let refused = forwarder.answer_from_cache_or_recursors(c.clone()).await;
         assert!(matches!(refused, UpstreamResult::Failed(UpstreamError::Overloaded)));
         assert!(forwarder.lookup_cached(&c).is_none(), "overload errors are not cached");
-        let stale = forwarder.fetch(a_query("known.example.")).await;
+        let stale = forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
         assert_eq!(format_fetched(&stale), "NoError, known.example. 30 A, stale");
         assert_eq!(forwarder.stats().in_flight, 2);
     };
@@ -421,11 +421,11 @@ async fn looped_query_joins_its_own_fetch() {
                 count.fetch_add(1, Ordering::Relaxed);
                 let back = Arc::clone(&back);
                 fetches
-                    .spawn(async move { back.fetch(UpstreamQuery { name, ..a_query(".") }).await });
+                    .spawn(async move { back.answer_from_cache_or_recursors(UpstreamQuery { name, ..a_query(".") }).await });
             }
         }
     });
-    let fetched = forwarder.fetch(a_query("www.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "no recursor could be reached");
     assert_eq!(
         received.load(Ordering::Relaxed),
@@ -442,11 +442,11 @@ async fn query_looped_by_recursor_triggers_probe() {
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let is_suspected = || forwarder.shared.probe_trigger.notified().now_or_never().is_some();
     let triggers_probe = |client: Ipv4Addr, name: &str| {
-        forwarder.observe_client_query(client.into(), &a_query(name));
+        forwarder.probe_if_loop_suspected(client.into(), &a_query(name));
         is_suspected()
     };
     assert!(!triggers_probe(Ipv4Addr::LOCALHOST, "www.example."), "no query is in flight");
-    let mut fetch = std::pin::pin!(forwarder.fetch(a_query("www.example.")));
+    let mut fetch = std::pin::pin!(forwarder.answer_from_cache_or_recursors(a_query("www.example.")));
     assert!(futures_util::poll!(&mut fetch).is_pending());
     assert!(
         !triggers_probe(Ipv4Addr::new(127, 0, 0, 2), "www.example."),

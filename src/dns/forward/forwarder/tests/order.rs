@@ -91,14 +91,14 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     *lock(&back) = Some(Arc::clone(&forwarder));
     probe().await;
     assert_eq!(status(), RecursorStatus::Loops);
-    let fetched = forwarder.fetch(a_query("www.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "the recursors forward to this agent");
     assert_eq!(recursors[0].format_received_transports(), "", "a looping recursor is not queried");
     *lock(&back) = None;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
     advance_clock(&forwarder, Duration::from_secs(2));
-    let fetched = forwarder.fetch(a_query("www.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
 }
 
@@ -109,20 +109,20 @@ async fn recovered_recursor_is_queried_first_again() {
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
     let probe = async || prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
     probe().await;
-    forwarder.fetch(a_query("www.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     let [first, second] = <[_; 2]>::try_from(recursors).ok().unwrap();
     let address = first.address;
     first.stop().await;
     for number in 0..4 {
         advance_clock(&forwarder, Duration::from_secs(400));
-        forwarder.fetch(a_query(&format!("{number}.example."))).await;
+        forwarder.answer_from_cache_or_recursors(a_query(&format!("{number}.example."))).await;
     }
     probe().await;
     assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Lame);
     let first = ScriptedRecursor::start_at(address, &[&[Answer]], &[&[Silence]]).await;
     probe().await;
     assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Good, "no time has passed");
-    forwarder.fetch(a_query("new.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("new.example.")).await;
     assert_eq!(
         (first.format_received_transports(), second.format_received_transports()),
         ("udp".to_owned(), "udp udp udp udp".to_owned())
@@ -139,19 +139,19 @@ async fn negative_answer_from_fallback_is_not_trusted() {
     for (script, pause) in [(refuses_once, 1), (loses_one, 2)] {
         let recursors = start_recursors(&[script, public]).await;
         let forwarder = forwarder(&config(&recursors, SHORT_TIMEOUT), test_options());
-        let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NXDomain, example. 1 SOA", "the TTL is shortened");
         advance_clock(&forwarder, Duration::from_secs(pause));
-        let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 60 A", "{pause}");
     }
     // A stale answer from the first recursor takes precedence over NXDOMAIN from the fallback.
     let script: RecursorScript = (&[&[Answer], &[Code(ResponseCode::ServFail)]], &[&[Silence]]);
     let recursors = start_recursors(&[script, public]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    forwarder.fetch(a_query("db.corp.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
-    let fetched = forwarder.fetch(a_query("db.corp.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 30 A, stale");
     assert_eq!(recursors[1].format_received_transports(), "udp");
 }
@@ -164,12 +164,12 @@ async fn recursor_hostnames_use_system_resolver() {
         ForwardConfig { recursors, timeout: LONG_TIMEOUT, ..Default::default() }
     };
     let forwarder = Forwarder::new(&named("localhost"), Vec::new(), 10, 1).await.unwrap();
-    let fetched = forwarder.fetch(a_query("www.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
     // A host name that does not resolve now may resolve later, so it still counts as a recursor.
     forwarder.reconfigure(&named("not a host")).await.unwrap();
     assert!(forwarder.has_recursors() && forwarder.stats().recursors.is_empty());
-    let fetched = forwarder.fetch(a_query("other.example.")).await;
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("other.example.")).await;
     assert_eq!(format_fetched(&fetched), "no recursor could be reached");
 }
 
@@ -180,7 +180,7 @@ async fn changing_recursors_clears_cache() {
     let (first, second) =
         (config(&recursors[..1], LONG_TIMEOUT), config(&recursors[1..], LONG_TIMEOUT));
     let forwarder = forwarder(&first, test_options());
-    forwarder.fetch(a_query("www.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     forwarder
         .reconfigure(&ForwardConfig { strategy: RecursorStrategy::Random, ..first })
         .await
@@ -191,7 +191,7 @@ async fn changing_recursors_clears_cache() {
     );
     forwarder.reconfigure(&second).await.unwrap();
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
-    forwarder.fetch(a_query("www.example.")).await;
+    forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(
         (
             recursors[0].format_received_transports().as_str(),

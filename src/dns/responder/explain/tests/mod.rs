@@ -95,7 +95,7 @@ fn register(catalog: &mut Catalog, line: &str) {
         service: Some(service),
         checks,
     };
-    let revision = Revision(catalog.tables().applied.0 + 1);
+    let revision = Revision(catalog.table_revisions().applied.0 + 1);
     let _ = apply(catalog, revision, Now(0), &Command::Register(Box::new(registration)));
 }
 

@@ -32,7 +32,7 @@ pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    let revision = Revision(catalog.tables().applied.0 + 1);
+    let revision = Revision(catalog.table_revisions().applied.0 + 1);
     let _ = apply(catalog, revision, Now(0), &Command::PreparedQueryCreate(Box::new(query)));
 }
 

@@ -38,7 +38,7 @@ fn update_cost_is_independent_of_zone_count() {
             // version is built.
             let _published = primary.served.zones().clone();
             let change =
-                primary.served.sync_with(&View::new(primary.catalog.clone()), &primary.config);
+                primary.served.sync_with_catalog(&View::new(primary.catalog.clone()), &primary.config);
             assert_eq!(change, ServedZonesChange::Updated(vec!["z.".to_owned()]));
         };
         (1..4).for_each(&mut update);
@@ -54,7 +54,7 @@ fn query_cost_is_independent_of_zone_count() {
     let [few, many] = [10, 1_000].map(|count| {
         let mut primary = primary_with_zones(count);
         let view = View::new(primary.catalog.clone());
-        primary.served.sync_with(&view, &primary.config);
+        primary.served.sync_with_catalog(&view, &primary.config);
         let zones = Arc::new(primary.served.zones().clone());
         // Without loaded zones, as on a client agent, a lookup only searches the index of the zone
         // names in `dns_zones`.

@@ -71,7 +71,7 @@ impl TestPrimary {
     /// update.
     fn handle_message(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
         let view = View::new(self.catalog.clone());
-        self.served.sync_with(&view, &self.config);
+        self.served.sync_with_catalog(&view, &self.config);
         let zones = Arc::new(self.served.zones().clone());
         let context = QueryContext { zones: &zones, ..query_context(&view, &self.config) };
         let (mut builder, task) = authorize_request(
@@ -115,8 +115,8 @@ impl TestPrimary {
 
     /// Formats the records that are served for the zone `z.`.
     fn format_served_records(&mut self) -> String {
-        self.served.sync_with(&View::new(self.catalog.clone()), &self.config);
-        fixture::format_zone(self.served.zones().find(&parse_zone_name("z").unwrap()).unwrap())
+        self.served.sync_with_catalog(&View::new(self.catalog.clone()), &self.config);
+        fixture::format_zone(self.served.zones().find_enclosing_zone(&parse_zone_name("z").unwrap()).unwrap())
     }
 }
 

@@ -116,7 +116,7 @@ where
         stop: &CancellationToken,
     ) -> CloseReason {
         loop {
-            if let Err(reason) = self.answer_or_wait(&mut answer, slot, stop).await {
+            if let Err(reason) = self.answer_or_wait_for_event(&mut answer, slot, stop).await {
                 return reason;
             }
         }
@@ -124,7 +124,7 @@ where
 
     /// Answers the buffered messages and writes the replies. If there is nothing to write, waits
     /// for the next event.
-    async fn answer_or_wait(
+    async fn answer_or_wait_for_event(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
         slot: &ConnectionSlot,
@@ -156,7 +156,7 @@ where
         answer: &mut impl FnMut(&[u8]) -> F,
         slot: &ConnectionSlot,
     ) -> Result<(), CloseReason> {
-        while self.has_capacity() {
+        while self.can_answer_another_message() {
             let Some(message) = self.codec.decode(&mut self.received)? else { break };
             slot.mark_busy();
             self.is_mid_message = !self.received.is_empty();
@@ -177,7 +177,7 @@ where
     }
 
     /// Returns whether the connection can start answering another message.
-    fn has_capacity(&self) -> bool {
+    fn can_answer_another_message(&self) -> bool {
         self.close_reason.is_none()
             && self.transfer.is_none()
             && self.replies.len() < DNS_TCP_QUEUED_BYTES_MAX
@@ -230,7 +230,7 @@ where
         }
         let is_open = self.close_reason.is_none();
         let is_reading = is_open && self.in_flight.len() < DNS_TCP_IN_FLIGHT_MAX;
-        let (deadline, timeout_kind) = self.deadline(slot, is_reading);
+        let (deadline, timeout_kind) = self.next_read_deadline(slot, is_reading);
         let Self { stream, received, in_flight, .. } = self;
         let event = async {
             tokio::select! {
@@ -257,7 +257,7 @@ where
 
     /// Returns the client's deadline and the kind of timeout. There is no idle deadline while
     /// answers are in flight, because they have their own timeouts.
-    fn deadline(&self, slot: &ConnectionSlot, is_reading: bool) -> (Option<Instant>, TimeoutKind) {
+    fn next_read_deadline(&self, slot: &ConnectionSlot, is_reading: bool) -> (Option<Instant>, TimeoutKind) {
         if self.is_mid_message && is_reading {
             (Some(self.last_activity + DNS_TCP_MESSAGE_TIMEOUT), TimeoutKind::PartialMessage)
         } else if self.in_flight.is_empty() {

@@ -47,7 +47,7 @@ impl RotatingLogFile {
         let rotation = if metadata.is_file() { rotation } else { LogRotation::default() };
         if metadata.is_file() {
             remove_world_access(file.path());
-            for timestamp_ns in list_timestamps(path).unwrap_or_default() {
+            for timestamp_ns in list_log_file_timestamps(path).unwrap_or_default() {
                 remove_world_access(&timestamped_path(path, timestamp_ns));
             }
         }
@@ -108,7 +108,7 @@ impl RotatingLogFile {
     /// Removes the oldest rotated files, keeping at most `files_max`.
     fn remove_oldest_files(&self) -> io::Result<()> {
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
-        let mut timestamps = list_timestamps(&self.path)?;
+        let mut timestamps = list_log_file_timestamps(&self.path)?;
         timestamps.sort_unstable();
         timestamps.truncate(timestamps.len().saturating_sub(files_max));
         timestamps.iter().try_for_each(|timestamp_ns| {
@@ -129,7 +129,7 @@ impl Write for RotatingLogFile {
 }
 
 /// Returns the timestamps in the names of the existing log files.
-fn list_timestamps(path: &LogPath) -> io::Result<Vec<u64>> {
+fn list_log_file_timestamps(path: &LogPath) -> io::Result<Vec<u64>> {
     let dir = if path.dir.as_os_str().is_empty() { Path::new(".") } else { &path.dir };
     let mut timestamps = Vec::new();
     for entry in fs::read_dir(dir)? {

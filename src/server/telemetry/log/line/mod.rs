@@ -55,7 +55,7 @@ impl LogFormat {
         let message = redact(&message);
         match self {
             Self::Text => {
-                let mut line = text_prefix(level, module, &message);
+                let mut line = format_text_line_prefix(level, module, &message);
                 for (index, (name, value)) in extra.iter().enumerate() {
                     let colon = if index == 0 { ":" } else { "" };
                     // Writing to a `String` cannot fail.
@@ -68,7 +68,7 @@ impl LogFormat {
                 object.insert("@level".to_owned(), json!(level.as_str().to_ascii_lowercase()));
                 object.insert("@message".to_owned(), json!(message));
                 object.insert("@module".to_owned(), json!(module));
-                object.insert("@timestamp".to_owned(), json!(timestamp()));
+                object.insert("@timestamp".to_owned(), json!(format_current_time()));
                 object.extend(extra.into_iter().map(|(name, value)| (name.to_owned(), value)));
                 // serde_json escapes only the control characters below U+0020, so escape the rest
                 // here.
@@ -93,7 +93,7 @@ where
     }
 }
 
-fn text_prefix(level: Level, module: &str, message: &str) -> String {
+fn format_text_line_prefix(level: Level, module: &str, message: &str) -> String {
     // Pad four-letter levels, so that the messages line up.
     let level = match level {
         Level::ERROR => "[ERROR]",
@@ -102,7 +102,7 @@ fn text_prefix(level: Level, module: &str, message: &str) -> String {
         Level::DEBUG => "[DEBUG]",
         Level::TRACE => "[TRACE]",
     };
-    let timestamp = timestamp();
+    let timestamp = format_current_time();
     // Consul's text format has millisecond precision, while its JSON format has microseconds.
     let time_ms = timestamp.get(..MILLISECONDS_END).unwrap_or(&timestamp);
     format!("{time_ms}Z {level} {module}: {}", EscapedMessage(message))
@@ -121,7 +121,7 @@ fn consul_module_name(target: &str) -> Cow<'_, str> {
 }
 
 /// Returns the current time in the format `2026-11-23T16:12:50.123456Z`.
-fn timestamp() -> String {
+fn format_current_time() -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut text));

@@ -21,7 +21,7 @@ pub(in crate::catalog::apply) fn put_method(
     let before = catalog.auth_method(&method.name);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let method = AuthMethod { create_revision, modify_revision: revision, ..method.clone() };
-    let name = method.folded_name();
+    let name = method.lowercase_name();
     catalog.put_auth_method(&Arc::new(method));
     record_acl_change(catalog, revision, RowKey::AuthMethod(name), changes);
     Reply::Done(revision)

@@ -46,13 +46,13 @@ pub(super) fn bootstrap(
     bootstrap: &AclBootstrap,
     changes: &mut Changes,
 ) -> Reply {
-    let last = catalog.tables.acl_bootstrapped;
+    let last = catalog.table_revisions.acl_bootstrapped;
     if last != bootstrap.after {
         return Reply::Rejected(Rejection::AclBootstrapped(last));
     }
     let reply = put_token(catalog, revision, &bootstrap.token, changes);
     if matches!(reply, Reply::Done(_)) {
-        catalog.tables.acl_bootstrapped = revision;
+        catalog.table_revisions.acl_bootstrapped = revision;
     }
     reply
 }
@@ -105,7 +105,7 @@ pub(super) fn delete_policy(
         role.policies.retain(|policy| policy != id);
         put_role(catalog, revision, &role, changes);
     }
-    unlink_from_tokens(catalog, revision, |token| &mut token.policies, id, changes);
+    remove_link_from_tokens(catalog, revision, |token| &mut token.policies, id, changes);
     Reply::Done(revision)
 }
 
@@ -138,13 +138,13 @@ pub(super) fn delete_role(
     if catalog.acl.roles.contains_key(id) {
         catalog.remove_acl_role(id);
         record_acl_change(catalog, revision, RowKey::AclRole(id.clone()), changes);
-        unlink_from_tokens(catalog, revision, |token| &mut token.roles, id, changes);
+        remove_link_from_tokens(catalog, revision, |token| &mut token.roles, id, changes);
     }
     Reply::Done(revision)
 }
 
 /// Removes `id` from every token's policies or roles, as selected by `list`.
-fn unlink_from_tokens(
+fn remove_link_from_tokens(
     catalog: &mut Catalog,
     revision: Revision,
     list: fn(&mut AclToken) -> &mut Vec<UuidText>,
@@ -167,7 +167,7 @@ fn record_acl_change(
     row: RowKey,
     changes: &mut Changes,
 ) {
-    catalog.tables.acl = revision;
+    catalog.table_revisions.acl = revision;
     changes.rows.insert(row);
     changes.topics.insert(Topic::Acl);
 }

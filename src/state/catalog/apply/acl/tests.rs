@@ -13,7 +13,7 @@ use crate::catalog::{Catalog, Rejection, Reply};
 fn deleting_auth_method_deletes_its_tokens_and_rules() {
     let mut catalog = Catalog::default();
     let mut run = |command: Command| {
-        let revision = Revision(catalog.tables().applied.0 + 1);
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let reply = apply(&mut catalog, revision, Now(0), &command).0;
         let counts = [
             catalog.acl_tokens().iter().filter(|token| !token.is_anonymous()).count(),

@@ -26,7 +26,7 @@ pub(super) fn stage_part(
     changes: &mut Changes,
 ) -> Reply {
     if part.number == 0 {
-        discard_restore_parts(catalog, changes);
+        discard_uploaded_backup_chunks(catalog, changes);
     }
     if catalog.append_restore_part(part).is_none() {
         return Reply::Rejected(Rejection::RestoreLost);
@@ -46,7 +46,7 @@ pub(super) fn restore(
     changes: &mut Changes,
 ) -> Reply {
     let is_complete = |staged: &&Arc<StagedRestore>| {
-        staged.id == restore.restore && staged.part_count() == restore.parts
+        staged.id == restore.restore && staged.uploaded_chunk_count() == restore.parts
     };
     let Some(staged) = catalog.staged.as_ref().filter(is_complete).cloned() else {
         return Reply::Rejected(Rejection::RestoreLost);
@@ -61,19 +61,19 @@ pub(super) fn restore(
     let restored = match audited {
         Ok(restored) => restored,
         Err(reason) => {
-            discard_restore_parts(catalog, changes);
+            discard_uploaded_backup_chunks(catalog, changes);
             return Reply::Rejected(Rejection::RestoreDamaged(reason));
         }
     };
-    let (last, now) = (restored.tables.applied, catalog.tables.clock);
+    let (last, now) = (restored.table_revisions.applied, catalog.table_revisions.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
-    let acl_bootstrapped = restored.tables.acl_bootstrapped;
+    let acl_bootstrapped = restored.table_revisions.acl_bootstrapped;
     // Secondary DNS servers may have transferred the zone from the old catalog or from the backup's
     // cluster, so continue from the higher SOA serial.
-    let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
+    let dns_serial = catalog.table_revisions.dns_serial.max(restored.table_revisions.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
-    catalog.tables = TableRevisions {
+    catalog.table_revisions = TableRevisions {
         applied: revision,
         clock: now,
         nodes: revision,
@@ -95,7 +95,7 @@ pub(super) fn restore(
         dns_serial,
         dns_settings: None,
     };
-    zones::advance_zone_serials(catalog, &zones_before);
+    zones::advance_zone_serials_after_restore(catalog, &zones_before);
     // Tombstones are unnecessary, since every missing key is treated as deleted by the restore.
     catalog.tombstones = OrdMap::new();
     *changes = Changes { is_full_reset: true, ..Changes::default() };
@@ -110,12 +110,12 @@ pub(super) fn drop_staged(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.staged.as_ref().is_some_and(|staged| staged.id == drop.restore) {
-        discard_restore_parts(catalog, changes);
+        discard_uploaded_backup_chunks(catalog, changes);
     }
     Reply::Done(revision)
 }
 
-fn discard_restore_parts(catalog: &mut Catalog, changes: &mut Changes) {
+fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) {
     let Some(staged) = catalog.staged.take() else { return };
     changes.rows.extend(staged.parts.keys().copied().map(RowKey::Staged));
 }
@@ -133,7 +133,7 @@ impl Catalog {
             self.staged = Some(Arc::new(StagedRestore { id: restore, parts, decoder: decoded }));
         }
         let staged = self.staged.as_mut()?;
-        if staged.id != part.restore || staged.part_count() != part.number {
+        if staged.id != part.restore || staged.uploaded_chunk_count() != part.number {
             return None;
         }
         let staged = Arc::make_mut(staged);
@@ -162,7 +162,7 @@ impl StagedRestore {
     }
 
     #[must_use]
-    pub fn part_count(&self) -> u32 {
+    pub fn uploaded_chunk_count(&self) -> u32 {
         u32::try_from(self.parts.len()).unwrap_or(u32::MAX)
     }
 }

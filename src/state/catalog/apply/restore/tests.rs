@@ -5,7 +5,7 @@ use lictor_base::model::number::Revision;
 use crate::catalog::backup::encode;
 use crate::catalog::command::{AbortRestore, Command};
 use crate::catalog::fixture::restore::{
-    apply_and_audit, catalog_at_revision, commit_restore, kv_delete, kv_set, stage_part,
+    apply_and_audit, catalog_at_revision, commit_restore_command, kv_delete, kv_set, upload_backup_chunk_command,
 };
 use crate::catalog::{Catalog, Rejection, Reply};
 
@@ -13,10 +13,10 @@ use crate::catalog::{Catalog, Rejection, Reply};
 fn restore_in_parts(catalog: &mut Catalog, bytes: &[u8], parts: u32) -> Reply {
     let size = bytes.len().div_ceil(parts as usize);
     for (number, bytes) in (0..).zip(bytes.chunks(size)) {
-        let reply = apply_and_audit(catalog, &stage_part("r", number, bytes));
+        let reply = apply_and_audit(catalog, &upload_backup_chunk_command("r", number, bytes));
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }
-    apply_and_audit(catalog, &commit_restore("r", parts))
+    apply_and_audit(catalog, &commit_restore_command("r", parts))
 }
 
 #[test]
@@ -27,16 +27,16 @@ fn restore_replaces_state_with_the_backup() {
         for command in [kv_set("a", "new"), kv_delete("b"), kv_set("c", "new")] {
             apply_and_audit(&mut catalog, &command);
         }
-        let before = catalog.tables().applied;
+        let before = catalog.table_revisions().applied;
         let Reply::Done(at) = restore_in_parts(&mut catalog, &encode(&saved), parts) else {
             panic!()
         };
         assert!(before < at);
         let entries = |catalog: &Catalog| -> Vec<_> {
-            catalog.pairs_with_prefix("").map(|entry| (**entry).clone()).collect()
+            catalog.kv_pairs_with_prefix("").map(|entry| (**entry).clone()).collect()
         };
         assert_eq!(entries(&catalog), entries(&saved), "revisions of entries included");
-        assert!(catalog.staged_restore().is_none());
+        assert!(catalog.restore_in_progress().is_none());
         assert_eq!(catalog.tombstone_count(), 0);
     }
 }
@@ -51,20 +51,20 @@ fn restore_advances_every_revision() {
         for command in [kv_set("a", "x"), kv_set("d", "x"), kv_delete("d"), kv_set("e", "x")] {
             apply_and_audit(&mut catalog, &command);
         }
-        let before = catalog.tables().applied;
+        let before = catalog.table_revisions().applied;
         let Reply::Done(at) = restore_in_parts(&mut catalog, &encode(&saved), 3) else { panic!() };
         assert!(before < at && Revision(last) < at, "{at}");
         let revisions = [
             catalog.key_revision("a"),
             catalog.key_revision("d"),
             catalog.key_revision("never"),
-            catalog.prefix_revision("a"),
-            catalog.prefix_revision(""),
+            catalog.kv_prefix_revision("a"),
+            catalog.kv_prefix_revision(""),
             catalog.node_revision("n"),
             catalog.service_revision("web"),
-            catalog.tables().nodes,
-            catalog.tables().services,
-            catalog.tables().checks,
+            catalog.table_revisions().nodes,
+            catalog.table_revisions().services,
+            catalog.table_revisions().checks,
         ];
         assert_eq!(revisions, [at; 10]);
         apply_and_audit(&mut catalog, &kv_set("a", "y"));
@@ -80,28 +80,28 @@ fn mismatched_parts_are_rejected() {
     let mut catalog = Catalog::default();
     apply_and_audit(&mut catalog, &kv_set("a", "kept"));
     assert_eq!(
-        apply_and_audit(&mut catalog, &stage_part("r", 1, last)),
+        apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 1, last)),
         lost(),
         "the first one is missing"
     );
-    assert_eq!(apply_and_audit(&mut catalog, &commit_restore("r", 0)), lost());
-    apply_and_audit(&mut catalog, &stage_part("r", 0, first));
+    assert_eq!(apply_and_audit(&mut catalog, &commit_restore_command("r", 0)), lost());
+    apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 0, first));
     assert_eq!(
-        apply_and_audit(&mut catalog, &stage_part("r", 2, last)),
+        apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 2, last)),
         lost(),
         "one is missing between"
     );
-    assert_eq!(apply_and_audit(&mut catalog, &stage_part("other", 1, last)), lost());
-    assert_eq!(apply_and_audit(&mut catalog, &commit_restore("r", 2)), lost());
-    assert_eq!(apply_and_audit(&mut catalog, &commit_restore("other", 1)), lost());
+    assert_eq!(apply_and_audit(&mut catalog, &upload_backup_chunk_command("other", 1, last)), lost());
+    assert_eq!(apply_and_audit(&mut catalog, &commit_restore_command("r", 2)), lost());
+    assert_eq!(apply_and_audit(&mut catalog, &commit_restore_command("other", 1)), lost());
     apply_and_audit(
         &mut catalog,
         &Command::DropStaged(AbortRestore { restore: "other".to_owned() }),
     );
-    assert!(catalog.staged_restore().is_some(), "aborting another restore does not abort this one");
-    apply_and_audit(&mut catalog, &stage_part("other", 0, first));
+    assert!(catalog.restore_in_progress().is_some(), "aborting another restore does not abort this one");
+    apply_and_audit(&mut catalog, &upload_backup_chunk_command("other", 0, first));
     assert_eq!(
-        apply_and_audit(&mut catalog, &stage_part("r", 1, last)),
+        apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 1, last)),
         lost(),
         "another one began meanwhile"
     );
@@ -109,7 +109,7 @@ fn mismatched_parts_are_rejected() {
         &mut catalog,
         &Command::DropStaged(AbortRestore { restore: "other".to_owned() }),
     );
-    assert!(catalog.staged_restore().is_none());
+    assert!(catalog.restore_in_progress().is_none());
     assert_eq!(catalog.kv_pair("a").unwrap().value, "kept");
 }
 
@@ -122,7 +122,7 @@ fn corrupt_backup_is_rejected_and_unstaged() {
     apply_and_audit(&mut catalog, &kv_set("a", "kept"));
     let reply = restore_in_parts(&mut catalog, &bytes, 2);
     assert!(matches!(reply, Reply::Rejected(Rejection::RestoreDamaged(_))), "{reply:?}");
-    assert!(catalog.staged_restore().is_none());
+    assert!(catalog.restore_in_progress().is_none());
     assert_eq!(catalog.kv_pair("a").unwrap().value, "kept");
 }
 
@@ -133,11 +133,11 @@ fn staged_parts_are_included_in_backups() {
     let bytes = encode(&catalog_at_revision(9));
     let (first, last) = bytes.split_at(100);
     let mut one = Catalog::default();
-    apply_and_audit(&mut one, &stage_part("r", 0, first));
+    apply_and_audit(&mut one, &upload_backup_chunk_command("r", 0, first));
     let mut other = crate::catalog::backup::decode(&encode(&one)).unwrap();
     for catalog in [&mut one, &mut other] {
-        apply_and_audit(catalog, &stage_part("r", 1, last));
-        assert!(matches!(apply_and_audit(catalog, &commit_restore("r", 2)), Reply::Done(_)));
+        apply_and_audit(catalog, &upload_backup_chunk_command("r", 1, last));
+        assert!(matches!(apply_and_audit(catalog, &commit_restore_command("r", 2)), Reply::Done(_)));
     }
     assert_eq!(encode(&one), encode(&other));
 }
@@ -146,11 +146,11 @@ fn staged_parts_are_included_in_backups() {
 #[test]
 fn nested_staged_backup_is_skipped() {
     let mut inner = catalog_at_revision(9);
-    apply_and_audit(&mut inner, &stage_part("inner", 0, &encode(&catalog_at_revision(9))));
+    apply_and_audit(&mut inner, &upload_backup_chunk_command("inner", 0, &encode(&catalog_at_revision(9))));
     let mut catalog = Catalog::default();
-    apply_and_audit(&mut catalog, &stage_part("r", 0, &encode(&inner)));
-    let decoded = catalog.staged_restore().unwrap().decoder.clone().unwrap().finish().unwrap();
-    assert!(decoded.staged_restore().is_none());
-    assert!(matches!(apply_and_audit(&mut catalog, &commit_restore("r", 1)), Reply::Done(_)));
+    apply_and_audit(&mut catalog, &upload_backup_chunk_command("r", 0, &encode(&inner)));
+    let decoded = catalog.restore_in_progress().unwrap().decoder.clone().unwrap().finish().unwrap();
+    assert!(decoded.restore_in_progress().is_none());
+    assert!(matches!(apply_and_audit(&mut catalog, &commit_restore_command("r", 1)), Reply::Done(_)));
     assert_eq!(catalog.kv_pair("a").unwrap().value, "old");
 }

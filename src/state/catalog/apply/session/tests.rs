@@ -12,14 +12,14 @@ use crate::catalog::apply::tests::check;
 /// IDs.
 fn format_locks(catalog: &Catalog) -> String {
     let mut text = String::new();
-    for entry in catalog.pairs_with_prefix("") {
+    for entry in catalog.kv_pairs_with_prefix("") {
         let holder = entry.session.map_or_else(|| "free".to_owned(), short_id);
         let (index, at) = (entry.lock_index, entry.modify_revision);
         let value = String::from_utf8_lossy(&entry.value);
         writeln!(text, "{} = {value}: {holder}, locked {index}, at {at}", entry.key).unwrap();
     }
     let ids: Vec<String> = catalog.sessions().map(|session| short_id(session.id)).collect();
-    write!(text, "sessions {}, at {}", ids.join(" "), catalog.tables().sessions).unwrap();
+    write!(text, "sessions {}, at {}", ids.join(" "), catalog.table_revisions().sessions).unwrap();
     text
 }
 
@@ -126,7 +126,7 @@ fn delete_behavior_deletes_locked_keys() {
         set a/other x
         destroy 1";
     let inspect = |catalog: &Catalog| {
-        format!("{}, a/ at {}", format_locks(catalog), catalog.prefix_revision("a/"))
+        format!("{}, a/ at {}", format_locks(catalog), catalog.kv_prefix_revision("a/"))
     };
     check(
         lines,

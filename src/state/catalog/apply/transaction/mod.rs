@@ -46,7 +46,7 @@ impl Catalog {
         &self,
         operations: &[TxnOperation],
     ) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
-        run_operations(&mut self.clone(), self.tables.applied, operations, &mut Changes::default())
+        run_operations(&mut self.clone(), self.table_revisions.applied, operations, &mut Changes::default())
     }
 }
 
@@ -83,26 +83,26 @@ fn run_operation(
     match operation {
         TxnOperation::KvGet { key } => {
             let pair =
-                get_pair(catalog, key).ok_or_else(|| TxnConflict::KeyMissing(key.clone()))?;
+                get_kv_pair(catalog, key).ok_or_else(|| TxnConflict::KeyMissing(key.clone()))?;
             Ok(vec![TxnOutcome::Key(pair)])
         }
         TxnOperation::KvGetOrEmpty { key } => Ok(vec![TxnOutcome::Key(
-            get_pair(catalog, key).unwrap_or_else(|| KvPair::empty(key.clone())),
+            get_kv_pair(catalog, key).unwrap_or_else(|| KvPair::empty(key.clone())),
         )]),
         TxnOperation::KvGetTree { prefix } => {
-            let pairs = catalog.pairs_with_prefix(prefix);
+            let pairs = catalog.kv_pairs_with_prefix(prefix);
             Ok(pairs.map(|pair| TxnOutcome::Key((**pair).clone())).collect())
         }
         TxnOperation::KvCheckIndex { key, revision } => check_key_revision(catalog, key, *revision),
         TxnOperation::KvCheckSession { key, session } => check_lock_holder(catalog, key, *session),
-        TxnOperation::KvCheckNotExists { key } => match get_pair(catalog, key) {
+        TxnOperation::KvCheckNotExists { key } => match get_kv_pair(catalog, key) {
             Some(_) => Err(TxnConflict::KeyExists(key.clone())),
             None => Ok(Vec::new()),
         },
         TxnOperation::KvSet(set) => {
             let stale = || TxnConflict::KeySetStale(set.key.clone());
-            reply_to_result(kv::set_key(catalog, revision, set, changes), stale)?;
-            Ok(outcome_without_value(catalog, &set.key))
+            reply_to_operation_result(kv::set_key(catalog, revision, set, changes), stale)?;
+            Ok(key_result_without_value(catalog, &set.key))
         }
         TxnOperation::KvAcquire(lock) => {
             lock_reply_to_result(kv::acquire_lock(catalog, revision, lock, changes), catalog, lock)
@@ -112,7 +112,7 @@ fn run_operation(
         }
         TxnOperation::KvDelete(delete) => {
             let stale = || TxnConflict::KeyDeleteStale(delete.key.clone());
-            reply_to_result(kv::delete_key(catalog, revision, delete, changes), stale)
+            reply_to_operation_result(kv::delete_key(catalog, revision, delete, changes), stale)
         }
         TxnOperation::KvDeleteTree(tree) => {
             kv::delete_tree(catalog, revision, tree, changes);
@@ -129,10 +129,10 @@ fn run_operation(
             Ok(vec![TxnOutcome::Node((*entry.node).clone())])
         }
         TxnOperation::Register { subject, registration, cas } => {
-            register(catalog, revision, subject, registration, *cas, changes)
+            run_register_operation(catalog, revision, subject, registration, *cas, changes)
         }
         TxnOperation::Deregister { subject, cas } => {
-            deregister(catalog, revision, subject, *cas, changes)
+            run_deregister_operation(catalog, revision, subject, *cas, changes)
         }
         TxnOperation::SessionDestroy(destroy) => {
             session::destroy(catalog, revision, destroy, changes);
@@ -148,12 +148,12 @@ fn check_key_revision(
     key: &KvKey,
     expected: Revision,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
-    let pair = get_pair(catalog, key).ok_or_else(|| TxnConflict::IndexMissing(key.clone()))?;
+    let pair = get_kv_pair(catalog, key).ok_or_else(|| TxnConflict::IndexMissing(key.clone()))?;
     let found = pair.modify_revision;
     if found != expected {
         return Err(TxnConflict::IndexDiffers { key: key.clone(), found, wanted: expected });
     }
-    Ok(outcome_without_value(catalog, key))
+    Ok(key_result_without_value(catalog, key))
 }
 
 fn check_lock_holder(
@@ -161,15 +161,15 @@ fn check_lock_holder(
     key: &KvKey,
     expected: Option<SessionId>,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
-    let pair = get_pair(catalog, key).ok_or_else(|| TxnConflict::HolderMissing(key.clone()))?;
+    let pair = get_kv_pair(catalog, key).ok_or_else(|| TxnConflict::HolderMissing(key.clone()))?;
     let found = pair.session;
     if found != expected {
         return Err(TxnConflict::HolderDiffers { key: key.clone(), found, wanted: expected });
     }
-    Ok(outcome_without_value(catalog, key))
+    Ok(key_result_without_value(catalog, key))
 }
 
-fn register(
+fn run_register_operation(
     catalog: &mut Catalog,
     revision: Revision,
     subject: &TxnSubject,
@@ -185,11 +185,11 @@ fn register(
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
-    reply_to_result(registration::register(catalog, revision, registration, changes), stale)?;
+    reply_to_operation_result(registration::register(catalog, revision, registration, changes), stale)?;
     Ok(find_node_service_or_check(catalog, subject).into_iter().collect())
 }
 
-fn deregister(
+fn run_deregister_operation(
     catalog: &mut Catalog,
     revision: Revision,
     subject: &TxnSubject,
@@ -219,20 +219,20 @@ fn find_node_service_or_check(catalog: &Catalog, subject: &TxnSubject) -> Option
     }
 }
 
-fn get_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
+fn get_kv_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
 /// Returns a key/value pair as an operation result, with the value omitted. Only get operations
 /// return values.
-fn outcome_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
-    let pair = get_pair(catalog, key);
+fn key_result_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
+    let pair = get_kv_pair(catalog, key);
     pair.map(|pair| TxnOutcome::Key(KvPair { value: Bytes::new(), ..pair })).into_iter().collect()
 }
 
 /// Converts the reply of a write command to the result of a transaction operation. `stale` builds
 /// the error for a check-and-set mismatch.
-fn reply_to_result(
+fn reply_to_operation_result(
     reply: Reply,
     stale: impl FnOnce() -> TxnConflict,
 ) -> Result<Vec<TxnOutcome>, TxnConflict> {
@@ -258,8 +258,8 @@ fn lock_reply_to_result(
         Reply::LockFailed(LockFailure::NotHeld) => Err(TxnConflict::LockNotHeld(key)),
         Reply::LockFailed(LockFailure::Delayed) => Err(TxnConflict::LockDelayed(key)),
         other => {
-            reply_to_result(other, || TxnConflict::LockHeld(key))?;
-            Ok(outcome_without_value(catalog, &lock.key))
+            reply_to_operation_result(other, || TxnConflict::LockHeld(key))?;
+            Ok(key_result_without_value(catalog, &lock.key))
         }
     }
 }

@@ -36,7 +36,7 @@ pub(in crate::catalog::apply) fn format_failures(failures: &[TxnFailure]) -> Str
 
 /// Lists the catalog's keys, nodes and services on one line.
 fn format_catalog(catalog: &Catalog) -> String {
-    let keys = catalog.keys().map(ToString::to_string);
+    let keys = catalog.kv_keys().map(ToString::to_string);
     let nodes = catalog.nodes().map(|entry| entry.node.name.to_string());
     let services = catalog.services().map(|entry| entry.name.to_string());
     let names: Vec<String> = keys.chain(nodes).chain(services).collect();

@@ -23,7 +23,7 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {
         catalog.remove_session(session.id);
         let reason = "their node or one of their checks is critical or was left out";
-        provenance.record_skipped("sessions", reason, Some(format!("`{}`", session.name)));
+        provenance.count_skipped_record("sessions", reason, Some(format!("`{}`", session.name)));
     }
     let before = catalog.clone();
     let is_gone = |id: &SessionId| !before.sessions.contains_key(id);
@@ -33,7 +33,7 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     }
     for (_, query) in before.prepared_sessions.iter().filter(|(id, _)| is_gone(id)) {
         catalog.remove_prepared_query(query);
-        provenance.record_skipped("prepared queries", "their session is left out", None);
+        provenance.count_skipped_record("prepared queries", "their session is left out", None);
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut Ar
         if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
             let reason =
                 "the method is not in the snapshot; the tokens are kept, but cannot log out";
-            provenance.record_skipped("auth methods of tokens", reason, None);
+            provenance.count_skipped_record("auth methods of tokens", reason, None);
         }
         catalog.put_acl_token(&Arc::new(token));
     }

@@ -22,7 +22,7 @@ use crate::catalog::archive::records::provenance::{
 use crate::catalog::archive::records::{
     ACL_BOOTSTRAP_INDEX, ArchiveProvenance, dangling, record_type,
 };
-use crate::catalog::row::is_restore_part_row;
+use crate::catalog::row::is_uploaded_backup_chunk_row;
 use crate::catalog::state::Catalog;
 
 /// Parsers for ACL rule text. The caller supplies them because the rule language is defined in a
@@ -51,7 +51,7 @@ pub(in crate::catalog::archive) fn load(
         ..ArchiveProvenance::default()
     };
     let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rule_parser: rules };
-    loader.catalog.tables.applied = last_index;
+    loader.catalog.table_revisions.applied = last_index;
     for number in 1_u64.. {
         let Some(kind) = (&mut *source).bytes().next() else { break };
         let kind = kind.map_err(|error| error.to_string())?;
@@ -92,7 +92,7 @@ impl RecordLoader {
     fn load_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
         let Some((label, name_field, subject)) = describe_record(kind, record) else {
             if kind != record_type::CHUNKS || !is_go_zero(record) {
-                self.provenance.record_skipped_type(kind);
+                self.provenance.count_unsupported_record(kind);
             }
             return Ok(());
         };
@@ -103,10 +103,10 @@ impl RecordLoader {
         }
         let name = || field::<String>(subject, name_field).unwrap_or_default();
         if let Some((reason, tenant)) =
-            find_foreign_tenant(record).or_else(|| find_foreign_tenant(subject))
+            find_peer_partition_or_namespace(record).or_else(|| find_peer_partition_or_namespace(subject))
         {
             self.provenance.is_enterprise |= reason == REASON_ENTERPRISE;
-            self.provenance.record_skipped(
+            self.provenance.count_skipped_record(
                 label,
                 reason,
                 Some(format!("`{}` of `{tenant}`", name())),
@@ -126,7 +126,7 @@ impl RecordLoader {
             ));
         }
         let name: String = name().chars().take(NAME_CHARS_MAX).collect();
-        self.provenance.record_skipped(
+        self.provenance.count_skipped_record(
             label,
             "lictor cannot store them",
             Some(format!("`{name}` ({error})")),
@@ -139,7 +139,7 @@ impl RecordLoader {
         match kind {
             record_type::REGISTRATION => self.load_registration(record)?,
             record_type::COORDINATES => self.load_coordinates(record)?,
-            record_type::KEY => catalog.put_kv_pair(&unpack_arc(record)?),
+            record_type::KEY => catalog.put_kv_pair(&decode_into_arc(record)?),
             record_type::TOMBSTONE => {
                 // Consul keeps a key's tombstone after the key is recreated, so skip it if the key
                 // exists.
@@ -148,9 +148,9 @@ impl RecordLoader {
                     catalog.tombstones.insert(key, field(record, "ModifyIndex")?);
                 }
             }
-            record_type::SESSION => catalog.put_session(&unpack_arc(record)?),
-            record_type::PREPARED_QUERY => catalog.put_prepared_query(&unpack_arc(record)?),
-            record_type::AUTOPILOT => catalog.autopilot = Some(unpack_arc(record)?),
+            record_type::SESSION => catalog.put_session(&decode_into_arc(record)?),
+            record_type::PREPARED_QUERY => catalog.put_prepared_query(&decode_into_arc(record)?),
+            record_type::AUTOPILOT => catalog.autopilot = Some(decode_into_arc(record)?),
             record_type::TOKEN => self.load_token(record.clone())?,
             record_type::LEGACY_TOKEN => {
                 let [secret, name] = ["ID", "Name"].map(|name| map_entry(record, name).clone());
@@ -167,27 +167,27 @@ impl RecordLoader {
                     catalog.put_acl_policy(&Arc::new(AclPolicy { rules, ..policy }));
                 }
             }
-            record_type::ROLE => catalog.put_acl_role(&unpack_arc(record)?),
-            record_type::AUTH_METHOD => catalog.put_auth_method(&unpack_arc(record)?),
+            record_type::ROLE => catalog.put_acl_role(&decode_into_arc(record)?),
+            record_type::AUTH_METHOD => catalog.put_auth_method(&decode_into_arc(record)?),
             record_type::BINDING_RULE => {
-                let rule: Arc<BindingRule> = unpack_arc(record)?;
+                let rule: Arc<BindingRule> = decode_into_arc(record)?;
                 if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
                     return Err("its bind type is not service, node or role".to_owned());
                 }
                 catalog.put_binding_rule(&rule);
             }
             record_type::LEGACY_BOOTSTRAP if !field::<bool>(record, "AllowBootstrap")? => {
-                catalog.tables.acl_bootstrapped = catalog.tables.applied;
+                catalog.table_revisions.acl_bootstrapped = catalog.table_revisions.applied;
             }
             record_type::INDEX
                 if map_entry(record, "Key").as_str() == Some(ACL_BOOTSTRAP_INDEX) =>
             {
-                catalog.tables.acl_bootstrapped = field(record, "Value")?;
+                catalog.table_revisions.acl_bootstrapped = field(record, "Value")?;
             }
             record_type::INDEX => {
                 let (key, row): (Bytes, Bytes) =
                     (field(record, "LictorKey")?, field(record, "LictorRow")?);
-                if !key.is_empty() && !is_restore_part_row(&key) {
+                if !key.is_empty() && !is_uploaded_backup_chunk_row(&key) {
                     catalog.load_row(&key, &row).map_err(|error| error.to_string())?;
                 }
             }
@@ -198,7 +198,7 @@ impl RecordLoader {
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
-        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
+        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.table_revisions.applied);
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
@@ -216,7 +216,7 @@ impl RecordLoader {
         let revision = if provenance.is_from_consul { last_index } else { Revision(0) };
         if let Some(mut service) = field::<Option<Service>>(record, "Service")? {
             if provenance.is_from_consul && service.id.folded() == CONSUL_SERVICE {
-                provenance.record_skipped("instances of `consul`", REASON_OLD_SERVERS, None);
+                provenance.count_skipped_record("instances of `consul`", REASON_OLD_SERVERS, None);
                 return Ok(());
             }
             catalog.intern_service_strings(&mut service);
@@ -264,7 +264,7 @@ impl RecordLoader {
         let mut token = AclToken::unpack(&record)?;
         if let Some(legacy) = &mut token.legacy {
             legacy.rules = (self.rule_parser.legacy)(&legacy.text)?;
-            let tables = &mut self.catalog.tables;
+            let tables = &mut self.catalog.table_revisions;
             // The oldest Consul versions do not record the ACL bootstrap, so infer it from a
             // management token.
             if self.provenance.is_from_consul
@@ -279,7 +279,7 @@ impl RecordLoader {
     }
 }
 
-fn unpack_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
+fn decode_into_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
     T::unpack(record).map(Arc::new)
 }
 
@@ -313,7 +313,7 @@ fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static s
 /// If a record belongs to a peered cluster or to a non-default partition or namespace, returns the
 /// reason for skipping it and the name of that peer, partition or namespace. Loading the record
 /// could overwrite a local object with the same name.
-fn find_foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
+fn find_peer_partition_or_namespace(map: &Value) -> Option<(&'static str, &str)> {
     let non_empty = |name| map_entry(map, name).as_str().filter(|text| !text.is_empty());
     let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(non_empty);
     let tenant = tenants.find(|name| *name != "default").map(|name| (REASON_ENTERPRISE, name));

@@ -33,7 +33,7 @@ mod provenance;
 pub use self::load::AclRuleParser;
 pub(super) use self::load::load;
 pub use self::provenance::{ArchiveProvenance, SkippedRecords};
-pub(super) use self::save::state_reader;
+pub(super) use self::save::state_file_reader;
 
 /// Type bytes of the records that lictor reads or writes.
 mod record_type {

@@ -27,7 +27,7 @@ pub struct SkippedRecords {
 }
 
 impl ArchiveProvenance {
-    pub(super) fn record_skipped(
+    pub(super) fn count_skipped_record(
         &mut self,
         kind: &str,
         reason: &'static str,
@@ -54,7 +54,7 @@ impl ArchiveProvenance {
 
     /// Counts a record of an unsupported type. Its contents are never inspected, since they may
     /// include private keys or tokens.
-    pub(super) fn record_skipped_type(&mut self, kind: u8) {
+    pub(super) fn count_unsupported_record(&mut self, kind: u8) {
         self.is_enterprise |= matches!(kind, 65 | 69);
         let unknown = format!("records of type {kind}");
         let (kind, reason) = match kind {
@@ -71,14 +71,14 @@ impl ArchiveProvenance {
             69 => ("partitions", REASON_ENTERPRISE),
             _ => (unknown.as_str(), "this version of lictor does not know the type"),
         };
-        self.record_skipped(kind, reason, None);
+        self.count_skipped_record(kind, reason, None);
     }
 }
 
 impl SkippedRecords {
     /// Formats the reason, followed by the record names if there are any.
     #[must_use]
-    pub fn explanation(&self) -> String {
+    pub fn format_reason_and_names(&self) -> String {
         let colon = if self.names.is_empty() { "" } else { ": " };
         format!("{}{colon}{}", self.reason, self.names.join("; "))
     }
@@ -86,7 +86,7 @@ impl SkippedRecords {
 
 impl fmt::Display for SkippedRecords {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} ({}): {}", self.kind, self.count, self.explanation())
+        write!(out, "{} ({}): {}", self.kind, self.count, self.format_reason_and_names())
     }
 }
 

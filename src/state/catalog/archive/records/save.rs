@@ -15,11 +15,11 @@ use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// Returns a reader that generates `state.bin` lazily.
-pub(in crate::catalog::archive) fn state_reader(
+pub(in crate::catalog::archive) fn state_file_reader(
     catalog: &Catalog,
     datacenter: &Datacenter,
 ) -> impl Read {
-    let tables = catalog.tables;
+    let tables = catalog.table_revisions;
     let header = map([("LastIndex", tables.applied.pack()), ("Lictor", true.into())]);
     let bootstrap = (0 < tables.acl_bootstrapped.0).then(|| {
         (
@@ -30,7 +30,7 @@ pub(in crate::catalog::archive) fn state_reader(
     let built_in = (!catalog.acl.tokens.is_empty())
         .then(|| (record_type::POLICY, AclPolicy::global_management().pack()));
     let rows = catalog.row_keys().filter_map(|key| {
-        to_consul_record(catalog, datacenter, &key).or_else(|| to_lictor_record(catalog, &key))
+        to_consul_record(catalog, datacenter, &key).or_else(|| embed_row_in_index_record(catalog, &key))
     });
     let records = built_in.into_iter().chain(rows).chain(bootstrap);
     let records = records.map(|(kind, value)| encode_record(&[kind], &value));
@@ -108,7 +108,7 @@ fn to_consul_record(
 
 /// Wraps a catalog row that Consul has no record type for in a table-index record. Consul reads
 /// that as the index of a table named `lictor` and ignores the embedded row.
-fn to_lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
+fn embed_row_in_index_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
         record_type::INDEX,
